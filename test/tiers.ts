@@ -23,4 +23,7 @@ export const SLOW_UNIT_FILES: readonly string[] = [
 export const LONG_FILES: readonly string[] = [
   // Mutants match source text, so a refactoring may break them.
   'test/sim/runner/mutants.test.ts',
+  'test/e2e/geth/state-sync.e2e.test.ts',
+  'test/e2e/chains/op-stack.e2e.test.ts',
+  'test/e2e/snapshot/layered-store-walk.test.ts',
 ]

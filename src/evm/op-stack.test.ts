@@ -1,6 +1,6 @@
 /**
  * Tests invalid blocks that op-geth would never produce, and each rule of Karst, which op-geth lacks. Other valid
- * blocks are covered by `npm run test:chaos -- op-stack` and by recorded blocks.
+ * blocks are covered by test/e2e/chains/op-stack.e2e.test.ts and by recorded blocks.
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'

@@ -15,6 +15,7 @@ import {
   vectorFiles,
   IMPLEMENTATIONS,
 } from '#test/conformance/runner/precompiles.ts'
+import { sized } from '#test/support/size.ts'
 
 const dir = testData('precompiles')
 const NOBODY = new Uint8Array(20)
@@ -50,7 +51,8 @@ test(
   'native precompiles give the same outcomes as WebAssembly, for the vectors and for random inputs',
   needs('precompiles'),
   () => {
-    comparePrecompiles({ dir, files: vectorFiles(dir), vectors: 'cheap', inputs: 500 }, (name, verdict) => {
+    const size = { vectors: sized('cheap', 'all'), inputs: sized(500, 100_000) } as const
+    comparePrecompiles({ dir, files: vectorFiles(dir), ...size }, (name, verdict) => {
       if (verdict.kind === 'failed') assert.fail(`${name}: ${verdict.reason}`)
     })
   },

@@ -21,6 +21,9 @@ import { rpcCall } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
+import { startProxy } from '#test/e2e/geth/dishonest/proxy.ts'
+import { LIES, startWorld } from '#test/e2e/geth/dishonest/world.ts'
+import { startCluster } from '#test/support/cluster.ts'
 import { runVerdictCase, verdictCases } from './verdicts/cases.ts'
 import { openDashboard, openVerdictFixture, TIMEOUT_MS } from './verdicts/fixture.ts'
 
@@ -59,6 +62,21 @@ test('the dashboard and drover status report each failure state', {
     socket.close()
     assert.match(data, /"failedInLastMinute":\d/)
   })
+})
+
+// With anvil a dispute stops nothing, so this case has its own cluster.
+test('the dashboard reports that an execution client lies to one of two masters', needs('geth'), async () => {
+  await using stack = new AsyncDisposableStack()
+  const world = stack.adopt(await startWorld(), ({ net }) => net.stop())
+  const { nodes, genesisFile } = world.net
+  const geth = nodes[0]?.http ?? ''
+  const proxy = stack.adopt(await startProxy(geth, LIES['changes a sender']), (one) => one.stop())
+  const cluster = await startCluster({ client: [proxy.url, geth], genesisFile, masters: 2, replicas: 1 })
+  stack.defer(cluster.stop)
+  const page = stack.adopt(await openDashboard(['--gateway', cluster.gateway.url]), (one) => one.close())
+  await page.waitForVerdict(/^Healthy$/)
+  await world.pay()
+  await page.waitForVerdict(/^Masters disagree/)
 })
 
 test('in an attached cluster, reads that need the execution client fail while the masters are down', {

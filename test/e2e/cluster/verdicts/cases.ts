@@ -1,8 +1,4 @@
-/**
- * Test cases that trigger each cluster state that the dashboard can report, with real processes.
- * `verdicts.e2e.test.ts` checks the wording of the verdicts, and `npm run test:chaos -- verdicts` checks how
- * soon they appear.
- */
+/** Test cases that trigger each cluster state that the dashboard can report, with real processes. */
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fetchStatus } from '#cli/dashboard/status.ts'
@@ -34,8 +30,6 @@ export interface VerdictCase {
   readonly end?: () => unknown
   readonly title: RegExp
   readonly effect?: RegExp
-  /** How long the fault must last before it counts as this state, by the state's definition. */
-  readonly lastsMs?: number
   /**
    * True if `drover status` cannot be compared: no gateway responds, the gateway cannot see the state, or the
    * state passes quickly.
@@ -59,19 +53,18 @@ export function verdictCases(fixture: VerdictFixture): VerdictCases {
 /**
  * Runs one case: injects its fault, waits for the verdict, and removes the fault.
  *
- * @param seen runs while the state lasts, and receives the time from the start of the state to its verdict
+ * @param seen runs while the state lasts
  */
 export async function runVerdictCase(
   verdictCase: VerdictCase,
   { page }: VerdictFixture,
-  seen: (verdict: Verdict, ms: number) => unknown,
+  seen: (verdict: Verdict) => unknown,
 ): Promise<void> {
   await page.waitForVerdict(verdictCase.after ?? HEALTHY)
   try {
     await verdictCase.begin()
-    const fromMs = performance.now() + (verdictCase.lastsMs ?? 0)
     const verdict = await page.waitForVerdict(verdictCase.title, verdictCase.effect ?? /./)
-    await seen(verdict, Math.round(performance.now() - fromMs))
+    await seen(verdict)
   } finally {
     await verdictCase.end?.()
   }
@@ -110,7 +103,6 @@ function outages(fixture: VerdictFixture): VerdictCases {
       end: () => miner.start(),
       title: /^Chain stalled$/,
       effect: OLD_BLOCK,
-      lastsMs: 5 * BLOCK_TIME_MS,
     },
   }
 }
@@ -151,7 +143,6 @@ function shortages(fixture: VerdictFixture): VerdictCases {
         await maintenance
       },
       title: /^m1 and m2: maintenance .* longer than announced$/,
-      lastsMs: MAINTENANCE_MS,
     },
   }
 }

@@ -52,7 +52,6 @@ export async function openVerdictFixture(): Promise<VerdictFixture> {
 
 export interface DashboardClient {
   /** The PID of the dashboard process. */
-  readonly pid: number
   /**
    * Waits for the first verdict from now on with this title and effect.
    *
@@ -72,7 +71,6 @@ export async function openDashboard(args: readonly string[]): Promise<DashboardC
     signal: closed.signal,
   })
   return {
-    pid: dashboard.pid as number,
     async waitForVerdict(title, effect = /^/) {
       verdicts.splice(0, verdicts.length - 1)
       try {

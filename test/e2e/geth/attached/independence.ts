@@ -1,7 +1,6 @@
 /**
  * State sync from end to end: a cluster becomes independent of a default geth that has no free peer slot. The
- * steps run in order on one chain, and each throws on failure. A test runs them at a small size, and `npm run
- * test:chaos -- state-sync` at full size.
+ * steps run in order on one chain, and each throws on failure.
  */
 import assert from 'node:assert/strict'
 import { rmSync } from 'node:fs'

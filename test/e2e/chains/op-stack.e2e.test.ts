@@ -3,6 +3,7 @@
  * attaches late, and one has no rules.
  */
 import assert from 'node:assert/strict'
+import test from 'node:test'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { compareChains, compareStates } from '#test/e2e/geth/compare.ts'
 import { createMixedChain } from '#test/e2e/geth/mixed-chain.ts'
@@ -12,7 +13,9 @@ import { framesOf } from '#test/e2e/master/feed.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { rpcCall, result } from '#test/support/json-rpc.ts'
 import { type Subscriber, subscribe } from '#test/support/subscriber.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
+import { needs } from '#test/support/prerequisites.ts'
+import { sized } from '#test/support/size.ts'
 import { LAST_FORK_BLOCK, OpDevnet } from './op-devnet.ts'
 import { readByEthers, readByViem } from './op-libraries.ts'
 import { opUser } from './op-traffic.ts'
@@ -22,16 +25,11 @@ const REORG_EVERY = 25
 /** Maximum number of blocks that the attached cluster follows. */
 const LATE_BLOCKS = 100
 
-/**
- * Runs the comparison.
- *
- * @param blocks at least 70
- * @throws AssertionError at the first difference
- */
-export async function runOpStack(
-  { blocks, seed }: { blocks: number; seed: string },
-  log: (line: string) => void,
-): Promise<void> {
+test('clusters follow a real op-geth from Bedrock to Jovian, through deposits, failures and reorgs', {
+  ...needs('op-geth'),
+  timeout: scaled(sized(1_200_000, 6_000_000)),
+}, async (t) => {
+  const [blocks, seed] = [sized(70, 1_000), '1']
   await using started = new AsyncDisposableStack()
   const mixed = createMixedChain(seed, { hasBlobs: false })
   const net = started.adopt(await OpDevnet.start(mixed.alloc, seed), (one) => one.stop())
@@ -60,31 +58,31 @@ export async function runOpStack(
   }
   const whole = await start({ replicaOptions: ['--trie', '--verify', 'strict'], horizon: blocks + 128 })
   await compareForks(node, whole.replica)
-  log('all forks from Bedrock to Jovian: states, next base fees and traces are equal')
+  t.diagnostic('all forks from Bedrock to Jovian: states, next base fees and traces are equal')
   const unruled = await start({ ...net.withoutRules(), horizon: blocks + 128 })
   const subscriber = started.adopt(await subscribe(unruled.gateway), (one) => one.close())
   await growTo(head() + 15)
   await compareUsers(node, whole.gateway, head())
-  log('viem and ethers read the same fees and deposits, and blobs are rejected')
+  t.diagnostic('viem and ethers read the same fees and deposits, and blobs are rejected')
   await growTo(blocks - LATE_BLOCKS)
   const attachedAt = head()
   const late = await start({ isAttached: true, replicaOptions: ['--block-history', 'all'] })
   await growTo(blocks)
   await compareChains(node, whole.replica, 0, head())
-  log(`${head()} blocks with their receipts and logs are equal, and each state root is proven`)
+  t.diagnostic(`${head()} blocks with their receipts and logs are equal, and each state root is proven`)
   for (const url of [whole.replica, late.gateway, unruled.gateway])
-    log(`${await compareStates(node, url, head(), head())} state values are equal`)
+    t.diagnostic(`${await compareStates(node, url, head(), head())} state values are equal`)
   await waitFor('the older blocks', WAIT_MS, () => result(late.replica, 'eth_getBlockReceipts', ['0x0']))
   await compareChains(node, late.replica, 0, LAST_FORK_BLOCK)
   await compareChains(node, late.replica, attachedAt, head())
-  log(`the cluster that attached at block ${attachedAt} matches too`)
+  t.diagnostic(`the cluster that attached at block ${attachedAt} matches too`)
   await waitFor('the older blocks', WAIT_MS, () => result(unruled.replica, 'eth_getBlockReceipts', ['0x0']))
   await compareChains(node, unruled.replica, 0, head())
   await compareEvents(node, subscriber, head())
-  log(
+  t.diagnostic(
     `without rules, blocks and notifications are equal, and ${await compareDeltas(unruled.cluster, whole.cluster)}`,
   )
-}
+})
 
 async function waitForSync(node: GethNode, clusters: readonly Cluster[]): Promise<void> {
   const hashAt = async (url: string) =>
