@@ -53,7 +53,7 @@ const CHECKS: readonly Check[] = [
   {
     programs: ['geth'],
     what: 'state sync',
-    command: tests('--full', 'test/e2e/geth/state-sync.e2e.test.ts'),
+    command: tests('test/e2e/geth/state-sync.e2e.test.ts'),
   },
   {
     programs: ['geth'],

@@ -9,7 +9,7 @@ import { NO_SECURITY } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { BLOCK_TIME_MS, TIMEOUT_MS, type VerdictFixture, TRIM_SECRET } from './fixture.ts'
+import { TIMEOUT_MS, type VerdictFixture, TRIM_SECRET } from './fixture.ts'
 
 /** More code than EIP-170 allows. */
 const DEPLOYS_28_KB = '0x6170005ff3'

@@ -7,7 +7,7 @@ import { mountSmallDisk, type SmallDisk, smallDisksMissing } from '#test/support
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { waitFor } from '#test/support/wait.ts'
 
-export const BLOCK_TIME_MS = 1_000
+const BLOCK_TIME_MS = 1_000
 export const TRIM_SECRET = 'of operators alone'
 /** Timeout for any step, generous enough for a busy machine. */
 export const TIMEOUT_MS = 120_000
@@ -51,7 +51,6 @@ export async function openVerdictFixture(): Promise<VerdictFixture> {
 }
 
 export interface DashboardClient {
-  /** The PID of the dashboard process. */
   /**
    * Waits for the first verdict from now on with this title and effect.
    *
