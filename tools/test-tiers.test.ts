@@ -26,6 +26,18 @@ test('every test file that CI does not run is in a suite', () => {
   )
 })
 
+test('every promise has an end-to-end test in CI', () => {
+  const page = readFileSync('docs/internals/promises.md', 'utf8')
+  const promises = page.match(/(?<=^\| )P\d+(?= \w)/gm) ?? []
+  const inCi = filesInCi()
+  assert.ok(promises.length >= 10)
+  for (const promise of promises) {
+    const file = new RegExp(`^\\| ${promise} \\| \`(test/e2e/.*?)\``, 'm').exec(page)?.[1] ?? 'no test'
+    assert.ok(inCi.includes(file), `${promise} has ${file}, but needs a test that CI runs`)
+    assert.doesNotMatch(readFileSync(file, 'utf8'), /FULL_SIZE_ONLY/, `CI must not skip a part of ${file}`)
+  }
+})
+
 test('no unit test depends on a peer, on outside data or on privileges', () => {
   const skipsWithout = /^import .*\/support\/(needs|small-disk)\.ts'|^import .*\bFULL_SIZE_ONLY\b/m
   assert.deepEqual(

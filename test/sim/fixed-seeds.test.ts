@@ -4,8 +4,7 @@ import test from 'node:test'
 import { sized } from '#test/support/size.ts'
 import { simulate } from './simulate.ts'
 
-/** By default, one for each scenario of `all`. seeds.e2e.test.ts runs the next ones. */
-const SEEDS = sized(11, 150)
+const SEEDS = sized(33, 150)
 
 // Use few processes, because the first seeds in each take twice as long. The full run needs two to meet the
 // time limit.

@@ -1,13 +1,8 @@
-/** Simulates more fixed seeds than `npm test` and those that once found a bug, and checks that runs are deterministic. */
+/** Simulates the seeds that once found a bug, and checks that runs are deterministic. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import notable from '#sim/notable-seeds.json' with { type: 'json' }
 import { simulate } from './simulate.ts'
-
-test('the simulation passes 22 more fixed seeds', async () => {
-  const output = await simulate('--seeds', '22', '--from', '1011', '--scenario', 'all')
-  assert.match(output, /^22 seeds from 1011, 0 failed/m)
-})
 
 test('the same seed produces the same trace, byte for byte', async () => {
   const [first, second] = await Promise.all(['77', '77'].map((seed) => simulate('--seed', seed)))

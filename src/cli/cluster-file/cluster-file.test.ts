@@ -14,7 +14,6 @@ import { registry } from '#cli/commands.ts'
 import { loadCommands, readSources } from '#cli/shared/command.ts'
 import { type Environment, environmentName, parseOptions } from '#cli/shared/options/parse.ts'
 import { Fault } from '#lib/fault.ts'
-import { sized } from '#test/support/size.ts'
 import { createCertificates } from './certificates.ts'
 import { parseClusterFile } from './cluster-file.ts'
 import { renderClusterFile } from './init.ts'
@@ -306,7 +305,7 @@ test('no damage to a file crashes the reader or makes it print a secret', () => 
       ([at, removed, inserted]) =>
         !/hunter2/.test(mistakesIn(text.slice(0, at) + inserted + text.slice(at + removed))),
     ),
-    { numRuns: sized(50, 150) },
+    { numRuns: 150 },
   )
 })
 
