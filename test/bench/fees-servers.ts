@@ -46,7 +46,12 @@ export async function startServers(
     await buildChain(net, { owner, blocks, log })
     const geth = net.nodes[0] as GethNode
     const { genesisFile } = net
-    const cluster = await startCluster({ client: geth.webSocket, genesisFile, replicas: 1 })
+    const cluster = await startCluster({
+      client: geth.webSocket,
+      genesisFile,
+      isFromGenesis: true,
+      replicas: 1,
+    })
     stops.push(() => cluster.stop())
     const [replica] = cluster.replicas
     assert(replica !== undefined, 'a cluster has a replica')

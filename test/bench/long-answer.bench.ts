@@ -58,6 +58,7 @@ async function startWithLogs(genesisFile: string, blocks: number, logBytes: numb
     ...UNCACHED,
     client: 'ws://127.0.0.1:9',
     genesisFile,
+    isFromGenesis: true,
     masters: 0,
     replicas: 1,
     async onFeed(log) {

@@ -73,6 +73,7 @@ async function measure(
     const cluster = await startCluster({
       client: anvil.webSocket,
       genesisFile,
+      isFromGenesis: true,
       masters: 2,
       replicas: 1,
       ...(kafka?.address !== undefined && { feed: kafka.address }),

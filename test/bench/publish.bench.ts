@@ -94,6 +94,7 @@ async function measure(
     const cluster = await startCluster({
       client: anvil.webSocket,
       genesisFile,
+      isFromGenesis: true,
       ...shape,
       ...(address !== undefined && { feed: address }),
     })

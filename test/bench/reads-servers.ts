@@ -219,6 +219,7 @@ async function follow(
     ...gateway,
     client: source.webSocket,
     genesisFile: source.genesisFile,
+    isFromGenesis: true,
     replicas: 1,
     replicaOptions: ['--trie'], // for eth_simulateV1
   })

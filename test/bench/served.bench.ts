@@ -177,6 +177,7 @@ async function measure(shape: BenchCase): Promise<BenchRow> {
       ...UNCACHED,
       client: 'ws://127.0.0.1:9',
       genesisFile,
+      isFromGenesis: true,
       masters: 0,
       replicas: shape.replicas,
       ...(kafka?.address !== undefined && { feed: kafka.address }),

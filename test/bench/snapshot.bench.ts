@@ -34,6 +34,7 @@ export const bench: Bench = {
     const cluster = await startCluster({
       dir,
       genesisFile,
+      isFromGenesis: true,
       client: [],
       masters: 0,
       replicas: 1,

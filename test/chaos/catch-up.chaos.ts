@@ -47,6 +47,7 @@ export const scenario: ChaosScenario = {
     const cluster = await startCluster({
       client: 'ws://127.0.0.1:9',
       genesisFile,
+      isFromGenesis: true,
       masters: 0,
       replicas: LIMITS_MB.length,
       onFeed: (log) => log.append([feed.generation]),

@@ -54,6 +54,7 @@ export const scenario: ChaosScenario = {
     const keys = join(dir.path, 'keys.json')
     writeFileSync(keys, JSON.stringify(KEYS))
     await using chain = await startTokenChain({
+      isFromGenesis: true,
       replicas: 1,
       gatewayOptions: ['--keys', keys, ...UNCACHED.gatewayOptions],
     })

@@ -247,6 +247,7 @@ async function openRig(
       ...UNCACHED,
       client: 'ws://127.0.0.1:9',
       genesisFile,
+      isFromGenesis: true,
       masters: 0,
       replicas,
       horizon: STATE_HISTORY,

@@ -81,7 +81,9 @@ export const scenario: ChaosScenario = {
     log(`seed ${seed}`)
     // Each bomb runs until its gas ends, also on a busy machine.
     const replicaOptions = ['--rpc-evm-timeout', '60s']
-    await using chain = await withCollectOnSignal(() => startTokenChain({ replicas: 1, replicaOptions }))
+    await using chain = await withCollectOnSignal(() =>
+      startTokenChain({ isFromGenesis: true, replicas: 1, replicaOptions }),
+    )
     const violations: string[] = []
     const counts: Record<string, number> = { seed }
     const count = (name: string): void => void (counts[name] = (counts[name] ?? 0) + 1)

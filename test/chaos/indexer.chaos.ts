@@ -40,7 +40,7 @@ export const scenario: ChaosScenario = {
   missing: () => needs('geth', 'libraries').skip,
   async run({ quick, flags, log }) {
     const { reorgs } = parseFlags({ quick, flags })
-    await using chain = await startTokenChain({ replicas: 2 })
+    await using chain = await startTokenChain({ isFromGenesis: true, replicas: 2 })
     while (chain.blocks.length < HISTORY_BLOCKS) await chain.grow()
     await chain.served()
     const { url } = chain.cluster.gateway

@@ -29,7 +29,11 @@ export const scenario: ChaosScenario = {
   async run({ log }) {
     const reader = new Wallet('reader')
     const senders = Array.from({ length: 4 * USERS.length }, (_, i) => new Wallet(`sender ${i}`))
-    await using chain = await startTokenChain({ replicas: 1, funded: [reader, ...senders] })
+    await using chain = await startTokenChain({
+      isFromGenesis: true,
+      replicas: 1,
+      funded: [reader, ...senders],
+    })
     for (let i = 0; i < 3; i++) await chain.grow()
     await chain.served()
     const { geth, cluster } = chain

@@ -92,6 +92,7 @@ async function openRig(): Promise<Rig> {
     cluster = await startCluster({
       client: network.clients.map(({ node }) => node.webSocket),
       genesisFile: network.net.genesisFile,
+      isFromGenesis: true,
       masters: 2,
       replicas: 2,
       masterAddress(link) {

@@ -44,6 +44,7 @@ export const scenario: ChaosScenario = {
     const cluster = await startCluster({
       client: [network.builder.webSocket, `ipc:${network.clients[0]?.node.ipc}`],
       genesisFile: network.net.genesisFile,
+      isFromGenesis: true,
       masters: 2,
       replicas: 1,
       ...(flags['feed'] === 'kafka' && { feed: await startKafka(stack) }),

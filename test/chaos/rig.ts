@@ -74,6 +74,7 @@ export async function openRig(options: {
     const cluster = await startCluster({
       client: anvil.webSocket,
       genesisFile,
+      isFromGenesis: true,
       masters: options.masters ?? 1,
       replicas: options.replicas ?? 2,
       gatewayOptions: options.gatewayOptions ?? [],

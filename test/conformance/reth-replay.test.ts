@@ -23,7 +23,6 @@ test(
     const cluster = await startCluster({
       client: server.url,
       genesisFile: join(testData('reth'), 'genesis.json'),
-      isAttached: true,
       replicas: 1,
       replicaOptions: ['--rpc-threads', '1'],
     })

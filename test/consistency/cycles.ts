@@ -52,7 +52,6 @@ export async function openAttachedGeth(
     await startCluster({
       client: geth.webSocket,
       genesisFile: net.genesisFile,
-      isAttached: true,
       replicas: 1,
       replicaOptions: ['--rpc-threads', '1'],
     }),

@@ -65,7 +65,7 @@ export async function startJudgedCluster(options: {
       await mixed.block(net)
       if (mixed.chain.length % REORG_EVERY === 0) await mixed.reorg(net, REORG_DEPTH)
     }
-    cluster ??= await startCluster({ ...common, lastReplica: ['--trie'] })
+    cluster ??= await startCluster({ ...common, isFromGenesis: true, lastReplica: ['--trie'] })
     const urls = { geth: node.http, replica: cluster.replicas[0]?.url ?? '', gateway: cluster.gateway.url }
     await waitUntilInSync(urls, options)
     // The cluster sees these blocks being reorged out, and keeps them until their numbers are finalized. The

@@ -54,10 +54,10 @@ export async function startCluster(options: {
   readonly client: string | readonly string[]
   readonly genesisFile: string
   /**
-   * If true, no process gets the genesis file, so the cluster starts at a recent block of the execution
-   * client.
+   * Gives masters and replicas the genesis file, so that they have all state and every block without asking a node.
+   * By default the cluster is attached, as users' clusters are: it starts at a recent block of the execution client.
    */
-  readonly isAttached?: boolean
+  readonly isFromGenesis?: boolean
   /** Gives the replicas `--masters`, as those of an attached cluster always have. */
   readonly linksReplicas?: boolean
   /** The directory of another release to run all processes from. */
@@ -88,7 +88,7 @@ export async function startCluster(options: {
   const genesis = JSON.parse(readFileSync(options.genesisFile, 'utf8')) as { config: { chainId: number } }
   const { chainId } = genesis.config
   const gatewayPort = await freePort()
-  const fromGenesis = options.isAttached ? [] : ['--genesis', options.genesisFile]
+  const fromGenesis = options.isFromGenesis ? ['--genesis', options.genesisFile] : []
   const common = ['--log-format', 'text']
   const openFeed = (mayCreate: boolean) => feedOpener(feedAddress, NO_SECURITY, { chainId, mayCreate })
 
@@ -128,7 +128,7 @@ export async function startCluster(options: {
         String(options.horizon ?? 128),
         ...common,
       ],
-      ...(options.isAttached || options.linksReplicas ? ['--masters', masterLinks.join(',')] : []),
+      ...(!options.isFromGenesis || options.linksReplicas ? ['--masters', masterLinks.join(',')] : []),
       ...(typeof replicaOptions === 'function' ? replicaOptions(i - 1) : replicaOptions),
       ...(i === (options.replicas ?? 2) ? (options.lastReplica ?? []) : []),
     )

@@ -25,7 +25,6 @@ export async function startDrover(
   const cluster = await startCluster({
     client: network.clients.map(({ node }) => `ipc:${node.ipc}`),
     genesisFile: join(bed.dir, 'genesis.json'),
-    isAttached: true,
     masters: 2,
     replicas: 2,
     masterOptions: () => ['--local-proving', 'off'],

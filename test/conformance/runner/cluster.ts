@@ -34,6 +34,7 @@ export async function startSuiteClusterOnGeth(suite: string): Promise<Pick<Suite
     cluster = await startCluster({
       client: node.webSocket,
       genesisFile: join(suite, 'genesis.json'),
+      isFromGenesis: true,
       replicas: 1,
       replicaOptions: ['--trie'],
       horizon: HORIZON_BLOCKS,

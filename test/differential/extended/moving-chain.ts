@@ -45,7 +45,11 @@ export async function startMovingChain(
     await follow(count)
   }
   await grow(FIRST_BLOCKS)
-  const cluster = await startCluster({ client: geth.webSocket, genesisFile: net.genesisFile })
+  const cluster = await startCluster({
+    client: geth.webSocket,
+    genesisFile: net.genesisFile,
+    isFromGenesis: true,
+  })
   stops.defer(() => cluster.stop())
   const gateway = cluster.gateway.url
   const served = async (): Promise<void> => {

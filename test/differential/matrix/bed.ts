@@ -78,7 +78,7 @@ export async function attachCluster(bed: Bed, setup: Setup): Promise<Cluster> {
   const cluster = await startCluster({
     client: `ipc:${client.ipc}`,
     genesisFile: net.genesisFile,
-    isAttached: !setup.isFromGenesis,
+    isFromGenesis: setup.isFromGenesis === true,
     linksReplicas: true,
     masters,
     replicas: replicas.length,

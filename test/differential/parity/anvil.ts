@@ -41,6 +41,7 @@ export async function compareWithAnvil(
   const cluster = await startCluster({
     client: anvil.webSocket,
     genesisFile,
+    isFromGenesis: true,
     replicas: 1,
     horizon: blocks + 128,
   })

@@ -72,7 +72,6 @@ async function startEarlierRelease(rig: AttachedRig, fork: RemovableFork): Promi
     dir,
     client: `ipc:${rig.socket}`,
     genesisFile: rig.genesisFile,
-    isAttached: true,
     release: await makeReleaseBefore(fork, join(dir, 'release')),
     masters: 2, // calls without rules need a master at all times
     masterOptions: (id) => (id === 'm1' ? fromFirst : []),

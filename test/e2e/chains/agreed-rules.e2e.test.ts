@@ -91,7 +91,6 @@ test(
     const cluster = await startCluster({
       client: client.url,
       genesisFile: net.genesisFile,
-      isAttached: true,
       replicas: 1,
       masterOptions: () => ['--chain', '1337'],
       ...UNCACHED,
@@ -162,7 +161,6 @@ test(
     const cluster = await startCluster({
       client: `ipc:${ipc}`,
       genesisFile,
-      isAttached: true,
       replicas: 1,
       ...UNCACHED,
     })

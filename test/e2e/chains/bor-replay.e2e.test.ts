@@ -114,7 +114,6 @@ async function follow(
   const cluster = await startCluster({
     client: bor.url,
     genesisFile,
-    isAttached: true,
     replicas: 1,
     replicaOptions: [
       '--verify',

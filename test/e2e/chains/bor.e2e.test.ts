@@ -41,7 +41,6 @@ test('a cluster attached to a simulated bor serves fee logs and state syncs, and
   const cluster = await startCluster({
     client: bor.url,
     genesisFile,
-    isAttached: true,
     replicas: 1,
     // The forks from Lisovo on have never run against a real bor.
     masterOptions: () => ['--trust-rules-at', '3'],

@@ -40,7 +40,6 @@ test(
     const cluster = await startCluster({
       client: `ipc:${socket}`,
       genesisFile,
-      isAttached: true,
       replicas: 1,
       masterOptions: () => ['--local-proving=off'],
     })

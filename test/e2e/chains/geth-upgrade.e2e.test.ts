@@ -44,7 +44,6 @@ test(
     const cluster = await startCluster({
       client: `ipc:${node.ipc}`,
       genesisFile: net.genesisFile,
-      isAttached: true,
       replicas: 1,
       replicaOptions: ['--state-sync', '--sync-duty-cycle', '100'],
     })

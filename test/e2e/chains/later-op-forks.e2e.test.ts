@@ -50,7 +50,6 @@ test("Lagoon's and Denim's blocks are served as the node has them", {
   const cluster = await startCluster({
     client: node.url,
     genesisFile: net.genesisFile,
-    isAttached: true,
     replicas: 1,
     replicaOptions: ['--verify', 'strict'],
   })

@@ -37,7 +37,6 @@ test(
     const cluster = await startCluster({
       client: node.http,
       genesisFile: net.genesisFile,
-      isAttached: true,
       replicas: 1,
       release: await makeReleaseBefore('amsterdam', join(net.dir, 'release')),
     })

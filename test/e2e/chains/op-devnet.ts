@@ -146,7 +146,6 @@ export class OpDevnet implements BlockProducer {
     const file = join(this.#dir, 'no-rules.json')
     writeFileSync(file, JSON.stringify({ chainId: DEVNET_CHAIN_ID, noRules: 'the test withholds them' }))
     return {
-      isAttached: true,
       masterOptions: () => ['--chain', file],
       replicaOptions: ['--block-history', 'all'],
     }

@@ -56,7 +56,11 @@ test('clusters follow a real op-geth from Bedrock to Jovian, through deposits, f
     }
     await waitForSync(node, clusters)
   }
-  const whole = await start({ replicaOptions: ['--trie', '--verify', 'strict'], horizon: blocks + 128 })
+  const whole = await start({
+    isFromGenesis: true,
+    replicaOptions: ['--trie', '--verify', 'strict'],
+    horizon: blocks + 128,
+  })
   await compareForks(node, whole.replica)
   t.diagnostic('all forks from Bedrock to Jovian: states, next base fees and traces are equal')
   const unruled = await start({ ...net.withoutRules(), horizon: blocks + 128 })
@@ -66,7 +70,7 @@ test('clusters follow a real op-geth from Bedrock to Jovian, through deposits, f
   t.diagnostic('viem and ethers read the same fees and deposits, and blobs are rejected')
   await growTo(blocks - LATE_BLOCKS)
   const attachedAt = head()
-  const late = await start({ isAttached: true, replicaOptions: ['--block-history', 'all'] })
+  const late = await start({ replicaOptions: ['--block-history', 'all'] })
   await growTo(blocks)
   await compareChains(node, whole.replica, 0, head())
   t.diagnostic(`${head()} blocks with their receipts and logs are equal, and each state root is proven`)

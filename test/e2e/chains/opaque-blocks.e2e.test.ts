@@ -97,7 +97,6 @@ test('responses, subscriptions and filters of a cluster without rules have the f
   const cluster = await startCluster({
     client: proxy.url,
     genesisFile: net.genesisFile,
-    isAttached: true,
     replicas: 1,
   })
   stack.defer(cluster.stop)

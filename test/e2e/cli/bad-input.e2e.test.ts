@@ -296,7 +296,7 @@ test('a cluster rejects bad requests and mismatched chains', needs('anvil'), asy
   const anvil = await Anvil.start(genesisFile, '--block-time', '0.3')
   let cluster: Cluster | undefined
   try {
-    cluster = await startCluster({ client: anvil.webSocket, genesisFile, replicas: 1 })
+    cluster = await startCluster({ client: anvil.webSocket, genesisFile, isFromGenesis: true, replicas: 1 })
     const [replica] = cluster.replicas
     assert.ok(replica)
     for (const url of [cluster.gateway.url, replica.url])

@@ -28,6 +28,7 @@ export interface TokenChain extends AsyncDisposable {
 }
 
 export async function startTokenChain(options: {
+  readonly isFromGenesis?: boolean
   readonly replicas: number
   readonly replicaOptions?: readonly string[]
   readonly gatewayOptions?: readonly string[]

@@ -55,7 +55,7 @@ async function withCluster(run: (url: string, anvil: Anvil) => Promise<void>): P
   const anvil = await Anvil.start(genesisFile, '--block-time', '0.3')
   let cluster: Cluster | undefined
   try {
-    cluster = await startCluster({ client: anvil.webSocket, genesisFile, replicas: 2 })
+    cluster = await startCluster({ client: anvil.webSocket, genesisFile, isFromGenesis: true, replicas: 2 })
     await untilLinked(cluster.gateway.url)
     await run(cluster.gateway.url, anvil)
   } finally {

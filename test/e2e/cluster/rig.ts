@@ -104,7 +104,12 @@ async function openEmbeddedRig(options: RigOptions): Promise<Rig> {
       void rpcCall(anvil.http, 'eth_sendTransaction', [{ from, to, value: '0x7' }]).catch(() => {})
     }, TRAFFIC_EVERY_MS)
     ends.push(() => clearInterval(traffic))
-    const cluster = await startCluster({ ...options, client: anvil.webSocket, genesisFile })
+    const cluster = await startCluster({
+      ...options,
+      client: anvil.webSocket,
+      genesisFile,
+      isFromGenesis: true,
+    })
     ends.push(() => cluster.stop())
     return {
       dir,
@@ -147,6 +152,7 @@ export async function openKafkaRig(options: KafkaRigOptions): Promise<KafkaRig> 
     const cluster = await startCluster({
       ...options,
       genesisFile,
+      isFromGenesis: true, // the tests compare whole stores
       masters,
       replicas,
       client: network.clients.map(({ node }) => node.webSocket),

@@ -53,6 +53,7 @@ test('a cluster survives feed retention and killed masters', {
   const cluster = await startCluster({
     client: anvil.webSocket,
     genesisFile,
+    isFromGenesis: true,
     dir,
     masters: 2,
     replicas: 1,

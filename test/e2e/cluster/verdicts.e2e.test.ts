@@ -71,7 +71,13 @@ test('the dashboard reports that an execution client lies to one of two masters'
   const { nodes, genesisFile } = world.net
   const geth = nodes[0]?.http ?? ''
   const proxy = stack.adopt(await startProxy(geth, LIES['changes a sender']), (one) => one.stop())
-  const cluster = await startCluster({ client: [proxy.url, geth], genesisFile, masters: 2, replicas: 1 })
+  const cluster = await startCluster({
+    client: [proxy.url, geth],
+    genesisFile,
+    isFromGenesis: true,
+    masters: 2,
+    replicas: 1,
+  })
   stack.defer(cluster.stop)
   const page = stack.adopt(await openDashboard(['--gateway', cluster.gateway.url]), (one) => one.close())
   await page.waitForVerdict(/^Healthy$/)

@@ -36,7 +36,12 @@ test('an edge gateway in front of partial replicas', {
   timeout: scaled(600_000),
 }, async (t) => {
   const wallet = new Wallet('shopper')
-  await using chain = await startTokenChain({ replicas: 1, funded: [wallet], replicaOptions: ['--trie'] })
+  await using chain = await startTokenChain({
+    isFromGenesis: true,
+    replicas: 1,
+    funded: [wallet],
+    replicaOptions: ['--trie'],
+  })
   await using running = new AsyncDisposableStack()
   const { dir, feedAddress, gateway: whole } = chain.cluster
   const link = (id: string): string => `unix:${join(dir, `${id}.sock`)}`

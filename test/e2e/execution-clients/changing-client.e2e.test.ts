@@ -50,7 +50,6 @@ test(
     const cluster = await startCluster({
       client: proxy.url,
       genesisFile: net.genesisFile,
-      isAttached: true,
       replicas: 1,
     })
     stack.defer(() => cluster.stop())

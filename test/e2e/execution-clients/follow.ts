@@ -72,7 +72,6 @@ class Run {
       this.#cluster = await startCluster({
         client,
         genesisFile: this.#rig.genesisFile,
-        isAttached: true,
         replicas: 1,
         // A read may be held for as long as this test waits for the head.
         gatewayOptions: ['--request-timeout', `${Math.min(scaled(HEAD_MS), REQUEST_TIMEOUT_MS_MAX)}ms`],

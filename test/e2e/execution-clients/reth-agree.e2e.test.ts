@@ -30,7 +30,6 @@ test(`masters on geth and on ${RETH_OR_STAND_IN} agree on ${BLOCKS} adversarial 
   const cluster = await startCluster({
     client: [network.builder.webSocket, `ipc:${rig.socket}`],
     genesisFile: rig.genesisFile,
-    isAttached: true,
     masters: 2,
     replicas: 1,
     masterOptions: () => ['--master-quorum', '2'],

@@ -48,6 +48,7 @@ test(`a cluster matches geth in every value over ${BLOCKS} edge-case blocks and 
     cluster = await startCluster({
       client: node.webSocket,
       genesisFile: net.genesisFile,
+      isFromGenesis: true,
       replicas: 2,
       horizon: STATE_HISTORY,
       lastReplica: ['--verify', 'strict'],

@@ -30,7 +30,6 @@ test('a gateway beside geth can be compared, checked and drained', OPTIONS, asyn
   const cluster = await startCluster({
     client: `ipc:${rig.socket}`,
     genesisFile: rig.genesisFile,
-    isAttached: true,
     replicas: 1,
     replicaOptions: ['--rpc-threads', '1', '--skip-state-sync'],
     gatewayOptions: ['--drain-delay', `${scaled(3_000)}ms`, '--drain-timeout', '200ms'],

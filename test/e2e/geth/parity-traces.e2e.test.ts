@@ -45,13 +45,13 @@ test('traces of random transactions equal those of anvil', { ...needs('anvil'), 
 test(
   'an attached cluster traces blocks and calls before and after the start of its feed',
   { ...needs('geth'), ...TIMEOUT },
-  () => assertEqualsFullReplica({ isAttached: true }),
+  () => assertEqualsFullReplica({}),
 )
 
 test(
   'a cluster traces blocks and calls beyond its state history',
   { ...needs('geth'), ...FULL_SIZE_ONLY, ...TIMEOUT },
-  () => assertEqualsFullReplica({ linksReplicas: true }, { emptyBlocks: 200 }),
+  () => assertEqualsFullReplica({ isFromGenesis: true, linksReplicas: true }, { emptyBlocks: 200 }),
 )
 
 test("traces on Amsterdam agree with geth's receipts and callTracer", {
@@ -75,7 +75,7 @@ test("traces on Amsterdam agree with geth's receipts and callTracer", {
 test(
   'an attached cluster traces Amsterdam blocks and calls before and after the start of its feed',
   { ...needs('geth'), ...FULL_SIZE_ONLY, ...TIMEOUT },
-  () => assertEqualsFullReplica({ isAttached: true }, { fork: 'amsterdam' }),
+  () => assertEqualsFullReplica({}, { fork: 'amsterdam' }),
 )
 
 test('traces of adversarial blocks and calls equal those of reth', {
@@ -95,7 +95,7 @@ test('traces of adversarial blocks and calls equal those of reth', {
 test(
   'a cluster attached to reth traces as a replica with the whole chain does',
   { ...needs('geth', 'reth-binary'), ...TIMEOUT },
-  () => assertEqualsFullReplica({ isAttached: true }, { hasReth: true }),
+  () => assertEqualsFullReplica({}, { hasReth: true }),
 )
 
 interface ChainOptions {

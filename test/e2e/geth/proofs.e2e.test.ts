@@ -33,6 +33,7 @@ test('proofs within the state history match geth’s, and every block is verifie
     cluster = await startCluster({
       client: node.webSocket,
       genesisFile: net.genesisFile,
+      isFromGenesis: true,
       replicas: 1,
       masterOptions: () => ['--trie'],
       lastReplica: ['--trie', '--proof-level', 'root'],

@@ -54,7 +54,6 @@ test("a cluster adopts its node's settings", { ...needs('geth'), timeout: scaled
   const cluster = await startCluster({
     client: node.webSocket,
     genesisFile: net.genesisFile,
-    isAttached: true,
     replicas: 1,
     replicaOptions: ['--max-logs-per-response', '4', '--max-trace-filter-blocks', '2'],
   })

@@ -114,7 +114,8 @@ test(
   'a cluster from the genesis answers like geth, and reads the file once at a restart',
   OPTIONS,
   async () => {
-    await following({ masterOptions: () => ['--trie'], replicaOptions: ['--trie'] }, async (cluster, net) => {
+    const options = { isFromGenesis: true, masterOptions: () => ['--trie'], replicaOptions: ['--trie'] }
+    await following(options, async (cluster, net) => {
       // A pipe can be read only once, so a second reader would never start.
       const text = readFileSync(net.genesisFile)
       rmSync(net.genesisFile)
@@ -129,7 +130,7 @@ test(
 )
 
 test('an attached cluster answers like geth', { ...OPTIONS, ...FULL_SIZE_ONLY }, async () => {
-  await following({ isAttached: true })
+  await following({})
 })
 
 /** Starts a cluster at block 0, builds the chain, compares the answers, and then runs `more`. */

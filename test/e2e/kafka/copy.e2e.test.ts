@@ -29,7 +29,12 @@ test('a feed can be copied from an embedded host to Kafka and back', {
   const broker = brokers[0] as KafkaBroker
   await broker.start()
   const anvil = await Anvil.start(genesisFile, '--block-time', '0.2')
-  const cluster = await startCluster({ client: anvil.webSocket, genesisFile, replicas: 1 })
+  const cluster = await startCluster({
+    client: anvil.webSocket,
+    genesisFile,
+    isFromGenesis: true,
+    replicas: 1,
+  })
   try {
     const to = `kafka://${broker.address}/moved`
     const chain = ['--chain', String(DEV_CHAIN_ID)]

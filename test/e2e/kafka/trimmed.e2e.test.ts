@@ -30,7 +30,14 @@ test('killed masters rejoin a trimmed Kafka topic from their checkpoints', {
   await broker.start()
   const anvil = await Anvil.start(genesisFile, '--block-time', '0.3')
   const feed = `kafka://${broker.address}/trimmed`
-  const cluster = await startCluster({ client: anvil.webSocket, genesisFile, masters: 2, replicas: 1, feed })
+  const cluster = await startCluster({
+    client: anvil.webSocket,
+    genesisFile,
+    isFromGenesis: true,
+    masters: 2,
+    replicas: 1,
+    feed,
+  })
   const { masters, operators, gateway } = cluster
   const metric = async (index: number, name: string): Promise<number> => {
     const text = await (await fetch(`${operators[index]}/metrics`)).text()

@@ -217,7 +217,6 @@ test('the head moves although a block cannot be executed', needs('geth'), async 
     const cluster = await startCluster({
       client,
       genesisFile: net.genesisFile,
-      isAttached: true,
       replicas: 1,
     })
     await using _ = { [Symbol.asyncDispose]: cluster.stop }

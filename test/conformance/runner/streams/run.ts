@@ -83,6 +83,7 @@ export async function playScenario(dir: string, file: string, subject: Subject):
       cluster = await startCluster({
         client: node.webSocket,
         genesisFile,
+        isFromGenesis: true,
         replicas: 1,
         replicaOptions: ['--trie'],
       })

@@ -45,7 +45,6 @@ test('a cluster beside geth rides out bursts and stalls', needs('geth'), async (
     await startCluster({
       client: `ipc:${proxy.path}`,
       genesisFile: net.genesisFile,
-      isAttached: true,
       masterOptions: () => ['--max-forwarded-calls', String(CAP), '--client-timeout', '1s'],
       ...UNCACHED,
     }),

@@ -22,6 +22,7 @@ test('a block falsified by one of two execution clients is never served', needs(
   const cluster = await startCluster({
     client: [proxy.url, geth],
     genesisFile: net.genesisFile,
+    isFromGenesis: true,
     masters: 2,
     replicas: 1,
     masterOptions: () => ['--master-quorum', '2'],

@@ -34,6 +34,7 @@ test(
     const cluster = await startCluster({
       client: [proxy.url, geth],
       genesisFile: net.genesisFile,
+      isFromGenesis: true,
       masters: 2,
       replicaOptions: ['--rpc-threads', '1'],
       lastReplica: ['--trie'],
