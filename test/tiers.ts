@@ -77,6 +77,7 @@ export const LONG_FILES: readonly string[] = [
   'test/sim/unknown-forks.e2e.test.ts',
   'test/sim/zones.e2e.test.ts',
   // These cost the most for what they add to the tests in CI.
+  'test/conformance/backfill.test.ts',
   'test/e2e/chains/across-forks.e2e.test.ts',
   'test/e2e/chains/agreed-rules.e2e.test.ts',
   'test/e2e/chains/bor-replay.e2e.test.ts',
@@ -137,5 +138,11 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/kafka/recoverable-faults.test.ts',
   'test/e2e/kafka/secured.test.ts',
   'test/e2e/monitoring/prometheus.e2e.test.ts',
+  'test/e2e/monitoring/rules.test.ts',
   'test/e2e/snapshot/attached.e2e.test.ts',
+  'test/e2e/snapshot/commands.e2e.test.ts',
+  'test/e2e/store/catch-up.e2e.test.ts',
+  'test/e2e/store/reader-thread.e2e.test.ts',
+  'test/e2e/store/trie-build.test.ts',
+  'tools/flags.e2e.test.ts',
 ]

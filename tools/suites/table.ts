@@ -1,11 +1,13 @@
 /** The suites of `npm run suites`: everything that CI does not run, or runs only at a reduced size. */
 import { readdirSync } from 'node:fs'
-import { readCosts, secondsOf } from '#tools/test-costs.ts'
+import { readCosts } from '#tools/test-costs.ts'
 import { filesOf } from '#tools/test-tiers.ts'
 import type { Suite } from './run.ts'
 
 /** A rough ratio of a test's duration with `--full` to its recorded one. */
 const FULL_SIZE_FACTOR = 2
+/** For a file without a recorded cost, such as one that runs only with `--full`. */
+const UNRECORDED_SECONDS = 120
 const CHAOS_MINUTES: Readonly<Record<string, number>> = { hosts: 35, soak: 125 }
 
 /** Lists all suites, in the order of their first run. Each test file of the long tier is one, named by its path. */
@@ -17,7 +19,11 @@ export function allSuites(): Suite[] {
     .filter((name) => name !== 'upgrade')
   return [
     ...filesOf('long').map((file) =>
-      suite(file, `test.ts --full ${file}`, (FULL_SIZE_FACTOR * secondsOf([file], costs)) / 60),
+      suite(
+        file,
+        `test.ts --full ${file}`,
+        (FULL_SIZE_FACTOR * (costs.get(file)?.seconds ?? UNRECORDED_SECONDS)) / 60,
+      ),
     ),
     suite('consistency', 'consistency.ts'),
     suite('cycles', 'consistency.ts --cycles 10000'),
