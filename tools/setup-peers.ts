@@ -24,6 +24,8 @@ import {
   OLD_GETH_VERSION,
 } from '#test/support/geth-version.ts'
 
+/** Go then builds the same code in less time. */
+const NO_DEBUG_INFO = ['-gcflags=all=-dwarf=false', '-ldflags=-w']
 const OP_GETH = 'github.com/ethereum-optimism/op-geth v1.101702.3'
 const OP_LIBRARIES = ['@eth-optimism/sdk@3.3.3', 'ethers@5.8.0']
 const ETCD = { module: 'go.etcd.io/etcd/server/v3', version: 'v3.6.7' }
@@ -151,7 +153,7 @@ function setUpGeth(bin: string, version: string): void {
   console.log(`building geth ${version} (about two minutes)`)
   run(
     'go',
-    ['install', `${GETH_PACKAGE}@v${version}`],
+    ['install', ...NO_DEBUG_INFO, `${GETH_PACKAGE}@v${version}`],
     { GOBIN: bin },
     'geth was not built: `go` is not on the PATH. Install Go 1.24 or newer',
   )
@@ -186,7 +188,7 @@ function setUpEtcd(dir: string, program: string): void {
   const lines = ['module peers', 'go 1.24', `require ${ETCD.module} ${ETCD.version}`, `tool ${ETCD.module}`]
   writeFileSync(join(dir, 'go.mod'), `${lines.join('\n')}\n`)
   const missing = 'etcd was not built: `go` is not on the PATH. Install Go 1.24 or newer'
-  run('go', ['build', '-C', dir, '-mod=mod', '-o', program, ETCD.module], {}, missing)
+  run('go', ['build', '-C', dir, ...NO_DEBUG_INFO, '-mod=mod', '-o', program, ETCD.module], {}, missing)
 }
 
 function setUpKubernetes(dir: string): void {

@@ -152,7 +152,7 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
     ['a successor resumes at a lease that had ended', 'this.#lease.heldAt(endedMs)', 'this.#lease.head()'],
   ]),
   ...mutantsOf('gateways', 'gateway/gateway', [
-    ['each gateway serves its own head', 'gatewayGroup ?? createHead(', 'createHead('],
+    ['each gateway serves its own head', 'group ?? createHead(', 'createHead('],
   ]),
   tested('lagging replicas', 'gateway/group/coordinator-term', [
     "a new coordinator does not read the feed's end",
