@@ -248,7 +248,8 @@ test("a node's error about pruned state is not final if an archive node went dow
   archive.respond = () => {
     archive.respond = returning('archive')
     stage.clock.after(500, () => stage.transport.heal('m1:1'))
-    return void stage.transport.cut('m1:1')
+    stage.transport.cut('m1:1')
+    return undefined
   }
   assert.equal((await stage.post(OLD_BALANCE)).json.result, 'archive')
 })
