@@ -3,9 +3,9 @@
 # See docs/get-started/install.md.
 name: drover
 services:
-  drover:
+  drover: &drover
     build: { context: .., dockerfile: Containerfile }
-    command: [run]
+    command: [run, --roles, except-master]
     # The roles listen at the machine's own addresses, and `drover run` finds its entry by them.
     network_mode: host
     # PID 1 cannot kill itself, which Drover does when its shutdown hangs.
@@ -20,5 +20,13 @@ services:
     volumes:
       - /etc/drover:/etc/drover:ro
       - data:/var/lib/drover
+  # Mount the directory of the node's socket here only. The container is idle on a machine without a master.
+  master:
+    <<: *drover
+    command: [run, --roles, master]
+    volumes:
+      - /etc/drover:/etc/drover:ro
+      - master:/var/lib/drover
 volumes:
   data: {}
+  master: {}

@@ -5,6 +5,7 @@ import { join, matchesGlob } from 'node:path'
 import test from 'node:test'
 import { build } from 'esbuild'
 import { parseClusterFile } from '#cli/cluster-file/cluster-file.ts'
+import { ROLES } from '#cli/cluster-file/layout.ts'
 import { loadCommands } from '#cli/shared/command.ts'
 import { registry } from '#cli/commands.ts'
 
@@ -15,24 +16,47 @@ const CLUSTER_FILE = `
 cluster: test
 chain: mainnet
 machines: { node1: { address: 127.0.0.1, roles: [master, replica, gateway, dashboard] } }
-feed: { kafka: [kafka:9092] }
+feed: { embedded: node1, trimSecretFile: trim-secret }
+snapshots: { url: /mnt/snapshots }
 master: { client: ws://127.0.0.1:8546 }
 `
 
 /** Returns the values of a key in a unit and its drop-ins, as systemd reads them for one instance. */
-function valuesOf(key: string, role: string | undefined): string[] {
-  const unit = role === undefined ? 'drover.service' : 'drover@.service'
-  const files = [`systemd/${unit}`, ...globSync(`systemd/drover@${role}.service.d/*`, { cwd: deploy })]
+function valuesOf(key: string, unit: string): string[] {
+  const [, role] = unit.split('@')
+  const files = [
+    `systemd/${unit.replace(/@.*/, '@')}.service`,
+    ...globSync(`systemd/${unit}.service.d/*`, { cwd: deploy }),
+  ]
   const lines = files.flatMap((file) => read(file).match(new RegExp(`(?<=^${key}=).*`, 'gm')) ?? [])
   return lines.map((line) => line.replaceAll('%i', role ?? ''))
 }
 
-test('each systemd unit runs commands and flags that exist, and may write the directories of its roles', () => {
-  const { machines } = parseClusterFile(CLUSTER_FILE, { path: '/etc/drover/drover.yaml', environment: {} })
-  const processes = machines.flatMap((machine) => machine.processes)
-  assert.equal(processes.length, 4)
+const { machines } = parseClusterFile(CLUSTER_FILE, { path: '/etc/drover/drover.yaml', environment: {} })
+const processes = machines.flatMap((machine) => machine.processes)
+
+/** Returns the units that can run a role. */
+function unitsOf(role: string): string[] {
+  const hasInstance = ROLES.some((one) => one === role)
+  return [role === 'master' ? 'drover-master' : 'drover', ...(hasInstance ? [`drover@${role}`] : [])]
+}
+
+test("no other role has the master's user, its directory or the address of its node", () => {
+  assert.match(valuesOf('ExecStart', 'drover').join(), / --roles except-master /)
+  assert.match(valuesOf('ExecStart', 'drover-master').join(), / --roles master /)
   for (const { role, options } of processes)
-    for (const instance of [undefined, role]) {
+    for (const unit of unitsOf(role)) {
+      const isMaster = role === 'master'
+      assert.equal(valuesOf('User', unit).at(-1), isMaster ? 'drover-master' : 'drover', unit)
+      assert.equal(/drover(\/master)?( |$)/.test(valuesOf('StateDirectory', unit).join(' ')), isMaster, unit)
+      assert.equal('client' in options, isMaster, role)
+    }
+})
+
+test('each systemd unit runs commands and flags that exist, and may write the directories of its roles', () => {
+  assert.equal(processes.length, 7)
+  for (const { role, command: started, options } of processes)
+    for (const instance of unitsOf(role)) {
       const lines = valuesOf('Exec(?:Start|Stop)', instance)
       assert.ok(lines.length > 0)
       for (const [, , name, ...args] of lines.map((line) => line.split(' '))) {
@@ -47,7 +71,7 @@ test('each systemd unit runs commands and flags that exist, and may write the di
         assert.ok(
           writable.some((folder) => `${text}/`.startsWith(`/var/lib/${folder}/`)) ||
             !commands.some(
-              (one) => one.name === role && Object.values(one.options).some((spec) => spec.flag === flag),
+              (one) => one.name === started && Object.values(one.options).some((spec) => spec.flag === flag),
             ),
           `${role} cannot write to ${text}`,
         )

@@ -65,7 +65,11 @@ function missingPrerequisites(name: string): string[] {
  * failure.
  */
 function verifyUnits(): void {
-  const names = ['drover', ...['master', 'replica', 'gateway'].map((role) => `drover@${role}`)]
+  const names = [
+    'drover',
+    'drover-master',
+    ...['master', 'replica', 'gateway'].map((role) => `drover@${role}`),
+  ]
   const units = names.map((name) => join(ROOT, 'deploy', 'systemd', `${name}.service`))
   const { status, stderr } = spawnSync('systemd-analyze', ['verify', ...units], { encoding: 'utf8' })
   if (status !== 0 || stderr.includes('drover')) throw new Error(stderr)

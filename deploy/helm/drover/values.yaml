@@ -43,7 +43,8 @@ extraVolumes: []
 extraVolumeMounts: []
 serviceAccountName: ""
 
-# Each role also accepts nodeSelector, tolerations, affinity, topologySpreadConstraints, priorityClassName and podAnnotations.
+# Each role also accepts nodeSelector, tolerations, affinity, topologySpreadConstraints, priorityClassName and podAnnotations,
+# and extraVolumes and extraVolumeMounts of its own. A node's socket or JWT secret belongs in the master's only.
 master:
   count: 2
   resources:

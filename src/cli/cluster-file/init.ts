@@ -108,7 +108,12 @@ export const initCommand = defineCommand({
       file.machines.length === 1
         ? 'Review the file, and start the cluster as a user who can read these files:'
         : `Review the file, and copy ${dirname(path)} to every machine. Then run this on each, as a user who can read these files:`
-    const paragraphs = [`Wrote ${path}, with its schema, secrets and certificates.`, ...file.warnings, next]
+    const paragraphs = [
+      `Wrote ${path}, with its schema, secrets and certificates.`,
+      ...file.warnings,
+      'In production, use the systemd units, under which only the master can reach the node (docs/get-started/install.md#systemd).',
+      next,
+    ]
     process.stdout.write(`${paragraphs.map((one) => wrap(one)).join('\n\n')}\n\n  ${command}\n`)
   },
 })

@@ -113,6 +113,7 @@ export function snapshotOptions(
     ...clusterOptions(topology),
     ...derived(topology, { keep: document.sections['snapshots'] && SECTIONS.snapshots.keep.default }),
     ...pick(optionsIn(document, 'snapshots'), /^(?!interval$)/),
+    ...pick(replica, /^vhosts$/),
     ...(role === 'snapshot'
       ? pick(replica, /^datadir$/)
       : {
@@ -229,9 +230,6 @@ function dashboardDefaults(topology: Topology, host: Host): FileOptions {
       metrics: metrics.join(),
     }),
     ...(isPublic && !written['https-cert'] && cert && key && { 'https-cert': cert, 'https-key': key }),
-    ...(host.name !== undefined &&
-      host.roles.includes('master') &&
-      pick(writtenOptions(topology, host, 'master'), /^client$/)),
   }
 }
 

@@ -35,14 +35,23 @@ export const runCommand = defineCommand({
   description:
     'Starts the roles that the cluster file (default: /etc/drover/drover.yaml) assigns to this machine, and restarts any that exits. The machine is found by its host name or an address, or named with --machine. SIGTERM drains and stops the roles in order. SIGHUP reads the file again, and restarts the roles whose options have changed.',
   examples: ['drover run', 'drover run --config drover.yaml --machine node2'],
-  options: logOptions,
+  options: {
+    roles: {
+      flag: 'roles',
+      type: 'choice',
+      choices: ['all', 'master', 'except-master'],
+      default: 'all',
+      help: "Which of this machine's roles to run, so that only the master needs a user with access to the node",
+    },
+    ...logOptions,
+  },
   async run({ values, origins, cluster }) {
     if (cluster === undefined)
       throw new Fault(
         'options/config-file',
         'drover run needs a cluster file: write one with drover init, or name it with --config',
       )
-    const machine = checkMachine(cluster)
+    const machine = checkMachine(cluster, values.roles)
     const format = values.logFormat === 'auto' ? (isatty(2) ? 'text' : 'json') : values.logFormat
     const log = loggerFor('run', values)
     const args = [
@@ -53,6 +62,9 @@ export const runCommand = defineCommand({
     const scope = openScope('run')
     let signal: NodeJS.Signals = 'SIGINT'
     scope.defer(() => processes.close(signal))
+    // Without a child, nothing else keeps the supervisor running until a reload gives it one.
+    const keepAlive = setInterval(() => {}, STOP_MS)
+    scope.defer(() => clearInterval(keepAlive))
     const start = async () => {
       log.info('starting', { machine: machine.name, roles: machine.processes.map(({ role }) => role) })
       for (const warning of cluster.file.warnings) log.warn('review the cluster file', { reason: warning })
@@ -63,6 +75,7 @@ export const runCommand = defineCommand({
       try {
         const next = checkMachine(
           await openCluster({ path: cluster.file.path, machine: machine.name }, process.env),
+          values.roles,
         )
         log.info('reloaded the cluster file', { restarted: await processes.change(next.processes) })
       } catch (error) {
@@ -80,13 +93,18 @@ export const runCommand = defineCommand({
   },
 })
 
-/** Checks what only this machine can: its variables and files. @throws Fault options/machine, options/config-file */
-export function checkMachine(cluster: ClusterContext): Machine {
+/**
+ * Returns this machine with the processes that `--roles` selects, after checking their variables and files.
+ *
+ * @throws Fault options/machine, options/config-file
+ */
+export function checkMachine(cluster: ClusterContext, roles = 'all'): Machine {
   const machine = requireMachine(cluster)
+  const processes = machine.processes.filter(
+    ({ role }) => roles === 'all' || (role === 'master') === (roles === 'master'),
+  )
   const mistakes = new Set<string>()
-  for (const [flag, { text, source, unset }] of machine.processes.flatMap(({ options }) =>
-    Object.entries(options),
-  )) {
+  for (const [flag, { text, source, unset }] of processes.flatMap(({ options }) => Object.entries(options))) {
     if (process.env[environmentName(flag)] !== undefined) continue
     try {
       if (unset !== undefined) mistakes.add(`${source}: the variable ${unset} is not set`)
@@ -101,7 +119,7 @@ export function checkMachine(cluster: ClusterContext): Machine {
     }
   }
   if (mistakes.size > 0) throw mistakesFault([...mistakes])
-  return machine
+  return { ...machine, processes }
 }
 
 interface Running {

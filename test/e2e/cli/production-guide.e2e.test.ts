@@ -23,7 +23,12 @@ import { waitFor } from '#test/support/wait.ts'
 
 const WAIT_MS = 120_000
 const GUIDE = new DocsPage('production/three-machines.md')
-const [INIT = '', COPY = '', DOCTOR = '', RUN = '', STATUS = ''] = GUIDE.steps.map(({ command }) => command)
+const [INIT = '', COPY = '', DOCTOR = '', , STATUS = ''] = GUIDE.steps.map(({ command }) => command)
+/** The hosts have no systemd, so they run the commands of its units directly. */
+const UNIT_COMMANDS = ['drover', 'drover-master'].map((name) => {
+  const unit = readFileSync(new URL(`../../../deploy/systemd/${name}.service`, import.meta.url), 'utf8')
+  return /^ExecStart=(.*)/m.exec(unit)?.[1] ?? assert.fail(`${name} has no command`)
+})
 const [WRITTEN = '', MAPPED_ENTRY = ''] = GUIDE.blocksOf('yaml')
 const withMappedEntry = (text: string): string => text.replace(/^ {2}node3: .*\n/m, MAPPED_ENTRY)
 const MAPPED_PORTS = Object.fromEntries(
@@ -35,8 +40,11 @@ test('the production guide needs a file of at most 40 lines, four commands and a
   assert.ok(withMappedEntry(WRITTEN).trimEnd().split('\n').length <= 40)
   const lines = GUIDE.blocksOf('sh').flatMap((text) => text.replaceAll('\\\n', '').trim().split('\n'))
   assert.deepEqual(
-    lines.map((line) => /^drover (\w+)[^;&|]*$/.exec(line)?.[1] ?? /scp/.exec(line)?.[0]),
-    ['init', 'scp', 'doctor', 'run', 'status'],
+    lines.map(
+      (line) =>
+        /^drover (\w+)[^;&|]*$/.exec(line)?.[1] ?? /scp|^systemctl(?= enable --now drover$)/.exec(line)?.[0],
+    ),
+    ['init', 'scp', 'doctor', 'systemctl', 'status'],
   )
 })
 
@@ -94,7 +102,9 @@ test('the production guide starts three machines, one behind mapped ports, on th
   }
 
   const logOf = ({ dir }: Host): string => join(dir, 'drover.log')
-  for (const host of machines) host.spawn(['sh', '-c', `exec ${RUN}`], { env, log: logOf(host) })
+  for (const host of machines)
+    for (const command of UNIT_COMMANDS)
+      host.spawn(['sh', '-c', `exec ${command}`], { env, log: logOf(host) })
   let lastStatus: string | undefined = ''
   stack.defer(() => {
     if (lastStatus === undefined) return

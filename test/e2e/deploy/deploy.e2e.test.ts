@@ -21,11 +21,13 @@ const WAIT_MS = 180_000
 const CHART = join(ROOT, 'deploy', 'helm', 'drover')
 const ROLE = 'app.kubernetes.io/component'
 
-test('Compose accepts its file, and runs drover run', needs('kubernetes'), () => {
+test('Compose accepts its file, and runs the master in a container of its own', needs('kubernetes'), () => {
   const args = ['-f', join(ROOT, 'deploy', 'compose.yaml'), 'config', '--format', 'json']
   const { stdout, stderr } = spawnSync(join(KUBERNETES, 'bin', 'docker-compose'), args, { encoding: 'utf8' })
   assert.equal(stderr, '')
-  assert.deepEqual(JSON.parse(stdout).services.drover.command, ['run'])
+  const { drover, master } = JSON.parse(stdout).services
+  assert.deepEqual(drover.command, ['run', '--roles', 'except-master'])
+  assert.deepEqual(master.command, ['run', '--roles', 'master'])
 })
 
 test('the Helm chart', needs('kubernetes', 'etcd', 'kafka', 'anvil'), async (t) => {
@@ -79,7 +81,12 @@ test('the Helm chart', needs('kubernetes', 'etcd', 'kafka', 'anvil'), async (t) 
       envFrom: [{ secretRef: { name: 's3' } }],
       extraVolumes: [{ name: 'keys', secret: { secretName: 'keys' } }],
       extraVolumeMounts: [{ name: 'keys', mountPath: '/etc/keys' }],
-      master: { nodeSelector: { disk: 'nvme' }, podAnnotations: { team: 'rpc' } },
+      master: {
+        nodeSelector: { disk: 'nvme' },
+        podAnnotations: { team: 'rpc' },
+        extraVolumes: [{ name: 'node', persistentVolumeClaim: { claimName: 'geth' } }],
+        extraVolumeMounts: [{ name: 'node', mountPath: '/run/geth' }],
+      },
       replica: { autoscaling: { enabled: true }, persistence: { storageClass: 'nvme' } },
       networkPolicy: { callers: peers },
       serviceMonitor: { enabled: true, labels: { release: 'prometheus' } },
@@ -97,6 +104,8 @@ test('the Helm chart', needs('kubernetes', 'etcd', 'kafka', 'anvil'), async (t) 
       pods.flatMap(({ spec }) => spec.containers.map((one) => [one.name, one] as const)),
     )
     assert.deepEqual([...containers.keys()].sort(), ['gateway', 'master', 'replica', 'retain', 'snapshot'])
+    for (const [name, container] of containers)
+      assert.equal(JSON.stringify(container).includes('/run/geth'), name === 'master', name)
     for (const { resources } of containers.values())
       assert.ok(resources.requests?.cpu && resources.requests.memory)
     for (const name of ['snapshot', 'retain']) {

@@ -77,7 +77,7 @@ gateway: { internal: 8610, metrics: 8611 }
 {{- mergeOverwrite $config $own | toYaml }}
 {{- end }}
 
-{{/* The fields that all containers share. Takes the root context. */}}
+{{/* The fields that all containers share, ending with the list of mounts. Takes the root context. */}}
 {{- define "drover.container" -}}
 image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion | toString) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
@@ -180,7 +180,7 @@ spec:
         {{- if not .values.persistence }}
         - { name: data, emptyDir: {} }
         {{- end }}
-        {{- with .root.Values.extraVolumes }}
+        {{- with concat (.root.Values.extraVolumes | default list) (.values.extraVolumes | default list) }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
   {{- with .values.persistence }}
@@ -200,6 +200,9 @@ spec:
 - name: {{ .role }}
   args: [{{ .role }}, "--id=$(POD_NAME)", "--advertise=$(POD_IP)"]
   {{- include "drover.container" .root | nindent 2 }}
+    {{- with .values.extraVolumeMounts }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
   ports:
     - { name: internal, containerPort: {{ int .ports.internal }} }
     - { name: metrics, containerPort: {{ int .ports.metrics }} }
