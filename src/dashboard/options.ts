@@ -1,4 +1,5 @@
 /** Options of `drover dashboard` and `drover status --watch`. */
+import { vhostOptions } from '#io/net/ports.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
 /** The cluster to follow. */
@@ -60,6 +61,7 @@ export const dashboardOptions = {
     help: 'Listen port; 0 picks a free port',
   },
   ...clusterOptions,
+  ...vhostOptions,
 } as const satisfies OptionTable
 
 export type DashboardOptions = OptionValues<typeof dashboardOptions>

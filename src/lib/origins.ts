@@ -34,6 +34,8 @@ export function isOriginPattern(text: string): boolean {
   return host !== undefined && !isSocket && host.split('*').length <= 2 && !(Number(port) > 65_535)
 }
 
+export type AllowedOrigins = Pick<OriginList, 'allowsAll' | 'allows'>
+
 /** Matches `Origin` headers against a list of patterns. */
 export class OriginList {
   readonly allowsAll: boolean

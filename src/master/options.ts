@@ -1,4 +1,5 @@
 /** Options of `drover master`. */
+import { vhostOptions } from '#io/net/ports.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
 /** The longest interval between heartbeats. A master sends two per block time if that is more often. */
@@ -176,6 +177,7 @@ export const masterOptions = {
     group: 'HTTP',
     help: 'Port for /live, /ready, /metrics, /maintenance and /fence; 0 picks a free port',
   },
+  ...vhostOptions,
 } as const satisfies OptionTable
 
 /** The options with `id` resolved. */

@@ -1,13 +1,8 @@
-/**
- * Cross-origin resource sharing (CORS) for the JSON-RPC ports (docs/operations/security.md#browsers-and-origins). As in geth, an
- * HTTP request from another origin is served without CORS headers, and a WebSocket from one is rejected, because
- * browsers apply no CORS to WebSockets.
- */
-import { type CorsHeaders, type HttpHandler, type HttpResponse, offersUpgrade } from '#io/net/http.ts'
+/** Cross-origin resource sharing (CORS) for a gateway's public port (docs/operations/security.md#browsers-and-origins). */
+import type { CorsHeaders, HttpResponse } from '#io/net/http.ts'
 import { Fault } from '#lib/fault.ts'
 import type { OptionTable } from '#lib/options.ts'
-import { isOriginPattern, ORIGIN_FORMS, OriginList } from '#lib/origins.ts'
-import { text } from './http.ts'
+import { type AllowedOrigins, isOriginPattern, ORIGIN_FORMS, OriginList } from '#lib/origins.ts'
 
 const EXPOSED_HEADERS =
   'X-Block-Number, X-Block-Hash, X-Verified-Number, X-Session, X-Consistency, X-Drover-Forwarded, X-Drover-Condition, X-Drover-Explain, X-Request-Id, Retry-After'
@@ -16,14 +11,12 @@ export const corsOptions = {
   corsOrigins: {
     flag: 'cors-origins',
     type: 'list',
-    default: '*',
+    default: '',
     value: 'origin,...',
     group: 'JSON-RPC',
-    help: 'Origins of the web pages that may use HTTP and WebSockets, as in https://*.example.com. An empty list allows none',
+    help: 'Origins of the web pages that may use the public port, as in https://*.example.com, or * for all (default: none)',
   },
 } as const satisfies OptionTable
-
-export type AllowedOrigins = Pick<OriginList, 'allowsAll' | 'allows'>
 
 /**
  * Parses `--cors-origins`.
@@ -57,19 +50,5 @@ export function createCorsHeaders(origins: AllowedOrigins): CorsHeaders {
     if (!origins.allowsAll) all['vary'] = given['vary'] === undefined ? 'Origin' : `${given['vary']}, Origin`
     last = { given, allowed, all }
     return all
-  }
-}
-
-/** Wraps a handler so that it rejects WebSockets from other origins. One without an `Origin` is admitted. */
-export function checkSocketOrigins<Result>(
-  inner: HttpHandler<Result>,
-  origins: AllowedOrigins,
-): HttpHandler<Result | HttpResponse> {
-  if (origins.allowsAll) return inner
-  return (request) => {
-    const { origin } = request.headers
-    return origin !== undefined && offersUpgrade(request, 'websocket') && !origins.allows(origin)
-      ? text(403, 'origin not allowed: the operator can add it to --cors-origins')
-      : inner(request)
   }
 }

@@ -73,7 +73,7 @@ function batchOf(n: number): Buffer {
     puts: Array.from({ length: 16 }, (_, k) => ({ key: `${n}/${i}/${k}`, value: 'value' })),
   }))
   const body = JSON.stringify({ commands })
-  return Buffer.from(`POST /run HTTP/1.1\r\nhost: control\r\ncontent-length: ${body.length}\r\n\r\n${body}`)
+  return Buffer.from(`POST /run HTTP/1.1\r\nhost: localhost\r\ncontent-length: ${body.length}\r\n\r\n${body}`)
 }
 
 async function offer(

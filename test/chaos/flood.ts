@@ -41,7 +41,7 @@ export function startFlood(options: {
   const counts: FloodCounts = { offered: 0, answered: 0, timedOut: 0, served: new Set(), lost: 0, wrong: [] }
   const state = { running: true }
   const { body } = options
-  const bytes = `POST / HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`
+  const bytes = `POST / HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`
   const tasks = Array.from({ length: options.clients * options.connectionsEach }, (_, i) =>
     requestLoop(options.port, `127.0.1.${1 + (i % options.clients)}`, bytes, counts, state),
   )

@@ -62,7 +62,7 @@ export async function openRaw(port: number, localAddress = '127.0.0.1'): Promise
 function writePost(socket: Socket, body: Uint8Array, contentType: string): void {
   socket.cork()
   socket.write(
-    `POST / HTTP/1.1\r\nHost: x\r\nContent-Type: ${contentType}\r\nContent-Length: ${body.length}\r\n\r\n`,
+    `POST / HTTP/1.1\r\nHost: localhost\r\nContent-Type: ${contentType}\r\nContent-Length: ${body.length}\r\n\r\n`,
   )
   socket.write(body)
   socket.uncork()
@@ -136,11 +136,11 @@ function bodyAt(bytes: Buffer, from: number, head: string): { parts: Buffer[]; e
 }
 
 const HEADS: readonly string[] = [
-  'POST / HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nContent-Length: 5\r\n\r\n[1,2]',
-  'POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n5\r\n[1,2]\r\n0\r\n\r\n',
-  'GET /ready HTTP/1.1\r\nHost: x\r\nX-Min-Block: 1\r\nConnection: keep-alive\r\n\r\n',
+  'POST / HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 5\r\n\r\n[1,2]',
+  'POST / HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n5\r\n[1,2]\r\n0\r\n\r\n',
+  'GET /ready HTTP/1.1\r\nHost: localhost\r\nX-Min-Block: 1\r\nConnection: keep-alive\r\n\r\n',
   'OPTIONS * HTTP/1.0\r\nAccept: */*\r\n\r\n',
-  `GET /${'a'.repeat(3_000)} HTTP/1.1\r\nHost: x\r\nCookie: ${'b'.repeat(70_000)}\r\n\r\n`,
+  `GET /${'a'.repeat(3_000)} HTTP/1.1\r\nHost: localhost\r\nCookie: ${'b'.repeat(70_000)}\r\n\r\n`,
 ]
 const STRANGE_BYTES = [0, 9, 10, 13, 32, 58, 59, 127, 128, 255]
 /** Time to wait for a response. A mutated head may be incomplete, and then the server waits for the rest. */

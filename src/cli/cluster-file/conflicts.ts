@@ -135,7 +135,6 @@ function checksOf({ role, options }: Process): Record<string, () => unknown> {
       'state-sync-enode': () => values.stateSyncEnodes.map(parseEnode),
       'block-history': () => parseBackfillBlocks(values),
       'trusted-proxies': () => checkProxies(values),
-      'cors-origins': () => parseCorsOrigins(values),
     }
   }
   if (role !== 'gateway') return {}

@@ -75,6 +75,7 @@ export const dashboardCommand = defineCommand({
           host: values.host,
           port: values.port,
           certificate,
+          origins: 'same-origin',
           bodyBytesMax: REQUEST_BYTES_MAX,
         },
         handler,

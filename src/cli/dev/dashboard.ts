@@ -19,14 +19,14 @@ const REORG_DEPTH = 3
  * @throws Fault net/port-in-use
  */
 export function startDevDashboard(
-  preferredPort: number,
+  { dashboardPort, vhosts }: { readonly dashboardPort: number; readonly vhosts: readonly string[] },
   roles: StartedRoles,
   { start }: Starter,
 ): Promise<{ readonly url: string; readonly child: Child }> {
   const metrics = [...roles.masters, ...roles.replicas, ...roles.gateways].map(
     ({ id, url }) => `${id}=${url}`,
   )
-  return listenOnFreePort(preferredPort, '--dashboard-port', async (port) => {
+  return listenOnFreePort(dashboardPort, '--dashboard-port', async (port) => {
     const child = start(
       ...([
         'dashboard',
@@ -37,6 +37,7 @@ export function startDevDashboard(
         `http://127.0.0.1:${roles.port}`,
       ] as const),
       ...['--feed', roles.feed, '--join', roles.feed, '--metrics', metrics.join(',')],
+      `--vhosts=${vhosts.join()}`,
     )
     await child.ready
     return { url: `http://127.0.0.1:${port}`, child }

@@ -46,11 +46,12 @@ import { parseBackfillBlocks, backfillOptions } from '#replica/sync/backfill/opt
 import { defineCommand } from '#cli/shared/command.ts'
 import { fetchStatus } from '#cli/dashboard/status.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
+import { vhostOptions } from '#io/net/ports.ts'
 import { corsOptions, parseCorsOrigins } from '#rpc/cors.ts'
 import { rpcSettingsOptions } from '#rpc/settings.ts'
 
 const { bodyBytesMax, requestTimeMaxMs } = gatewayOptions
-const gatewaySettings = { bodyBytesMax, requestTimeMaxMs, ...corsOptions }
+const gatewaySettings = { bodyBytesMax, requestTimeMaxMs, ...corsOptions, ...vhostOptions }
 
 const options = {
   port: {
@@ -312,7 +313,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
       ...['--min-free-disk', `${values.freeDiskBytesMin}`],
     ],
     replicaArgs: [
-      ...argsOf({ ...rpcSettingsOptions, ...corsOptions, bodyBytesMax, requestTimeMaxMs }, values),
+      ...argsOf({ ...rpcSettingsOptions, bodyBytesMax, requestTimeMaxMs }, values),
       `--state-history=${formatValue(options.horizon, values.horizon)}`,
     ],
     gatewayArgs: [
@@ -333,7 +334,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
   const gateways = roles.gateways.map(({ url }) => url)
   const holder = DEV_ACCOUNTS[anvil === undefined ? 0 : 1]
   const example = `curl -s ${rpc} -H 'content-type: application/json' -d '{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":["${holder}","latest"]}'`
-  const starting = startDevDashboard(values.dashboardPort, roles, starter)
+  const starting = startDevDashboard(values, roles, starter)
   await step('dashboard', [starting])
   const dashboard = await starting
   const served = await Promise.all(

@@ -10,6 +10,7 @@ import { gatewayOptions } from '#gateway/options.ts'
 import { listenOptions } from '#net/options.ts'
 import { gossipOptions } from '#gossip/options.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
+import { vhostOptions } from '#io/net/ports.ts'
 import { corsOptions } from '#rpc/cors.ts'
 
 /** Options of the public and admin ports: API keys, HTTPS, the audit log and health checks. */
@@ -105,6 +106,7 @@ export const commandOptions = {
   ...routeOptions,
   ...edgeOptions,
   ...corsOptions,
+  ...vhostOptions,
   ...traceOptions,
   ...secretOptions,
   ...tlsOptions,

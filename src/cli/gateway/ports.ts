@@ -11,7 +11,7 @@ import { parseCosts } from '#gateway/rate-limit/costs.ts'
 import { GroupLimits } from '#gateway/rate-limit/group-limits.ts'
 import { Guard } from '#gateway/auth/guard.ts'
 import type { Gateway } from '#gateway/gateway.ts'
-import { checkSocketOrigins, createCorsHeaders, parseCorsOrigins } from '#rpc/cors.ts'
+import { parseCorsOrigins } from '#rpc/cors.ts'
 import { json } from '#rpc/http.ts'
 import { type Access, openAccess } from './access.ts'
 import type { GatewayValues } from './options.ts'
@@ -32,7 +32,6 @@ export async function openPorts(
 ): Promise<{ urls: Record<string, string>; listeners: readonly HttpListener[] }> {
   const { bodyBytesMax, messageBytesMax, adminHost, adminPort } = values
   const access = runtime.access ?? (await openAccess(values, gateway, runtime))
-  const origins = parseCorsOrigins(values)
   const guard = createGuard(values, access, { ...runtime, gateway })
   const sockets = createWebSocketServer({ messageBytesMax, sender: loadAddon() })
   const rpc = withSockets(gateway.handle, gateway.sockets, sockets, (...opened) => guard.socket(...opened))
@@ -52,8 +51,8 @@ export async function openPorts(
   })
   const listenOptions = { kind: 'gateway', host: values.host, port: values.port, certificate } as const
   listener = await runtime.listen(
-    { ...common, ...listenOptions, gate: guard.gate(gateway.gate), cors: createCorsHeaders(guard.origins) },
-    guard.handler(checkSocketOrigins(handle, guard.origins)),
+    { ...common, ...listenOptions, gate: guard.gate(gateway.gate), origins: guard.origins },
+    guard.handler(handle),
   )
   const http = urlOf(listener, certificate === undefined ? 'http' : 'https')
   if (adminPort === undefined) return { urls: { http }, listeners: [listener] }
@@ -62,8 +61,8 @@ export async function openPorts(
       ? access.usage().then((usage) => json(200, JSON.stringify(usage)))
       : handle(request)
   const admin = await runtime.listen(
-    { ...common, kind: 'gateway-admin', host: adminHost, port: adminPort, cors: createCorsHeaders(origins) },
-    checkSocketOrigins(handleAdmin, origins),
+    { ...common, kind: 'gateway-admin', host: adminHost, port: adminPort },
+    handleAdmin,
   )
   return { urls: { http, admin: urlOf(admin) }, listeners: [listener, admin] }
 }

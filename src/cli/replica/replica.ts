@@ -39,7 +39,6 @@ import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { syncLimits } from '#replica/sync/limits.ts'
 import { parseBackfillBlocks, type BackfillOptions, backfillOptions } from '#replica/sync/backfill/options.ts'
 import type { Part } from '#chain/part.ts'
-import { parseCorsOrigins } from '#rpc/cors.ts'
 import { type ReplicaOptions, replicaOptions } from '#replica/rpc/options.ts'
 import { type StateSyncOptions, stateSyncOptions } from '#replica/state-sync/options.ts'
 import { gossipLimits } from '#gossip/limits.ts'
@@ -111,7 +110,6 @@ export const replicaCommand = defineCommand({
     const values = { ...given, id: await resolveId('replica', given) }
     checkServeMode(values)
     const sharedStatus = new SharedArrayBuffer(SHARED_STATUS_BYTES)
-    parseCorsOrigins(values)
     const runtime = createRuntime(values.id, values)
     const { log, scope } = runtime
     const join = prepareJoin(values, runtime)

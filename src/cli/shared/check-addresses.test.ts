@@ -35,7 +35,7 @@ async function listen(kind: PortKind, host: string, port: number): Promise<strin
   const service = SERVICES.find((each) => PORT_OF[each] === kind)
   if (service === undefined) {
     const options = { kind, link: '10.0.0.1:8556', host, port, bodyBytesMax: 0 }
-    const listener = await httpServerFor().listen(options, () => assert.fail('a probe reached the handler'))
+    const listener = await httpServerFor({}).listen(options, () => assert.fail('a probe reached the handler'))
     closers.push(() => listener.close({ graceMs: 0 }))
     return `${host}:${listener.port}`
   }

@@ -5,6 +5,7 @@ import { openFilesMax } from '#io/node/process/usage.ts'
 import { compressResponses } from '#io/net/content-coding.ts'
 import type { HttpServer } from '#io/net/http.ts'
 import { type ConnectionSource, createOwnHttpServer } from '#io/node/http/own-server.ts'
+import { protectListener } from './cross-origin.ts'
 
 /**
  * Maximum number of responses being compressed at once, four of them in parallel. Further ones are sent
@@ -15,17 +16,19 @@ const COMPRESSIONS_MAX = 32
 const COMPRESSION_BYTES_MIN = 16_384
 
 export interface HttpSettings {
+  readonly vhosts?: readonly string[]
   /** Overrides the default connection limit, for a role that must hold fewer. */
   readonly httpConnectionsMax?: number
   /** Set in one of several processes that serve a port together, and divide its connection limits. */
   readonly httpWorker?: { readonly count: number; readonly source: ConnectionSource }
 }
 
-/** Creates an HTTP server that compresses large responses for callers that accept it. */
+/** Creates an HTTP server that checks `Host` and `Origin`, and compresses large responses. */
 export function httpServerFor({
   httpConnectionsMax = httpLimits.connectionsMax.value,
   httpWorker,
-}: HttpSettings = {}): HttpServer {
+  vhosts = [],
+}: HttpSettings): HttpServer {
   const shareOf = (limit: number): number => Math.ceil(limit / (httpWorker?.count ?? 1))
   // Keep some file descriptors free. Without them, the OS drops new connections and no link to a member can
   // be opened.
@@ -43,5 +46,8 @@ export function httpServerFor({
     bytesMin: COMPRESSION_BYTES_MIN,
     concurrencyMax: COMPRESSIONS_MAX,
   }
-  return { listen: (options, handler) => server.listen(options, compressResponses(handler, compression)) }
+  return {
+    listen: async (options, handler) =>
+      server.listen(await protectListener(options, vhosts), compressResponses(handler, compression)),
+  }
 }

@@ -118,7 +118,7 @@ test('an oversized list and a watch that is too far behind are rejected', async 
   })
 })
 
-test('HTTP rejects a wrong token, an Origin header and overload, and a data directory rejects another id', async (t) => {
+test('HTTP rejects a wrong token and overload, and a data directory rejects another id', async (t) => {
   const { cluster, incarnation, newDisk } = await running(t)
   const deps = {
     ...newDisk(),
@@ -135,7 +135,7 @@ test('HTTP rejects a wrong token, an Origin header and overload, and a data dire
     remote: '',
     headers: { authorization: 'Bearer word', 'content-length': '1000000', ...headers },
   })
-  for (const headers of [{ authorization: 'Bearer ward' }, { authorization: undefined }, { origin: 'null' }])
+  for (const headers of [{ authorization: 'Bearer ward' }, { authorization: undefined }])
     assert.equal((gate.enter(head(headers)) as HttpResponse).status, 401)
   assert.equal(Array.from({ length: 20 }, () => gate.enter(head()) as HttpResponse).at(-1)?.status, 503)
   gate.left(head())

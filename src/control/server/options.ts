@@ -1,4 +1,5 @@
 /** Options of a member of the control store, in `drover control serve` or embedded in a gateway. */
+import { vhostOptions } from '#io/net/ports.ts'
 import type { OptionTable } from '#lib/options.ts'
 
 /** An embedded member draws its id, and finds the other members through `--control`. */
@@ -42,6 +43,7 @@ export const embeddedMemberOptions = {
     help: 'Maximum total size of keys and values, counting 125 bytes of overhead per key',
     over: 'writes that add data are rejected (`control/full`)',
   },
+  ...vhostOptions,
 } as const satisfies OptionTable
 
 export const memberOptions = {

@@ -80,16 +80,6 @@ test('/stream rejects connections beyond the limit', async () => {
   assert.equal((await page.request({ target: '/stream' })).status, 503)
 })
 
-test('the handler rejects a foreign Host header, which prevents DNS rebinding', async () => {
-  const page = pageOf()
-  const statuses = await Promise.all(
-    [HOST, 'localhost:8700', '[::1]:8700', 'evil.example', '127.0.0.1.evil.example', undefined].map(
-      async (host) => (await page.request({ headers: { host } })).status,
-    ),
-  )
-  assert.deepEqual(statuses, [200, 200, 200, 403, 403, 403])
-})
-
 const KILL = '{"kind":"stop","id":"r2"}'
 const OWN = { host: HOST, origin: `http://${HOST}`, 'content-type': 'application/json' }
 

@@ -1,9 +1,6 @@
 /**
  * The dashboard's HTTP endpoints: its static files, the status document (`/status.json`), a stream of that
  * document (`/stream`), and commands for a dev cluster (`/commands`).
- *
- * Without a login, requests must have a loopback `Host` header. This prevents DNS rebinding, in which another
- * site reads the dashboard through a name that it points at this machine.
  */
 import { messageOf } from '#lib/fault.ts'
 import type { HttpHandler, HttpRequest, HttpResponse } from '#io/net/http.ts'
@@ -28,11 +25,9 @@ export interface PageDeps {
   readonly login: Login | undefined
 }
 
-const LOOPBACK_HOST = /^(127\.0\.0\.1|localhost|\[::1\])(:\d+)?$/
-
 export function createPageHandler(deps: PageDeps): HttpHandler {
   return (request) => {
-    const rejection = deps.login === undefined ? rejectForeignHost(request) : deps.login(request)
+    const rejection = deps.login?.(request)
     if (rejection !== undefined) return { ...rejection, headers: { ...HEADERS, ...rejection.headers } }
     const path = request.target.split('?')[0] ?? ''
     const dev = deps.dev()
@@ -48,11 +43,6 @@ export function createPageHandler(deps: PageDeps): HttpHandler {
       ? text(503, 'too many dashboard pages are open')
       : respond(200, 'text/event-stream', body)
   }
-}
-
-function rejectForeignHost({ headers }: HttpRequest): HttpResponse | undefined {
-  if (LOOPBACK_HOST.test(headers['host'] ?? '')) return undefined
-  return text(403, 'the dashboard accepts only loopback hosts: a reverse proxy must send Host: 127.0.0.1')
 }
 
 async function handleCommand(request: HttpRequest, dev: DevControl): Promise<HttpResponse> {

@@ -6,6 +6,7 @@ import { assert } from '#lib/assert.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
 import { concatBytes, joinParts, type ByteParts, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
+import type { AllowedOrigins } from '#lib/origins.ts'
 import type { SocketOwner, UpgradedSocket } from './upgraded-socket.ts'
 import type { PortIdentity } from './ports.ts'
 
@@ -24,6 +25,8 @@ export interface HttpServer {
       /** Serves HTTPS. */
       readonly certificate?: ServerCertificate | undefined
       readonly gate?: HttpGate
+      /** The web pages that may use the port; by default, none. `httpServerFor` enforces it, and derives `cors`. */
+      readonly origins?: AllowedOrigins | 'same-origin'
       readonly cors?: CorsHeaders
       /**
        * Called when a response stream fails or the owner of an upgraded connection throws. For logs and

@@ -4,6 +4,7 @@
  * Every port responds to a malformed HTTP request with status 400 and a header that names its kind, even if it does not
  * serve HTTP. That lets a command report an address that points at the wrong port (cli/shared/check-addresses.ts).
  */
+import type { OptionTable } from '#lib/options.ts'
 
 export const PORTS = {
   feed: { name: "a feed host's internal port", flags: ['listen'] },
@@ -22,6 +23,18 @@ export const PORTS = {
 } as const
 
 export type PortKind = keyof typeof PORTS
+
+/** Options of every command that serves HTTP. */
+export const vhostOptions = {
+  vhosts: {
+    flag: 'vhosts',
+    type: 'list',
+    default: '',
+    value: 'name,...',
+    group: 'Security',
+    help: 'Host names that an HTTP port on loopback accepts besides localhost, as from a reverse proxy, or * for all',
+  },
+} as const satisfies OptionTable
 
 export const PORT_KIND_HEADER = 'x-drover-port'
 /** Accompanies the kind on a replica's or master's HTTP port, which is easily mistaken for its internal port. */

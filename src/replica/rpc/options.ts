@@ -2,7 +2,7 @@
 import { PARTS } from '#chain/part.ts'
 import { memoryOptions } from '#io/memory-guard.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
-import { corsOptions } from '#rpc/cors.ts'
+import { vhostOptions } from '#io/net/ports.ts'
 import { gateOptions } from '#rpc/gate.ts'
 import { rpcSettingsOptions } from '#rpc/settings.ts'
 
@@ -149,7 +149,7 @@ export const replicaOptions = {
     help: "Size of each RPC thread's cache of encoded blocks and receipts; 0 disables it",
     over: 'the least recently used entries are evicted',
   },
-  ...corsOptions,
+  ...vhostOptions,
   ...gateOptions,
   ...memoryOptions,
 } as const satisfies OptionTable

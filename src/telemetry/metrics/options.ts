@@ -1,4 +1,5 @@
 /** Options of a process that has no other HTTP port for its metrics. */
+import { vhostOptions } from '#io/net/ports.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
 export const metricsOptions = {
@@ -19,6 +20,7 @@ export const metricsOptions = {
     group: 'Telemetry',
     help: 'Port for /live and /metrics; 0 picks a free port (default: disabled)',
   },
+  ...vhostOptions,
 } as const satisfies OptionTable
 
 export type MetricsOptions = OptionValues<typeof metricsOptions>

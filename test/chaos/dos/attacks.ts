@@ -16,7 +16,7 @@ const ADDRESSES = 16
 const CHUNK_BYTES = 32_768
 
 export function postHead(key: string, bodyBytes: number, more = ''): string {
-  return `POST /${key} HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\n${more}Content-Length: ${bodyBytes}\r\n\r\n`
+  return `POST /${key} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n${more}Content-Length: ${bodyBytes}\r\n\r\n`
 }
 
 export class Attacker {
@@ -75,7 +75,7 @@ export const ATTACKS: Record<
   'slow loris': {
     run: (attacker) =>
       attacker.open({ perSecond: 1_000, openMax: 2_000 }, (socket) => {
-        socket.write('POST / HTTP/1.1\r\nHost: x\r\nX-Slow: ')
+        socket.write('POST / HTTP/1.1\r\nHost: localhost\r\nX-Slow: ')
         const drip = setInterval(() => socket.write('x'), 1_000)
         socket.on('close', () => clearInterval(drip))
       }),
@@ -83,7 +83,7 @@ export const ATTACKS: Record<
   'giant heads': {
     expectedStatus: '431',
     run(attacker) {
-      const head = Buffer.from(`POST / HTTP/1.1\r\nHost: x\r\nX-Giant: ${'x'.repeat(1024 * 1024)}`)
+      const head = Buffer.from(`POST / HTTP/1.1\r\nHost: localhost\r\nX-Giant: ${'x'.repeat(1024 * 1024)}`)
       return attacker.open({ perSecond: 100, openMax: 256 }, (socket) => send(socket, head))
     },
   },
@@ -106,7 +106,7 @@ export const ATTACKS: Record<
       let opened = 0
       return attacker.open({ perSecond: 1_000, openMax: 16 }, (socket) => {
         socket.write(
-          `GET /${FREE_KEY} HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: ${'A'.repeat(22)}==\r\n\r\n`,
+          `GET /${FREE_KEY} HTTP/1.1\r\nHost: localhost\r\nConnection: upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: ${'A'.repeat(22)}==\r\n\r\n`,
         )
         // Delayed, because the first flood would use up the rate-limit units that the other connections need.
         setTimeout(() => flood(socket, floods[opened++ % floods.length] as Buffer), 200)

@@ -121,7 +121,7 @@ async function pipeline({ hostname, port }: URL, calls: readonly object[]): Prom
   const requests = calls.map((call, i) => {
     const body = JSON.stringify(call)
     const last = i === calls.length - 1 ? 'Connection: close\r\n' : ''
-    return `POST / HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nContent-Length: ${body.length}\r\n${last}\r\n${body}`
+    return `POST / HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: ${body.length}\r\n${last}\r\n${body}`
   })
   const socket = connect({ host: hostname, port: Number(port) })
   socket.write(requests.join(''))

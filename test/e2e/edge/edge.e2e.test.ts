@@ -93,9 +93,10 @@ test('an edge gateway in front of partial replicas', {
         '--audit-log',
         files.audit,
       ],
+      ...['--vhosts', 'first,second'],
       ...['--upstreams', `http://127.0.0.1:9/${KEY},${chain.geth.http}`, '--private-relays', chain.geth.http],
     ),
-    replica('state', '--serve', 'state', '--trie', '--port', replicaPort, '--cors-origins', ORIGIN),
+    replica('state', '--serve', 'state', '--trie', '--port', replicaPort),
     replica('index', '--serve', 'index'),
   ])
   const tls = { ca: readFileSync(files.ca), servername: 'first' }
@@ -246,8 +247,8 @@ test('an edge gateway in front of partial replicas', {
     },
   )
 
-  await t.test("a replica's --cors-origins applies to each kind of response, and to WebSockets", () =>
-    checkOrigins(replicaUrl),
+  await t.test('--cors-origins applies to each kind of response, and to WebSockets', async () =>
+    checkOrigins((await start('gateway', '--replicas', link('r1'), '--cors-origins', ORIGIN)).http),
   )
 
   await t.test('two gateways, of which one has two processes', async (group) => {
@@ -271,7 +272,7 @@ test('an edge gateway in front of partial replicas', {
     ]
     const gateways = await Promise.all([
       start(...words, '--id', 'g1', '--cors-origins', `${ORIGIN},http://127.0.0.1:*`),
-      start(...words, '--id', 'g2', '--processes', '2'),
+      start(...words, '--id', 'g2', '--processes', '2', '--cors-origins', '*'),
     ])
     const [single, several] = gateways
     for (const { admin } of gateways)
@@ -306,8 +307,6 @@ test('an edge gateway in front of partial replicas', {
           async () => !/key="limited"/.test(await metricsAt(admin)) || undefined,
         )
     })
-
-    await group.test('apply --cors-origins to the admin port', () => checkOrigins(single.admin))
 
     await group.test("let a browser use a key only from the key's origins", needs('chromium'), async () => {
       const browser = await startBrowser()

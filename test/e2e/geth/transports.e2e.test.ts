@@ -39,7 +39,7 @@ test('a gateway accepts the connections that geth does', {
   await net.produce()
   const cluster = await startAttached({
     client: node.webSocket,
-    more: ['--replicas', '1', '--masters', '1'],
+    more: ['--replicas', '1', '--masters', '1', '--cors-origins', '*'],
     isRight: async (url) => (await result(url, 'eth_blockNumber')) === '0x1',
     firstResponseMsMax: WAIT_MS,
   })

@@ -14,7 +14,6 @@ import { openTraceSpools } from '#cli/replica/trace-spools.ts'
 import { type TlsSettings, transportFor } from '#cli/shared/tls.ts'
 import { tracerFor, type TraceSettings } from '#cli/shared/traces.ts'
 import { dropInstances, nativeEvmBytes } from '#wasm/evm.ts'
-import { checkSocketOrigins, createCorsHeaders, parseCorsOrigins } from '#rpc/cors.ts'
 import { withSockets } from '#rpc/subscriptions/socket/sockets.ts'
 import { urlOf } from '#lib/url-format.ts'
 import { createClock } from '#io/node/clock/clock.ts'
@@ -181,9 +180,8 @@ type Close = HttpListener['close']
 async function listen(service: RpcService, scope: Scope): Promise<Close> {
   const { host, port, bodyBytesMax, messageBytesMax } = options
   const shared = data.sharesPort ? { shared: 'reusePort' as const } : {}
-  const origins = parseCorsOrigins(options)
   const sockets = createWebSocketServer({ messageBytesMax, sender: loadAddon() })
-  const listener = await httpServerFor().listen(
+  const listener = await httpServerFor(options).listen(
     {
       kind: 'replica',
       link: link.address,
@@ -191,11 +189,10 @@ async function listen(service: RpcService, scope: Scope): Promise<Close> {
       port,
       bodyBytesMax,
       gate: service.gate,
-      cors: createCorsHeaders(origins),
       onBroken: service.onBroken,
       ...shared,
     },
-    checkSocketOrigins(withSockets(service.handle, service.sockets, sockets), origins),
+    withSockets(service.handle, service.sockets, sockets),
   )
   let closing: Promise<void> | undefined
   const close: Close = (grace) => (closing ??= listener.close(grace))

@@ -15,11 +15,11 @@ import type { Repository } from '#snapshot/repository/repository.ts'
  * @throws Fault net/port-in-use, net/listen-failed
  */
 export async function serveMetrics(
-  { metricsHost: host = '127.0.0.1', metricsPort: port }: Partial<MetricsOptions>,
+  { metricsHost: host = '127.0.0.1', metricsPort: port, vhosts = [] }: Partial<MetricsOptions>,
   { meter, log, scope }: { readonly meter: ScrapableMeter; readonly log: Logger; readonly scope: Scope },
 ): Promise<void> {
   if (port === undefined) return
-  const listener = await httpServerFor().listen(
+  const listener = await httpServerFor({ vhosts }).listen(
     { kind: 'metrics', host, port, bodyBytesMax: 0 },
     createMetricsHandler(() => meter.render()),
   )

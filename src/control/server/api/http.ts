@@ -65,14 +65,9 @@ export function createControlHttp(driver: Driver, deps: HttpDeps): { gate: HttpG
   const busy = errorResponse(BUSY)
   let heldBytes = 0
   const enter = (head: HttpHead): HttpResponse<string> | undefined => {
-    const { authorization = '', origin } = head.headers
+    const { authorization = '' } = head.headers
     const bytes = bytesOf(head)
     if (head.method !== 'GET' || bytes > REQUEST_BYTES) {
-      // Browsers send Origin with every POST. No web page that an operator visits may write here.
-      if (origin !== undefined)
-        return errorResponse(
-          errorReply('control/token', 'requests from web pages are not allowed: omit the Origin header'),
-        )
       if (expected && !isSameProof(expected, keccak256(utf8(authorization))))
         return errorResponse(
           errorReply(

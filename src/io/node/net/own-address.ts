@@ -33,6 +33,11 @@ export async function resolvesToLoopback(name: string): Promise<boolean> {
   return isIP(name) === 0 && (await resolve(name)).some(isLoopback)
 }
 
+/** Returns true unless a listener on this name or address is known to bind something other than loopback. */
+export async function bindsLoopback(host: string): Promise<boolean> {
+  return (await resolve(host)).every(isLoopback)
+}
+
 /** Returns true for an IPv6 address, and for a name that resolves to nothing else. */
 export async function isOnlyIpv6(host: string): Promise<boolean> {
   const found = await resolve(host, 'all')
@@ -40,7 +45,7 @@ export async function isOnlyIpv6(host: string): Promise<boolean> {
 }
 
 function isLoopback(ip: string): boolean {
-  return ip.startsWith('127.') || ip === '::1'
+  return /^(::ffff:)?127\.|^[0:]+1$/i.test(ip)
 }
 
 /** Returns the address that a socket would use, or all of them, or none. */
