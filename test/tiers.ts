@@ -12,6 +12,7 @@ export const SLOW_UNIT_FILES: readonly string[] = [
   'src/evm/fast-path.test.ts',
   'src/evm/simulate/empty-block-cache.test.ts',
   'src/feed/server/feed-host.port.test.ts',
+  'src/gateway/node-load.test.ts',
   'src/gossip/member.sim.test.ts',
   'src/io/node/http/exchange.port.test.ts',
   'src/io/node/http/fuzz.test.ts',

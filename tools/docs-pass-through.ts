@@ -6,12 +6,14 @@ import {
   CLIENT_TRACERS,
   PASS_THROUGH,
 } from '#rpc/pass-through/table.ts'
+import { effectsOf, principalOf, SUBSCRIPTIONS } from '#rpc/effects.ts'
+import { METHODS } from '#rpc/method-table.ts'
 
 export function renderForwardedMethods(): string {
   const costs = parseCosts([])
-  const methods = [...PASS_THROUGH].map(([name, { clients, blocks, readsHead, off }]) => {
+  const methods = [...PASS_THROUGH].map(([name, { clients, blocks, readsHead, off, workload }]) => {
     const pins = [...blocks.map(blockText), ...(readsHead ? ["the node's head"] : [])].join('; ')
-    return `| \`${name}\` | ${clients} | ${pins} | ${off ? `off: ${off}` : 'on'} | ${costs.get(name)} |`
+    return `| \`${name}\` | ${clients} | ${pins} | ${off ? `off: ${off}` : workload === 'unbounded' ? 'needs `unboundedCalls`' : 'on'} | ${costs.get(name)} |`
   })
   const tracers = [...CLIENT_TRACERS].map(
     ([name, { clients, isJavaScript }]) =>
@@ -41,6 +43,25 @@ ${tracers.join('\n')}
 | subscription | clients | default |
 |---|---|---|
 ${subscriptions.join('\n')}
+`
+}
+
+/** Renders the section of docs/reference/methods.md that lists the column `does`. */
+export function renderEffects(): string {
+  const names = [...Object.keys(METHODS), ...SUBSCRIPTIONS.keys(), ...PASS_THROUGH.keys()]
+  const list = (some: readonly string[]) => some.map((name) => `\`${name}\``).join(', ')
+  const rows = names.flatMap((principal) => {
+    const others = names.filter((name) => name !== principal && effectsOf(name).includes(principal))
+    const { same = [], more = [] } = Object.groupBy(others, (name) => (principalOf(name) === principal ? 'same' : 'more'))
+    return others.length === 0 ? [] : `| \`${principal}\` | ${list(same)} | ${list(more)} |`
+  })
+  return `## Methods with the same effect
+
+[Access rules and costs](api-keys.md#rules-go-by-effect) follow this table.
+
+| method | its variants | methods that can replace it, and do more |
+|---|---|---|
+${rows.join('\n')}
 `
 }
 

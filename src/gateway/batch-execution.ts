@@ -34,6 +34,8 @@ import type { Links } from './routing/links.ts'
 import type { CallLimits } from './routing/route-loop.ts'
 import type { Routed, RouteResult } from './routing/router.ts'
 import type { Transactions } from './transactions/transactions.ts'
+import { withEndpointLimits } from '#rpc/node-load/endpoint-limits.ts'
+import { denialOf } from './forward/policy.ts'
 
 /** How often a body is repeated so that a replica can fetch the state of a call that the client has failed. */
 const REFETCHES_MAX = 3
@@ -108,7 +110,12 @@ export class BatchExecution {
     if (call.where === 'gateway') return this.#serveLocally(call)
     if (call.where === 'filter') {
       const bound = () => this.#headOfBody()
-      this.#filterCalls ??= createFilterCallHandler({ ...this.#limits, filters: this.#deps.filters, bound })
+      const { forwardLists = {} } = this.#limits.caller
+      const lists = [this.#deps.options, forwardLists, { denyMethods: forwardLists.deny }]
+      this.#filterCalls ??= createFilterCallHandler(
+        { ...this.#limits, filters: this.#deps.filters, bound },
+        (method) => denialOf({ method }, lists) !== undefined,
+      )
       return this.#filterCalls(call)
     }
     const shape = POOL_PARAMS[call.method]
@@ -259,8 +266,10 @@ export class BatchExecution {
     if (!devNodeOverride.isActive(call)) return { json }
     const own = typeof json === 'string' ? json : fromUtf8(joinParts(json))
     this.#limits.caller.explain?.('checked the state read against the dev node')
-    const response = await devNodeOverride.compare(own, call, { ...this.#limits, head })
-    if (response !== undefined || item.usedClient) this.#forwards.set(call, originOfForward('dev_node'))
+    const limited = { ...call, params: withEndpointLimits(call, this.#deps.sources.settings()) }
+    const response = await devNodeOverride.compare(own, limited, { ...this.#limits, head })
+    if (response !== undefined || item.fetches !== undefined)
+      this.#forwards.set(call, originOfForward('dev_node'))
     else if (!this.#forwards.has(call)) this.#forwards.set(call, CONFIRMED)
     return response === undefined ? { json } : this.#forwardedResponse(call, response)
   }

@@ -137,8 +137,8 @@ const byHash = ({ hash }: BlockRef): Case[] => [
   [rpc('eth_getStorageAt', [ADDRESS, OLD.hash, { blockHash: hash }])],
   [rpc('eth_call', [{}, hash]), failure('execution reverted')],
   [rpc('debug_getRawBlock', [hash])],
-  [rpc('debug_traceBlockByHash', [hash])],
-  [rpc('debug_traceTransaction', [hash])],
+  [rpc('debug_traceBlockByHash', [hash, { tracer: 'callTracer' }])],
+  [rpc('debug_traceTransaction', [hash, { tracer: 'callTracer' }])],
   [rpc('trace_replayTransaction', [hash, []])],
   [rpc('eth_getBorBlockReceipt', [hash])],
 ]

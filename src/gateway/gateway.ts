@@ -92,6 +92,7 @@ import type { SharedChoice } from './shared-choice.ts'
 import { Shutdown } from './shutdown.ts'
 import type { Tracking } from './transactions/tracker.ts'
 import { startTransactions } from './transactions/transactions.ts'
+import { denialOf } from './forward/policy.ts'
 
 /** Response buffers of 32 KiB kept for reuse (16 MiB). */
 const POOLED_CHUNKS_MAX = 512
@@ -333,7 +334,19 @@ function createRouting({ options, deps, monitoring }: Context, cluster: Layers['
       metrics,
       log,
     })
-    const sources = { head, router, loop, forwarder, standIn, masters, coverage, settings, isShort, metrics }
+    const sources = {
+      head,
+      router,
+      loop,
+      forwarder,
+      standIn,
+      masters,
+      coverage,
+      settings,
+      options,
+      isShort,
+      metrics,
+    }
     const reader = new InternalReader(sources)
     const read = reader.requester({ timeMaxMs, isShared: false }, clock)
     const openHold = createHolds({ head, loop, read, clock, metrics, stopping: shutdown.signal })
@@ -571,6 +584,7 @@ function createHandlers(
         clock,
         forwardLists: options,
       }),
+      denialOf: (call, ofKey) => denialOf(call, [options, ofKey]),
       watchSyncStatus: health.watch,
       events,
       gate,

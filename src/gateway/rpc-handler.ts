@@ -304,6 +304,10 @@ class HttpCaller implements Caller {
     return this.#request instanceof AdmittedRequest ? this.#request.forwardLists : undefined
   }
 
+  get surcharge(): Caller['surcharge'] {
+    return this.#request instanceof AdmittedRequest ? this.#request.surcharge : undefined
+  }
+
   get usage(): Caller['usage'] {
     return this.#request instanceof AdmittedRequest ? this.#request.caller.account?.usage : undefined
   }

@@ -59,6 +59,8 @@ export interface Caller {
   readonly forwardLists?: ForwardLists | undefined
   /** The counters of the caller's API key. */
   readonly usage?: Record<'errors' | 'forwarded', number> | undefined
+  /** Charges the caller's API key further cost units, one for each state fetch of its calls. */
+  readonly surcharge?: ((units: number) => void) | undefined
   /** Marks a read on behalf of all subscribers. Its response is buffered even under memory pressure. */
   readonly isShared?: boolean | undefined
 }
@@ -232,6 +234,8 @@ export class PendingRequests {
     if (request === undefined) return
     this.#pending.delete(id)
     if (request.onAbort !== undefined) request.caller.signal.removeEventListener('abort', request.onAbort)
+    if (outcome.kind === 'response')
+      for (const { fetches } of outcome.response.items) if (fetches) request.caller.surcharge?.(fetches)
     request.settle(outcome)
   }
 

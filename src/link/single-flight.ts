@@ -35,6 +35,9 @@ export class SingleFlight<T> implements Caller {
   get traceparent(): Caller['traceparent'] {
     return this.#first.traceparent
   }
+  get surcharge(): Caller['surcharge'] {
+    return this.#first.surcharge
+  }
   get explain(): Caller['explain'] {
     return this.#first.explain
   }

@@ -2,6 +2,7 @@
 import type { LimitTable } from '#lib/limit.ts'
 import { linkServerLimits } from '#link/limits.ts'
 import * as client from './client-limits.ts'
+import { nodeLimits } from '#rpc/node-load/limits.ts'
 
 export const masterLimits = {
   clientCallsQueuedMax: {
@@ -16,6 +17,13 @@ export const masterLimits = {
     what: 'size of one response from the execution client',
     over: 'the call fails; a block with such a large witness is proven with `eth_getProof`',
   },
+  forwardedBytesMax: {
+    value: 32 * 1024 * 1024, // parsing and encoding take several times as much memory
+    unit: 'bytes',
+    what: 'forwarded responses that are being received or sent, besides the oldest',
+    over: 'the others are not read until there is room; after 9 s, such a call is rejected with -32005',
+  },
+  ...nodeLimits,
   clientStallTimeoutMs: {
     value: 1_000,
     unit: 'ms',

@@ -37,7 +37,7 @@ import { tracedBlock } from './decode/traced-block.ts'
 import { type Method, METHODS } from './method-table.ts'
 import { signatureOf } from './signature.ts'
 import { signingMethods } from './signing.ts'
-import { RpcFailure } from './errors.ts'
+import { type RpcError, RpcFailure } from './errors.ts'
 
 type Check = (params: unknown) => unknown
 type Read = Param<unknown>['read']
@@ -113,15 +113,19 @@ export function checkParams(method: string, params: unknown): void {
   if (!hasClientParams({ method, params })) CHECKS.get(method)?.(params)
 }
 
-/** Returns false if {@link checkParams} rejects a call. */
-export function isValidCall(method: string, params: unknown): boolean {
+/** Returns the error with which {@link checkParams} rejects a call, or undefined if it is valid. */
+export function paramsErrorOf(method: string, params: unknown): RpcError | undefined {
   try {
-    checkParams(method, params)
-    return true
+    return void checkParams(method, params)
   } catch (error) {
-    if (error instanceof RpcFailure) return false
+    if (error instanceof RpcFailure) return error.error
     throw error
   }
+}
+
+/** Returns false if {@link checkParams} rejects a call. */
+export function isValidCall(method: string, params: unknown): boolean {
+  return paramsErrorOf(method, params) === undefined
 }
 
 function bySignature(method: Method): Check {

@@ -56,6 +56,12 @@ export const rpcLimits = {
     what: 'return data and logs of one eth_simulateV1 or eth_callMany',
     over: 'rejected with -32003',
   },
+  traceTimeoutMs: {
+    value: 5_000, // as in geth
+    unit: 'ms',
+    what: 'default time to trace one transaction',
+    over: 'rejected with -32000, `execution timeout`',
+  },
   largeBodiesBytesMax: {
     value: 64 * 1024 * 1024,
     unit: 'bytes',

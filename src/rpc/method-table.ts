@@ -6,10 +6,20 @@
  * The methods that only execution clients have are in `pass-through/table.ts`.
  */
 import type { NeededPart } from '#chain/part.ts'
-import { type BlockParam, PASS_THROUGH, type PassThroughMethod, STATE_CONTEXT } from './pass-through/table.ts'
+import {
+  alsoDoes,
+  CALL_PATHS,
+  type Classified,
+  sameAs,
+  type Workload,
+  type BlockParam,
+  PASS_THROUGH,
+  type PassThroughMethod,
+  STATE_CONTEXT,
+} from './pass-through/table.ts'
 import { signatureOf } from './signature.ts'
 
-export interface Method {
+export interface Method extends Classified {
   /**
    * The role that serves the call first. A `master` forwards it to its execution client, and a `gateway`
    * returns the same result as a replica without querying one. Calls on a polled `filter` are served only by
@@ -62,10 +72,6 @@ export type Trait =
   | 'raw'
   /** Only a replica with the state trie serves it. */
   | 'needsTrie'
-  /** Its first parameter is a call, to which the gas cap applies. */
-  | 'gasCapped'
-  /** As with any `compute` call, a caller can make the response or the run time arbitrarily large. */
-  | 'unbounded'
   /** The result for a finalized block may still change, with the client's fees, limits or database. */
   | 'impermanent'
   /** It submits a transaction that may be included only while its conditions hold. */
@@ -91,16 +97,18 @@ const PARTS = {
 
 const read =
   (costClass: Method['costClass']) =>
-  (data: Method['data'], ...traits: Trait[]) =>
-    ({ where: 'replica', costClass, forwarded: true, repeatable: true, data, traits }) as const
-const [light, scan, compute] = [read('light'), read('scan'), read('compute')]
+  (workload: Workload, data: Method['data'], ...traits: Trait[]) =>
+    ({ where: 'replica', costClass, workload, forwarded: true, repeatable: true, data, traits }) as const
+const [scan, compute] = [read('scan'), read('compute')]
+const light = (data: Method['data'], ...traits: Trait[]) => read('light')('read', data, ...traits)
 /** A method about the replica itself. An execution client would return a different result. */
 const own = (...traits: Trait[]) => ({ ...light('server', ...traits), forwarded: false }) as const
 const gateway = { ...own(), where: 'gateway' } as const
 /** Only the caller may retry a lost poll. The next poll includes the results of the lost one. */
 const filter = { ...own(), where: 'filter', repeatable: false } as const
 const pool = (...traits: Trait[]) => ({ ...light('pool', 'readsPool', ...traits), where: 'master' }) as const
-const submission = (...traits: Trait[]) => ({ ...pool(...traits), repeatable: false }) as const
+const submission = (...traits: Trait[]) =>
+  ({ ...pool(...traits), repeatable: false, ...sameAs('eth_sendRawTransaction') }) as const
 
 export const METHODS = {
   web3_clientVersion: { ...own('constant'), about: '→ text: name and version of the server' },
@@ -122,7 +130,9 @@ export const METHODS = {
   },
   eth_accounts: { ...own('constant'), about: '→ address[]: always empty, because the cluster holds no keys' },
   eth_pendingTransactions: {
-    ...light('pool', 'readsPool', 'unbounded'),
+    ...light('pool', 'readsPool'),
+    workload: 'dump',
+    ...alsoDoes('txpool_content'),
     about:
       "→ Transaction[]: the execution client's list, which in geth covers only its own accounts; empty on a standalone replica",
   },
@@ -146,6 +156,7 @@ export const METHODS = {
   eth_getCode: { ...light('state'), about: 'address, block? → bytes: code of the account' },
   eth_getAccountInfo: {
     ...light('state'),
+    ...alsoDoes('eth_getBalance', 'eth_getTransactionCount', 'eth_getCode'),
     about: 'address, block? → object: `balance`, `nonce` and `code` of the account',
   },
   eth_getStorageAt: {
@@ -153,41 +164,52 @@ export const METHODS = {
     about: 'address, slot, block? → bytes: 32-byte value of a storage slot',
   },
   eth_getStorageValues: {
-    ...scan('state'),
+    ...scan('read', 'state'),
+    ...alsoDoes('eth_getStorageAt'),
     about: 'slots:object, block? → object: values of many slots, by address',
   },
   eth_getProof: {
-    ...scan('proofs', 'needsTrie'),
+    ...scan('read', 'proofs', 'needsTrie'),
     about: 'address, slots:slot[], block? → object: account and slots with Merkle proofs',
   },
   eth_call: {
-    ...scan('state', 'gasCapped'),
+    ...scan('call', 'state'),
+    calls: CALL_PATHS.single,
     about: 'call, block?, overrides:object?, blockOverrides:object? → bytes: output of a call',
   },
   eth_estimateGas: {
-    ...scan('state', 'gasCapped'),
+    ...scan('call', 'state'),
+    calls: CALL_PATHS.single,
     about:
       'call, block?, overrides:object?, blockOverrides:object? → quantity: gas limit that a transaction needs',
   },
   eth_createAccessList: {
-    ...scan('all', 'gasCapped', 'unbounded', 'impermanent'),
+    ...scan('search', 'all', 'impermanent'),
+    calls: CALL_PATHS.single,
     about: 'call, block?, overrides:object? → object: access list of a call, and the gas that it uses',
   },
   eth_simulateV1: {
-    ...scan('state', 'needsTrie', 'unbounded'),
+    ...scan('simulation', 'state', 'needsTrie'),
+    calls: CALL_PATHS.simulation,
+    ...alsoDoes('eth_call'),
     about:
       'simulation:object, block? → object[]: simulated blocks on top of a block, with the result of each call',
   },
   eth_callMany: {
-    ...compute('state'),
+    ...compute('bundle', 'state'),
+    calls: CALL_PATHS.bundles,
+    ...alsoDoes('eth_call'),
     about:
       'bundles:object[], stateContext?, overrides:object? → object[]: a list for each bundle, with the `value` or `error` of each call in a sequence',
   },
   eth_baseFee: { ...light('headers', 'fee'), about: '→ quantity: base fee of the next block in wei' },
-  eth_gasPrice: { ...scan('blocks', 'fee'), about: '→ quantity: suggested gas price in wei' },
-  eth_maxPriorityFeePerGas: { ...scan('blocks', 'fee'), about: '→ quantity: suggested priority fee in wei' },
+  eth_gasPrice: { ...scan('read', 'blocks', 'fee'), about: '→ quantity: suggested gas price in wei' },
+  eth_maxPriorityFeePerGas: {
+    ...scan('read', 'blocks', 'fee'),
+    about: '→ quantity: suggested priority fee in wei',
+  },
   eth_feeHistory: {
-    ...scan('receipts', 'impermanent'),
+    ...scan('read', 'receipts', 'impermanent'),
     about:
       'blocks:quantity, newest:number, percentiles:decimal[]? → object: base fees, gas usage and priority fees of a block range',
   },
@@ -201,6 +223,7 @@ export const METHODS = {
   },
   eth_getBlockByHash: {
     ...light('blocks', 'everyBlock', 'namesBlock'),
+    ...sameAs('eth_getBlockByNumber'),
     about: 'hash, full:boolean → Block?: block by hash, with transaction hashes or full transactions',
   },
   eth_getHeaderByNumber: {
@@ -209,6 +232,7 @@ export const METHODS = {
   },
   eth_getHeaderByHash: {
     ...light('headers', 'everyBlock', 'namesBlock'),
+    ...sameAs('eth_getHeaderByNumber'),
     about: 'hash → Header?: header by block hash',
   },
   eth_getBlockTransactionCountByNumber: {
@@ -217,6 +241,7 @@ export const METHODS = {
   },
   eth_getBlockTransactionCountByHash: {
     ...light('blocks', 'everyBlock'),
+    ...sameAs('eth_getBlockTransactionCountByNumber'),
     about: 'hash → quantity?: transaction count by block hash',
   },
   eth_getUncleCountByBlockNumber: {
@@ -225,6 +250,7 @@ export const METHODS = {
   },
   eth_getUncleCountByBlockHash: {
     ...light('blocks', 'everyBlock'),
+    ...sameAs('eth_getUncleCountByBlockNumber'),
     about: 'hash → quantity?: uncle count by block hash',
   },
   eth_getUncleByBlockNumberAndIndex: {
@@ -233,6 +259,7 @@ export const METHODS = {
   },
   eth_getUncleByBlockHashAndIndex: {
     ...light('blocks'),
+    ...sameAs('eth_getUncleByBlockNumberAndIndex'),
     about: 'hash, index:quantity → Header?: uncle by block hash and index',
   },
   eth_getTransactionByHash: {
@@ -241,6 +268,7 @@ export const METHODS = {
   },
   eth_getTransactionByBlockHashAndIndex: {
     ...light('blocks', 'namesBlock'),
+    ...sameAs('eth_getTransactionByBlockNumberAndIndex'),
     about: 'hash, index:quantity → Transaction?: transaction by block hash and index',
   },
   eth_getTransactionByBlockNumberAndIndex: {
@@ -249,14 +277,17 @@ export const METHODS = {
   },
   eth_getRawTransactionByHash: {
     ...light('blocks', 'lookup', 'readsPool', 'raw'),
+    ...sameAs('eth_getTransactionByHash'),
     about: 'hash → bytes: raw signed transaction by hash',
   },
   eth_getRawTransactionByBlockHashAndIndex: {
     ...light('blocks', 'raw'),
+    ...sameAs('eth_getTransactionByBlockNumberAndIndex'),
     about: 'hash, index:quantity → bytes: raw signed transaction by block hash and index',
   },
   eth_getRawTransactionByBlockNumberAndIndex: {
     ...light('blocks', 'raw'),
+    ...sameAs('eth_getTransactionByBlockNumberAndIndex'),
     about: 'number, index:quantity → bytes: raw signed transaction by block number and index',
   },
   eth_getTransactionReceipt: {
@@ -265,84 +296,113 @@ export const METHODS = {
   },
   eth_getBlockReceipts: {
     ...light('receipts', 'everyBlock', 'namesBlock'),
+    ...alsoDoes('eth_getTransactionReceipt'),
     about: 'block → Receipt[]?: all receipts of a block',
   },
   eth_getLogs: {
-    ...scan('receipts', 'namesBlock', 'unbounded'),
+    ...scan('search', 'receipts', 'namesBlock'),
     about: 'filter → Log[]: logs of a block or of a range of blocks',
   },
-  debug_getRawBlock: { ...light('blocks', 'everyBlock', 'raw'), about: 'block → bytes: RLP of a block' },
-  debug_getRawHeader: { ...light('headers', 'everyBlock', 'raw'), about: 'block → bytes: RLP of a header' },
+  debug_getRawBlock: {
+    ...light('blocks', 'everyBlock', 'raw'),
+    ...alsoDoes('eth_getBlockByNumber'),
+    about: 'block → bytes: RLP of a block',
+  },
+  debug_getRawHeader: {
+    ...light('headers', 'everyBlock', 'raw'),
+    ...alsoDoes('eth_getHeaderByNumber'),
+    about: 'block → bytes: RLP of a header',
+  },
   debug_getRawReceipts: {
     ...light('receipts', 'everyBlock', 'raw'),
+    ...alsoDoes('eth_getBlockReceipts'),
     about: 'block → bytes[]?: receipts in their consensus encoding',
   },
   debug_getRawTransaction: {
     ...light('blocks', 'lookup', 'readsPool', 'raw'),
+    ...alsoDoes('eth_getTransactionByHash'),
     about: 'hash → bytes: raw signed transaction by hash',
   },
   debug_traceCall: {
-    ...compute('all', 'gasCapped'),
+    ...compute('tracedCall', 'all'),
+    calls: CALL_PATHS.single,
+    ...alsoDoes('eth_call'),
     about: 'call, block?, options:object? → object: trace of a call',
   },
   debug_traceTransaction: {
-    ...compute('all', 'byTransaction'),
+    ...compute('replay', 'all', 'byTransaction'),
     about: 'hash, options:object? → object: trace of a transaction',
   },
   debug_traceBlockByNumber: {
-    ...compute('all'),
+    ...compute('replay', 'all'),
+    ...alsoDoes('debug_traceTransaction'),
     about: 'number, options:object? → object[]: trace of each transaction, by block number',
   },
   debug_traceBlockByHash: {
-    ...compute('all'),
+    ...compute('replay', 'all'),
+    ...sameAs('debug_traceBlockByNumber'),
     about: 'hash, options:object? → object[]: trace of each transaction, by block hash',
   },
   debug_traceBlock: {
-    ...compute('all'),
+    ...compute('unbounded', 'all'),
+    ...alsoDoes('debug_traceBlockByNumber'),
     about:
       'rlp:bytes, options:object? → object[]: trace of each transaction in an RLP block whose parent is known',
   },
   debug_traceBadBlock: {
-    ...light('server', 'unbounded'),
+    ...light('server'),
+    workload: 'replay',
+    ...alsoDoes('debug_traceBlockByNumber'),
     about:
       'hash, options:object? → object[]: trace of each transaction in a block that an execution client has rejected',
   },
   debug_intermediateRoots: {
     ...light('all'),
+    workload: 'dump',
     about:
       'hash, options:object? → hash[]: the state root after each transaction of a block, from an execution client',
   },
   trace_block: {
-    ...compute('all', 'everyBlock', 'namesBlock'),
+    ...compute('replay', 'all', 'everyBlock', 'namesBlock'),
+    ...sameAs('debug_traceBlockByNumber'),
     about: "block → object[]: call and reward traces of a block, in Parity's format",
   },
   trace_transaction: {
-    ...compute('all', 'byTransaction', 'namesBlock'),
+    ...compute('replay', 'all', 'byTransaction', 'namesBlock'),
+    ...sameAs('debug_traceTransaction'),
     about: 'hash → object[]?: call traces of a transaction',
   },
   trace_get: {
-    ...compute('all', 'byTransaction', 'namesBlock'),
+    ...compute('replay', 'all', 'byTransaction', 'namesBlock'),
+    ...sameAs('debug_traceTransaction'),
     about: 'hash, index:quantity[] → object?: the call trace at one position in the traces of a transaction',
   },
   trace_filter: {
-    ...compute('all', 'namesBlock'),
+    ...compute('replay', 'all', 'namesBlock'),
+    ...alsoDoes('debug_traceBlockByNumber'),
     about: 'filter:traceFilter → object[]: call traces in a block range, filtered by sender and recipient',
   },
   trace_call: {
-    ...compute('state', 'gasCapped'),
+    ...compute('unbounded', 'state'),
+    calls: CALL_PATHS.single,
+    ...sameAs('debug_traceCall'),
     about:
       'call, types:text[], block?, overrides:object?, blockOverrides:object? → object: call traces and state diff of a call',
   },
   trace_callMany: {
-    ...compute('state'),
+    ...compute('unbounded', 'state'),
+    calls: CALL_PATHS.pairs,
+    ...alsoDoes('debug_traceCall'),
     about: 'calls:object[], block? → object[]: call traces and state diffs of a sequence of calls',
   },
   trace_replayTransaction: {
-    ...compute('all', 'byTransaction'),
+    ...compute('replay', 'all', 'byTransaction'),
+    ...sameAs('debug_traceTransaction'),
     about: 'hash, types:text[] → object: call traces and state diff of a transaction',
   },
   trace_replayBlockTransactions: {
-    ...compute('all'),
+    ...compute('replay', 'all'),
+    ...sameAs('debug_traceBlockByNumber'),
     about: 'block, types:text[] → object[]?: call traces and state diff of each transaction in a block',
   },
   eth_sendRawTransaction: {
@@ -365,10 +425,11 @@ export const METHODS = {
     about: "transaction:bytes, conditions:object → hash: the same under Polygon's name (PIP-15)",
   },
   eth_fillTransaction: {
-    ...scan('all', 'readsPool'),
+    ...scan('call', 'all', 'readsPool'),
+    ...alsoDoes('eth_estimateGas'),
     about: 'call → object: a transaction with nonce, gas and fees, ready to be signed',
   },
-  eth_newFilter: { ...filter, about: 'filter → quantity: id of a new log filter' },
+  eth_newFilter: { ...filter, ...sameAs('eth_getLogs'), about: 'filter → quantity: id of a new log filter' },
   eth_newBlockFilter: { ...filter, about: '→ quantity: id of a new block filter' },
   eth_newPendingTransactionFilter: {
     ...filter,
@@ -378,16 +439,24 @@ export const METHODS = {
     ...filter,
     about: 'id:quantity → object[]: logs, block hashes or transactions since the last poll',
   },
-  eth_getFilterLogs: { ...filter, about: 'id:quantity → Log[]: all logs that match the filter' },
+  eth_getFilterLogs: {
+    ...filter,
+    ...sameAs('eth_getLogs'),
+    about: 'id:quantity → Log[]: all logs that match the filter',
+  },
   eth_uninstallFilter: { ...filter, about: 'id:quantity → boolean: whether the filter existed' },
   txpool_status: { ...pool(), about: '→ object: number of pending and queued transactions' },
   txpool_content: {
-    ...pool('unbounded'),
+    ...pool(),
+    workload: 'dump',
+    ...alsoDoes('txpool_contentFrom'),
     about: '→ object: all transactions in the pool, by sender and nonce',
   },
   txpool_contentFrom: { ...pool(), about: 'address → object: transactions of one sender in the pool' },
   txpool_inspect: {
-    ...pool('unbounded'),
+    ...pool(),
+    workload: 'dump',
+    ...sameAs('txpool_content'),
     about: '→ object: one-line summary of each transaction in the pool',
   },
   drover_status: {
@@ -401,20 +470,23 @@ export const METHODS = {
     about: 'block → object?: accounts and slots that a block changed, with their new values',
   },
   drover_getStorageRange: {
-    ...compute('state'),
+    ...compute('dump', 'state'),
     forwarded: false,
+    ...alsoDoes('eth_getStorageAt'),
     about:
       'address, start:slot?, limit:quantity?, block? → object: `storage` in the order of its keys, and the `next` start or null',
   },
   drover_callWithNearestRules: {
-    ...compute('state'),
+    ...compute('call', 'state'),
     forwarded: false,
+    ...alsoDoes('eth_call', 'eth_estimateGas'),
     about:
       'method:text, params:object[] → bytes: `eth_call` or `eth_estimateGas` under rules that are not trusted. The result may be wrong, and is only for `drover compare`',
   },
   drover_getLogs: {
-    ...scan('receipts', 'readsHead'),
+    ...scan('search', 'receipts', 'readsHead'),
     forwarded: false,
+    ...sameAs('eth_getLogs'),
     about:
       'filter, cursor:text?, limit:quantity? → object: a page of `logs` of any range, its `cursor`, and whether `more` follow',
   },
@@ -470,21 +542,14 @@ export function isSubmission(name: string): boolean {
 
 /** Any replica can look up the blocks of such a call, which is then forwarded. */
 function passedThrough(method: PassThroughMethod): MethodInfo {
-  const {
-    blocks,
-    readsHead,
-    executes,
-    off,
-    data = blocks.length > 0 || readsHead ? 'state' : 'server',
-  } = method
+  const { blocks, readsHead, data = blocks.length > 0 || readsHead ? 'state' : 'server' } = method
   const traits: Trait[] = (['readsHead', 'readsPool', 'everyBlock', 'raw', 'impermanent'] as const).filter(
     (name) => method[name],
   )
-  if (executes || off) traits.push('unbounded')
   return {
     ...light(data, ...traits),
+    ...method,
     part: 'headers',
-    blocks,
     about: '→ object: served by an execution client',
   }
 }

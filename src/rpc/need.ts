@@ -112,12 +112,19 @@ export function isExplicit({ isOpen, blocks }: Need): boolean {
   return !isOpen && blocks.length > 0 && blocks.every((one) => one.value !== 'earliest' || one.isTag)
 }
 
-/** Returns the first and the last block of a query at a head, for its limits. It is empty if one is not understood. */
+/**
+ * Returns the first and the last block of a query at a head, for its limits. An end that is left out or is not
+ * understood counts as the farthest one, and a block hash as a single block.
+ */
 export function queriedRange(call: Call, head: NonNullable<KnownChain['head']>): BlockRange {
   const numberOf = ({ value, number }: SelectedBlock): number | undefined =>
     number ?? (value === 'pending' ? head.head.number : OLDER_TAGS.includes(value) ? 0 : undefined)
-  const [from, to] = needOf(call, { head }).blocks.map(numberOf)
-  return from === undefined || to === undefined ? { from: 0, to: 0 } : { from, to }
+  const { blocks, named } = needOf(call, { head })
+  const ends = blocks.filter(({ param }) => param.field !== 'blockHash')
+  const lacksStart = ends[0]?.param.field === 'toBlock'
+  if (named !== undefined || (ends.length < 2 && !lacksStart)) return { from: 0, to: 0 }
+  const [from = 0, to = head.head.number] = [...(lacksStart ? [0] : []), ...ends.map(numberOf)]
+  return { from, to }
 }
 
 /** Returns the parameters of a call with numbers in place of its tags, including those that it leaves out. */

@@ -9,6 +9,9 @@ import type { OptionTable, OptionValues } from '#lib/options.ts'
 /** Largest batch response before its last call. A gateway buffers a batch, and a link holds 64 MiB. */
 const BATCH_RESPONSE_BYTES_MAX = 48 * 1024 * 1024
 
+/** As in geth. */
+const CALL_TIME_MS = 5_000
+
 const LIMIT = { type: 'integer', min: 0, max: Number.MAX_SAFE_INTEGER, group: 'Limits' } as const
 
 export const rpcSettingsOptions = {
@@ -25,7 +28,7 @@ export const rpcSettingsOptions = {
   callTimeMaxMs: {
     flag: 'rpc-evm-timeout',
     type: 'duration',
-    default: '5s',
+    default: `${CALL_TIME_MS / 1_000}s`,
     min: 10,
     max: 300_000,
     group: 'JSON-RPC',
@@ -96,7 +99,7 @@ export const rpcSettingsOptions = {
 
 /** The operator's choices. One that is absent or undefined is left to the client or the default. */
 export type SettingsOptions = {
-  readonly [K in keyof Omit<OptionValues<typeof rpcSettingsOptions>, 'callTimeMaxMs'>]?: number | undefined
+  readonly [K in keyof OptionValues<typeof rpcSettingsOptions>]?: number | undefined
 }
 
 /** The settings in effect, named like their options. A limit of 0 means none. */
@@ -116,9 +119,11 @@ export type LearnedSettings = ClientSettings & { readonly highestGasCap?: number
 export function resolveSettings(options: SettingsOptions, learned: LearnedSettings): RpcSettings {
   const specs = rpcSettingsOptions
   const callGasMax = options.callGasMax ?? learned.gasCap ?? specs.callGasMax.fallback
-  const { highestGasCap = callGasMax } = learned
+  // A client that has not revealed its cap may have none.
+  const { highestGasCap = options.callGasMax === undefined ? callGasMax : 0 } = learned
   return {
     callGasMax,
+    callTimeMaxMs: options.callTimeMaxMs ?? CALL_TIME_MS,
     isGasCapLowered: callGasMax > 0 && (highestGasCap === 0 || highestGasCap > callGasMax),
     minPriorityFee: learned.minPriorityFee ?? 0,
     batchRequestLimit:

@@ -118,7 +118,7 @@ async function statelessReplica(full: Send, client: Client): Promise<Send> {
   }
   const methods = createMethods('test')
   const createSupplier = createStateSupplierFactory({
-    async request(method, params, onUnavailable) {
+    async request(method, params, { onUnavailable } = {}) {
       const result = client(method, (await full(method, params)).result)
       return result === NO_RESPONSE ? onUnavailable?.() : result
     },
@@ -127,7 +127,7 @@ async function statelessReplica(full: Send, client: Client): Promise<Send> {
   })
   return async (method, params) => {
     const call = { idText: '1', method, params, requestText: '', notification: false }
-    const supply = createSupplier()
+    const supply = createSupplier({ client: undefined, fetches: 0 })
     for (let supplied: SuppliedState | undefined = { kind: 'nothing' }; ; ) {
       const attempt = runCall(call, { ...context, supplied }, methods, silent)
       assert.ok('item' in attempt)

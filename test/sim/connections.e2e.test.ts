@@ -178,7 +178,7 @@ test("the dashboard and a replica's master client reconnect to a new address", a
   )
   const responds = async (): Promise<boolean> => {
     let hasResponse = true
-    await call('eth_blockNumber', [], () => void (hasResponse = false))
+    await call('eth_blockNumber', [], { onUnavailable: () => void (hasResponse = false) })
     return hasResponse
   }
   await within('connected', async () => heard.size === 2 && (await responds()))

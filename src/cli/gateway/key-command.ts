@@ -48,7 +48,7 @@ const options = {
     flag: 'forward-methods',
     type: 'list',
     value: 'method,...',
-    help: "Add to the gateway's --forward-methods for this key. jsTracers allows JavaScript tracers",
+    help: "Add to the gateway's --forward-methods for this key. jsTracers allows JavaScript tracers, and unboundedCalls the traces and bundles whose output the node cannot limit",
   },
   denyMethods: {
     flag: 'deny-methods',

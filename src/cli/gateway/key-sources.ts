@@ -17,8 +17,9 @@ import {
 import { Fault, messageOf } from '#lib/fault.ts'
 import { hashApiKey } from '#gateway/auth/accounts.ts'
 import { checkForwardLists } from '#gateway/forward/policy.ts'
-import { matches, methodsMatching } from '#gateway/rate-limit/costs.ts'
+import { methodsMatching } from '#gateway/rate-limit/costs.ts'
 import { watchFiles } from './watch-files.ts'
+import { matches } from '#rpc/effects.ts'
 
 const EXAMPLE = '{"shop": {"key": "…", "rate": 1000}}'
 const entryShape = v.pipe(

@@ -45,7 +45,7 @@ import { kafkaLimits } from '#feed/kafka/limits.ts'
 import { storeLimits } from '#store/lmdb/limits.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import { silent } from '#io/logger.ts'
-import { createCancellableRequest, createBestEffortCalls } from '#master/client/cancellable-calls.ts'
+import { createBestEffortCalls } from '#master/client/cancellable-calls.ts'
 import { createResponsePacer } from '#master/client/response-pacer.ts'
 import { createEngineClient, type EngineClient } from '#master/client/engine-client.ts'
 import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
@@ -73,6 +73,7 @@ import type { RepositoryOptions } from '#snapshot/options.ts'
 import { locationKind } from '#cli/snapshot/support/locations.ts'
 import { createLocalStoreHost } from './local-store.ts'
 import { localStoreOptions, masterSnapshotOptions } from './options.ts'
+import { ConnectionPool } from '#master/client/connection-pool.ts'
 
 const JWT_SECRET_BYTES = 32
 /** Shutdown timeout. Most of it is for flushing a local store to disk, without which a reboot loses it. */
@@ -299,22 +300,16 @@ function connectClient(values: MasterOptions, { clock, random, log, scope }: Run
   return { client, heavy, bestEffortCalls, engine, peer, listenForPending, subscribe }
 }
 
-/** Creates the clients for forwarded calls. They share no connection, queue or timeout with the master's own. */
-function connectForForwarding(values: MasterOptions, { clock, random, scope }: Runtime) {
+/** Creates the connections for forwarded calls. They share no queue or timeout with the master's own. */
+function connectForForwarding(values: MasterOptions, { clock, scope }: Runtime) {
   const http = createHttpClient()
   scope.defer(() => http.close())
-  const deps = { clock, random, http, webSocket: createSocketClient(), log: silent }
-  const limits = { timeoutMs: FORWARDED_CALL_MS_MAX, inFlightMax: values.forwardedCallsMax }
-  const options = { url: values.clientUrl, ...limits, pacer: createResponsePacer(clock) }
-  const connect = (): ExecutionClient => createExecutionClient({ ...options, isForCallsOnly: true }, deps)
-  const forwardClient = createExecutionClient(options, deps)
-  if (values.clientUrl.startsWith('http'))
-    return { forwardClient: { ...forwardClient, connected: () => true } }
-  scope.spawn('forward calls', (signal) => forwardClient.run(() => {}, signal))
-  return {
-    forwardClient,
-    cancellableRequest: createCancellableRequest(connect, FORWARDED_CALL_MS_MAX, clock),
-  }
+  const pool = new ConnectionPool(
+    { url: values.clientUrl, timeoutMs: FORWARDED_CALL_MS_MAX, pacer: createResponsePacer(clock) },
+    { clock, http, webSocket: createSocketClient() },
+  )
+  scope.defer(() => pool.close())
+  return { pool }
 }
 
 function startExecutorThread(

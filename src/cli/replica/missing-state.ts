@@ -12,7 +12,7 @@ import { openRefillable } from '#store/lmdb/open-refillable.ts'
 import type { MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
 import { createStateFetcher } from '#replica/rpc/state-fetch/state-fetcher.ts'
 import { createMasterClient } from '#replica/rpc/state-fetch/master-client.ts'
-import type { StateSupplier } from '#replica/rpc/state-fetch/state-need.ts'
+import type { FetchAccount, StateSupplier } from '#replica/rpc/state-fetch/state-need.ts'
 import { createStateSupplierFactory } from '#replica/rpc/trace-state/state-supplier.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { openBaseStore, openReadonlyBaseStore, type ReadonlyBaseStore } from '#store/base-state/base.ts'
@@ -25,7 +25,7 @@ export interface MissingStateFetcher {
   /** Creates a port on which one thread reports missing keys. That thread must close it. */
   connect(): MessagePort
   /** Creates the state supplier for one trace, which waits for the state that it is missing. */
-  readonly supply: () => StateSupplier
+  readonly supply: (account: FetchAccount) => StateSupplier
 }
 
 /**

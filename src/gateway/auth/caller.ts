@@ -58,6 +58,7 @@ export class AdmittedRequest implements HttpRequest {
   readonly remote: string
   readonly caller: CallerIdentity
   readonly id: string | undefined
+  surcharge: Caller['surcharge']
   readonly #request: HttpRequest
 
   constructor(request: HttpRequest, caller: CallerIdentity, id: string | undefined) {

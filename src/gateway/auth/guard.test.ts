@@ -19,6 +19,11 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
 import { bodyToBytes } from '#io/net/http.ts'
+import { block } from '#gateway/testing/stub-replica.ts'
+import { hasEffect, SUBSCRIPTIONS } from '#rpc/effects.ts'
+import { METHODS } from '#rpc/method-table.ts'
+import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
+import { cursorAt, cursorText } from '#rpc/subscriptions/resume/cursor.ts'
 
 const KEY = 'a-key-of-some-length'
 const OTHER_KEY = 'another-key-of-some-length'
@@ -26,8 +31,14 @@ const BALANCE = rpc('eth_getBalance')
 const KEYLESS = { target: '/' }
 const UPGRADE = { method: 'GET', headers: { connection: 'upgrade', upgrade: 'websocket' } }
 
-async function rig(terms: KeyPolicy, role: 'alone' | 'worker' = 'alone', origins = ['*']) {
+async function rig(
+  terms: KeyPolicy,
+  role: 'alone' | 'worker' = 'alone',
+  origins = ['*'],
+  denyMethods?: string[],
+) {
   const stage = await openHarness({
+    denyMethods,
     replicas: [{ respond: () => ({ result: 1 }) }],
     masters: [() => ({ result: '0x1' })],
   })
@@ -256,6 +267,76 @@ test("a key's limits on batches and block ranges reject only what exceeds them",
   assert.deepEqual(await codes([BALANCE, BALANCE, BALANCE]), [-32600])
   assert.deepEqual(await codes([logs('0xb'), logs('0xa')]), [-32602, undefined])
   assert.deepEqual(await codes([logs(), rpc('trace_filter', [{}])]), [-32602, -32602])
+})
+
+test("a key's limit on block ranges covers pages, cursors, subscriptions and the node's own methods", async () => {
+  await using edge = await rig({ rangeBlocks: 10, forwardMethods: ['*'] })
+  const cursor = (number: number) => cursorText(cursorAt({ position: 1, head: block(number) }))
+  const long = { fromBlock: '0x1' }
+  const ranged = [...PASS_THROUGH].filter(([name, { blocks }]) => /Logs/.test(name) && blocks.length > 1)
+  await edge.send('', UPGRADE)
+  for (const [call, isRejected] of [
+    [rpc('drover_getLogs', [long]), true],
+    [rpc('drover_getLogs', [{}, cursor(94)]), true],
+    [rpc('drover_getLogs', [long, cursor(95)]), false],
+    [rpc('eth_subscribe', ['logs', { cursor: cursor(94) }]), true],
+    [rpc('erigon_getLogs', [{}]), true],
+    [rpc('erigon_getLogs', [{ blockHash: block(1).hash }]), false],
+    ...ranged.flatMap(([name]) => [long, { FromBlock: 1 }].map((one) => [rpc(name, [one]), true] as const)),
+  ] as const) {
+    edge.socket.emitMessage(call)
+    await edge.clock.advance(10)
+    const response = JSON.stringify(edge.socket.received.pop())
+    assert.equal(/-32602.*\b10\b/.test(response), isRejected, `${JSON.stringify(call)} ${response}`)
+  }
+})
+
+test('for each pair with the same effect, denying one denies the other, in each list and on each transport', async () => {
+  const names = [...Object.keys(METHODS), ...PASS_THROUGH.keys(), ...SUBSCRIPTIONS.keys()]
+  const callOf = (name: string) => {
+    const [method = '', kind] = name.split(':')
+    return rpc(
+      method,
+      kind ? [kind, ...(kind === 'traceChain' ? ['0x1', '0x2'] : /logs/i.test(kind) ? [{}] : [])] : [],
+    )
+  }
+  let pairs = 0
+  for (const denied of names) {
+    const others = names.filter((name) => hasEffect(name, denied))
+    for (const list of others.length > 1 ? ['deny', 'denyMethods', 'gateway'] : []) {
+      const terms = { forwardMethods: ['*'], [list]: [denied] }
+      await using edge = await rig(terms, 'alone', ['*'], list === 'gateway' ? [denied] : undefined)
+      await edge.send('', UPGRADE)
+      for (const name of others) {
+        edge.socket.emitMessage(callOf(name))
+        await edge.clock.advance(list === 'deny' ? 250 : 1) // more frequent rejections are delayed
+        const responses = [JSON.stringify(edge.socket.received.pop())]
+        for (const body of name.includes(':') ? [] : [callOf(name), [callOf(name)]])
+          responses.push(fromUtf8(bodyToBytes(await edge.send(body))))
+        for (const text of responses)
+          assert.match(text, /-32601.*(is not allowed|is denied|pendingLogs)/, `${list} ${denied}: ${name}`)
+        pairs++
+      }
+      assert.deepEqual([edge.replicas[0]?.received, edge.masters[0]?.received], [[], []])
+      assert.match(fromUtf8(bodyToBytes(await edge.send(rpc('eth_chainId')))), /result/)
+    }
+  }
+  assert.ok(pairs > 1_000)
+})
+
+test("a replica's state fetches are charged to the caller's key, over HTTP and WebSocket", async () => {
+  await using edge = await rig({ rate: 50 })
+  for (const replica of edge.replicas)
+    replica.respond = async (_, { head }) => ({
+      batch: false,
+      block: head.head,
+      items: [{ kind: 'responded', json: '{"jsonrpc":"2.0","id":1,"result":1}', fetches: 60 }],
+    })
+  await edge.send('', UPGRADE)
+  edge.socket.emitMessage(BALANCE)
+  await edge.clock.advance(1)
+  assert.deepEqual([await edge.status(BALANCE), await edge.status(BALANCE)], [200, 429])
+  assert.equal(edge.accounts.usage()['shop']?.units, 10 + 2 * 61)
 })
 
 test('workers that share the limits of a key admit its burst and its rate once, however the requests are spread', async () => {

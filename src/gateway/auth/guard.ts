@@ -252,6 +252,7 @@ export class Guard {
           forwardLists: request.forwardLists,
           sizes: request.sizes,
           usage: account?.usage,
+          surcharge: request.surcharge,
         }),
       )
     return [
@@ -260,6 +261,7 @@ export class Guard {
         ...deps,
         handle: handleMessage,
         forwardLists: request.forwardLists,
+        rangeBlocks: () => request.sizes?.rangeBlocks,
         charge: async (body) => (await this.#charge(body, request.caller)).rejection?.error,
       },
     ]
@@ -281,6 +283,8 @@ export class Guard {
     if (!isSocket && !isCall(request, caller) && !hasMalformedKey)
       return this.#serveEndpoint(request, caller, inner)
     const admitted = new AdmittedRequest(request, caller, id)
+    const { account } = caller
+    admitted.surcharge = account && ((units) => this.#surcharge(account, units))
     const denial = isUnauthenticated ? NO_KEY : caller.account && this.#checkOrigin(request, caller.account)
     const cost = denial
       ? unread(denial)
@@ -375,6 +379,15 @@ export class Guard {
     else this.#deps.sharedLimits?.spend(account, cost.units)
     this.#deps.groupLimits?.spend(account, cost.units)
     return cost
+  }
+
+  /** Charges for work that has been done. What the bucket lacks becomes a debt. */
+  #surcharge(account: Account, units: number): void {
+    account.waitMs(0, this.#deps.clock.nowMs()) // a later refill would cover the cost with time that has passed
+    account.pay(units)
+    account.usage.units += units
+    this.#deps.sharedLimits?.spend(account, units)
+    this.#deps.groupLimits?.spend(account, units)
   }
 
   #chargeSocket(request: AdmittedRequest): Charged {

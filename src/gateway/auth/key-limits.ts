@@ -1,14 +1,18 @@
 /** Enforces an API key's limit on the block range of a query, before the query reaches a replica or a node. */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { exceeds } from '#chain/client-settings.ts'
-import { tooManyBlocks } from '#rpc/size-errors.ts'
+import { type BlockRange, tooManyBlocks } from '#rpc/size-errors.ts'
 import { type Call, type Calls, failure, isSettled, type Settled } from '#gateway/forward/calls.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import { queriedRange } from '#rpc/need.ts'
 import { isValidCall } from '#rpc/check-params.ts'
+import { hasEffect } from '#rpc/effects.ts'
+import { parseCursor } from '#rpc/subscriptions/resume/cursor.ts'
 
 export function queriesRange(item: Call | Settled): item is Call {
-  return !isSettled(item) && (item.method === 'eth_getLogs' || item.method === 'trace_filter')
+  // A new filter reads no old block. Its `eth_getFilterLogs` gets here as an `eth_getLogs`.
+  if (isSettled(item) || item.where !== 'replica') return false
+  return hasEffect(item.method, 'eth_getLogs') || hasEffect(item.method, 'trace_filter')
 }
 
 /** Returns the calls with an error in place of each query that spans more than `blocksMax` blocks at this head. */
@@ -17,8 +21,19 @@ export function limitRanges(calls: Calls, blocksMax: number, head: HeadContext |
     // Whoever serves an invalid query reports it.
     if (!queriesRange(item) || !isValidCall(item.method, item.given)) return item
     if (head === undefined) return failure(item, retryError('no_replica'))
-    const { from, to } = queriedRange(item, head)
+    const { from, to } = rangeOf(item, head)
     return exceeds(to - from + 1, blocksMax) ? failure(item, tooManyBlocks(blocksMax, from).error) : item
   })
   return { ...calls, items }
+}
+
+/** A page of logs continues at its cursor, unless the filter starts at a later number. */
+function rangeOf(call: Call, head: HeadContext): BlockRange {
+  const range = queriedRange(call, head)
+  const [filter, text] =
+    call.method === 'drover_getLogs' ? (call.params as [{ fromBlock?: unknown }, string?]) : []
+  const cursor = parseCursor(text ?? '')
+  return cursor
+    ? { ...range, from: Math.max(cursor.block.number + 1, Number(filter?.fromBlock) || 0) }
+    : range
 }

@@ -23,7 +23,7 @@ export function coalesceForwards(responses: Responses, clock: Clock): (source: s
       // Coalesce only calls that are pinned to a block: a later read of the pool must see later transactions.
       if ((at ?? held) === undefined || call.reportHeadFrom !== undefined || hasTrait(method, 'readsPool'))
         return ask(call, limits)
-      const key = JSON.stringify([method, params, at])
+      const key = JSON.stringify([method, params, at, call.isTrusted])
       if (call.isCacheable && head !== undefined && head.position > position) {
         responses.clear()
         position = head.position

@@ -16,6 +16,12 @@ const TOO_LARGE = {
 
 const NOT_FOUND = { code: CODE.server, message: 'filter not found' }
 
+const INSTALLED_BY = {
+  logs: 'eth_newFilter',
+  blocks: 'eth_newBlockFilter',
+  transactions: 'eth_newPendingTransactionFilter',
+}
+
 type Deps = FilterLimits & { readonly filters: FilterService }
 
 export function readsFilterLogs(item: Call | Settled): item is Call {
@@ -55,7 +61,10 @@ export function createFilterLogsRewriter({
  * Returns the handler for the other filter calls of one body. Their responses stay in memory until the last
  * one is ready, and a filter's cursor advances only when they are sent. Call it with one call at a time.
  */
-export function createFilterCallHandler(deps: Deps): (call: Call) => Promise<Settled> {
+export function createFilterCallHandler(
+  deps: Deps,
+  isDenied: (method: string) => boolean,
+): (call: Call) => Promise<Settled> {
   const { filters, ...limits } = deps
   /** The last poll of each filter. The next one continues where it ended. */
   const polls = new Map<string | undefined, Poll>()
@@ -64,6 +73,8 @@ export function createFilterCallHandler(deps: Deps): (call: Call) => Promise<Set
     if (bytes > BODY_BYTES_MAX) return failure(call, TOO_MANY_CHANGES)
     const id = filterIdOf(call)
     const changes = await filters.changes(call.params, limits, polls.get(id))
+    // Another caller may have installed it.
+    if (isDenied(INSTALLED_BY[changes.end.kind])) return failure(call, NOT_FOUND)
     polls.set(id, changes)
     bytes += changes.json.length
     return { ...success(call, changes.json), sent: changes.sent }

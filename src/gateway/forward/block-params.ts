@@ -1,6 +1,6 @@
 /**
  * The checks of the block parameters of the methods that replicas serve, and geth's response to each
- * method for a block that it does not know. A gateway needs them only while it has no replica (stand-in.ts).
+ * method for a block that it does not know. A gateway needs most of them only while it has no replica (stand-in.ts).
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { fromHex, type Hex } from '#lib/bytes.ts'
@@ -18,6 +18,7 @@ import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
 import { exceeds } from '#chain/client-settings.ts'
 import { overRangeLimit, tooManyBlocks, traceRangeTooLarge } from '#rpc/size-errors.ts'
 import { type ForwardResponse, toForwardResponse } from './master-request.ts'
+import { hasEffect } from '#rpc/effects.ts'
 
 /** Returns the selectors of the parent of a block in RLP. geth looks it up by number, and then by hash. */
 export function parentSelectors(rlp: string): readonly string[] {
@@ -26,24 +27,30 @@ export function parentSelectors(rlp: string): readonly string[] {
 }
 
 /**
- * Makes the checks of a valid call that depend on its tags, which pinning replaces, and on the endpoint's limits.
+ * Makes the checks of a valid call that depend on its tags, which pinning replaces.
  *
- * @throws RpcFailure if a tag has no served block yet, or a range is invalid or too long
+ * @throws RpcFailure if a tag has no served block yet, or a filter is invalid
  */
 export function checkAtHead(call: Call, head: HeadContext, settings: GatewayEnforced): void {
-  const { filterBlocksMax, logRangeLimit, traceFilterBlocksMax, logQueryLimit } = settings
+  if (call.method === 'eth_getLogs')
+    return checkFilter(logFilter((call.params as [unknown])[0], 0), head, settings.logQueryLimit)
+  const tag = call.method !== 'trace_filter' && needOf(call).blocks[0]?.value
+  if ((tag === 'safe' || tag === 'finalized') && head[tag].number === 0)
+    throw failed('server', `${tag} block not found`)
+}
+
+/**
+ * Checks a query for logs or traces against the endpoint's limits.
+ *
+ * @throws RpcFailure if its range is too long
+ */
+export function checkRange(call: Call, head: HeadContext, settings: GatewayEnforced): void {
   const { from, to } = queriedRange(call, head)
-  if (call.method === 'eth_getLogs') {
-    checkFilter(logFilter((call.params as [unknown])[0], 0), head, logQueryLimit)
-    if (exceeds(to - from + 1, filterBlocksMax)) throw tooManyBlocks(filterBlocksMax, from)
-    if (exceeds(to - from, logRangeLimit)) throw overRangeLimit(logRangeLimit)
-  } else if (call.method === 'trace_filter') {
-    if (exceeds(to - from, traceFilterBlocksMax)) throw traceRangeTooLarge(traceFilterBlocksMax)
-  } else {
-    const tag = needOf(call).blocks[0]?.value
-    if ((tag === 'safe' || tag === 'finalized') && head[tag].number === 0)
-      throw failed('server', `${tag} block not found`)
-  }
+  if (hasEffect(call.method, 'eth_getLogs')) {
+    if (exceeds(to - from + 1, settings.filterBlocksMax)) throw tooManyBlocks(settings.filterBlocksMax, from)
+    if (exceeds(to - from, settings.logRangeLimit)) throw overRangeLimit(settings.logRangeLimit)
+  } else if (hasEffect(call.method, 'trace_filter') && exceeds(to - from, settings.traceFilterBlocksMax))
+    throw traceRangeTooLarge(settings.traceFilterBlocksMax)
 }
 
 function checkFilter(filter: LogFilter, head: HeadContext, logQueryLimit: number): void {

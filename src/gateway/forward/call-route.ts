@@ -51,11 +51,13 @@ import {
   TOO_LARGE,
 } from './master-request.ts'
 import type { MasterSelector } from './master-selector.ts'
-import { feeResponse, withinSettings } from './node-settings.ts'
+import { feeResponse, limitError, withinSettings } from './node-settings.ts'
 import { needAt, pin, reportHeadFrom, toCheck } from './pin.ts'
 import { OUT_OF_MEMORY, type ResponseBudget } from './response-budget.ts'
-import { checkCall, type StandIn, withoutResponse } from './stand-in.ts'
+import { checkCall, checkLimits, type StandIn, withoutResponse } from './stand-in.ts'
 import { atServedHead, type SearchedRange } from './transaction-lookup.ts'
+import type { ForwardLists } from '#rpc/pass-through/table.ts'
+import { allowsUnbounded } from './policy.ts'
 
 /** For these reasons, a replica's error only says that the call needs an execution client. */
 const CLIENT_ONLY: readonly ForwardReason[] = ['old_block', 'client_only', 'pending', 'unknown_transaction']
@@ -80,6 +82,7 @@ export interface CallRouteDeps {
   readonly masters: Pick<MasterSelector, 'alive'>
   readonly coverage: Coverage
   readonly settings: () => GatewayEnforced
+  readonly options: ForwardLists & { readonly requestTimeMaxMs: number }
   readonly isShort: MemoryGuard['isShort']
   readonly metrics: GatewayMetrics
 }
@@ -206,10 +209,8 @@ export class CallRoute {
     if (this.#referred !== undefined) return this.#referred
     const end = this.#replicaSources().length === 0 ? undefined : await this.#run(() => [LATER_TIERS])
     if (end !== undefined && end.kind !== 'respond') return this.#conclude(end)
-    return (
-      (end && answerOf(end)) ??
-      (this.lack ? undefined : checkCall(this.call, this.head, this.#deps.settings()))
-    )
+    const check = this.lack === undefined ? checkCall : checkLimits
+    return (end && answerOf(end)) ?? check(this.call, this.head, this.#deps.settings())
   }
 
   /**
@@ -322,10 +323,13 @@ export class CallRoute {
   /** Serves the call at one node or upstream, with the endpoint's settings. */
   async #attemptAt(ask: Ask, call: Call, limits: CallLimits): Promise<Reply<ForwardResponse>> {
     const { head, lack } = this
-    const { standIn, settings } = this.#deps
+    const { standIn, options } = this.#deps
+    const settings = { ...this.#deps.settings(), requestTimeMaxMs: options.requestTimeMaxMs }
     const { budget, mayRevert } = this.#context
     const isCacheable = lack?.reason === 'no_rules' && !mayRevert
-    const direct = (request: ForwardRequest) => budget.within(ask)({ ...request, isCacheable }, limits)
+    const isTrusted = allowsUnbounded([options, this.#context.limits.caller.forwardLists ?? {}]) || undefined
+    const direct = (request: ForwardRequest) =>
+      budget.within(ask)({ ...request, isCacheable, isTrusted }, limits)
     const send = lack === undefined ? standIn.watch(head, direct) : direct
     const replies: Reply<ForwardResponse>[] = []
     const request = async (method: string, params: unknown) => {
@@ -333,7 +337,7 @@ export class CallRoute {
       return replies.at(-1)?.value
     }
     const failure = () => withoutResponse(replies.at(-1) ?? { kind: 'lacks' })
-    const context = { head, settings: settings(), request, readHeader: () => this.#readHeader() }
+    const context = { head, settings, request, readHeader: () => this.#readHeader() }
     if (hasTrait(call.method, 'fee')) {
       // These methods name no block, so their results are derived from calls that can be pinned.
       const fee = await feeResponse(call.method, context)
@@ -342,14 +346,21 @@ export class CallRoute {
     }
     const limited = await withinSettings(call, context)
     if (limited === undefined) return failure()
+    const reply = await this.#sendPinned(limited, send)
+    const error = limitError({ given: call, sent: limited }, reply.value, settings)
+    return error === undefined ? reply : { kind: 'answer', value: error }
+  }
+
+  async #sendPinned(limited: Call, send: (request: ForwardRequest) => ReturnType<Ask>): ReturnType<Ask> {
+    const { head, lack } = this
     if (lack === undefined) {
-      const reply = await standIn.serve(limited, head, send)
+      const reply = await this.#deps.standIn.serve(limited, head, send)
       this.#isBeyondReplicas ||=
         reply.isBeyondReplicas === true && reply.value?.isOwn !== true && reply.value !== undefined
       return reply
     }
     const pinned = pin(limited, this.searched, lack.blocks)
-    const mayBeReverted = mayRevert && pinned.held && methodOf(call.method)?.data === 'state'
+    const mayBeReverted = this.#context.mayRevert && pinned.held && methodOf(limited.method)?.data === 'state'
     return mayBeReverted ? this.#atDevNode(limited, pinned, send) : send(pinned)
   }
 
@@ -388,6 +399,10 @@ export class CallRoute {
 
   #conclude(end: End<Served>): Served {
     if (end.kind !== 'respond' && this.#attempts.at(-1)?.outcome.value === OUT_OF_MEMORY) return OUT_OF_MEMORY
+    const refusal = this.#attempts
+      .map(({ outcome }) => outcome.value)
+      .find((value) => value?.kind === 'error' && value.errorKind === 'unbounded')
+    if (refusal !== undefined && end.kind !== 'respond' && !this.#isOptional()) return refusal
     switch (end.kind) {
       case 'respond':
         return answerOf(end) as Served
@@ -437,7 +452,7 @@ export class CallRoute {
     }
     // Callers who have seen a method work must not be told that it does not exist.
     const isOurs = call.method === 'eth_callMany' || this.#isOptional() || !CLIENT_ONLY.includes(lack.reason)
-    return errorKind === 'unsupported' && isOurs ? own : report
+    return (errorKind === 'unsupported' || errorKind === 'unbounded') && isOurs ? own : report
   }
 }
 

@@ -4,6 +4,8 @@
  *
  * Only a light call is hedged, because a slow call would otherwise occupy every execution client. A read of history
  * is not, because its masters have their own order (history-masters.ts). Upstreams get only reads of the chain.
+ *
+ * A heavy call may be what brings a node down, so it goes nowhere else while it is in flight, or once it is lost.
  */
 import type { Coverage } from '#gateway/routing/coverage.ts'
 import { clientOf } from '#gateway/routing/members.ts'
@@ -19,7 +21,7 @@ import {
 import type { Clock } from '#io/clock.ts'
 import type { Link } from '#link/client.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
-import { CODE, type RpcError } from '#rpc/errors.ts'
+import { CODE, type RpcError, TIMED_OUT } from '#rpc/errors.ts'
 import { hasTrait, methodOf, METHODS } from '#rpc/method-table.ts'
 import { needOf } from '#rpc/need.ts'
 import type { ResponseItem } from '#rpc/response.ts'
@@ -31,6 +33,7 @@ import {
   type ForwardRequest,
   type ForwardResponse,
   gatewayError,
+  HEAVY_CALL_LOST,
   isForwarded,
   OUTCOME_UNKNOWN,
   requestMaster,
@@ -39,6 +42,7 @@ import { type MasterSelector, type NodeSource, slowAfterMs } from './master-sele
 import type { ResponseBudget } from './response-budget.ts'
 import { isAbsent } from './transaction-lookup.ts'
 import type { Upstream } from './upstreams.ts'
+import { isHeavy } from '#rpc/node-load/workload.ts'
 
 const UNKNOWN_BLOCK: ForwardResponse = {
   kind: 'error',
@@ -144,9 +148,11 @@ export class Forwarder {
     const { upstreams, coalesce } = this.#deps
     const { method, isOptional } = call
     const { isPending } = needOf(call)
+    const isExclusive = isHeavy(call)
     const serverOf = (source: Source, ask: Ask | undefined): Server<T> => ({
       ...source,
       isOptional,
+      isExclusive,
       send: ask && ((limits) => send(coalesce?.(String(source.id), ask) ?? ask, limits)),
     })
     const nodes = this.#nodesFor(call, isPending, attempts).map(({ link, ...node }) =>
@@ -199,6 +205,10 @@ export class Forwarder {
     const history = historyOf(call)
     const body = encodeCall(method, params, { ...call, finalized: history && finalizedFor(link, history) })
     const { kind, value: response } = await requestMaster(link, body, { ...limits, clock: this.#deps.clock })
+    if (kind === 'lost' && methodOf(method)?.repeatable && isHeavy(call)) {
+      const isLate = this.#deps.clock.nowMs() >= limits.untilMs
+      return { kind: 'answer', value: isLate ? gatewayError(TIMED_OUT) : HEAVY_CALL_LOST }
+    }
     if (response?.isShared) explain?.("from the master's history cache")
     const { number = Infinity } = clientOf(link) ?? {}
     // No reorg goes below the finalized block. Such a client is syncing, which takes longer than a request.
@@ -221,7 +231,7 @@ function outcomeOf(method: string, response: ForwardResponse): Outcome['kind'] {
   const { errorKind } = response
   // Only the other nodes can tell whether the transaction exists.
   const lacks = hasTrait(method, 'lookup') ? 'partial' : 'lacks'
-  if (errorKind === 'unsupported') return lacks
+  if (errorKind === 'unsupported' || errorKind === 'unbounded') return lacks
   // The client has run the call, so its error is final.
   if (methodOf(method)?.repeatable !== true) return 'answer'
   if (response.isIncomplete) return 'partial'

@@ -10,11 +10,16 @@ import type { ResponseItem } from '#rpc/response.ts'
 import type { BodyRequester } from '#rpc/subscriptions/read-block.ts'
 import { CallRoute, type CallRouteDeps } from './call-route.ts'
 import { type Call, mapInChunks, readCalls, success } from './calls.ts'
-import { isForwarded } from './master-request.ts'
+import { isForwarded, toForwardResponse } from './master-request.ts'
 import { ResponseBudget } from './response-budget.ts'
 
 /** A response in which a `forward` item means that no replica has the data. */
 type Read = Pick<ReplicaResponse, 'response' | 'head'> & { readonly from?: Link }
+
+export interface ReadOptions extends RouteOptions {
+  /** Returns true if a call's result is null. It is asked before a node is. */
+  readonly isAbsent?: (route: CallRoute) => Promise<boolean>
+}
 
 export class InternalReader {
   readonly #deps: CallRouteDeps
@@ -24,7 +29,7 @@ export class InternalReader {
   }
 
   /** Serves a valid body at one head. Returns undefined if nobody can. */
-  async read(body: Uint8Array, options: RouteOptions): Promise<Read | undefined> {
+  async read(body: Uint8Array, options: ReadOptions): Promise<Read | undefined> {
     const { router, head } = this.#deps
     const routed = await router.route(body, options)
     if (routed.kind === 'late' || routed.kind === 'unavailable') return undefined
@@ -45,7 +50,7 @@ export class InternalReader {
   complete(
     calls: readonly Call[],
     { routed, items }: { readonly routed: Routed; readonly items: readonly ResponseItem[] },
-    limits: Omit<RouteOptions, 'minBlock'>,
+    limits: Omit<ReadOptions, 'minBlock'>,
   ): Promise<ResponseItem[]> {
     const budget = new ResponseBudget(this.#deps.isShort)
     return mapInChunks([...calls.entries()], async ([i, call]): Promise<ResponseItem> => {
@@ -56,7 +61,10 @@ export class InternalReader {
         { routed, item, limits, budget, mayStream: calls.length === 1 },
         this.#deps,
       )
-      const served = (await route.fromReplicas()) ?? route.lack ?? (await route.fromAnyone())
+      const served =
+        (await route.fromReplicas()) ??
+        route.lack ??
+        ((await limits.isAbsent?.(route)) ? toForwardResponse({ result: null }) : await route.fromAnyone())
       if (!isForwarded(served)) return served
       const json = success(call, served).json as string
       const cause = route.isStale ? 'left' : 'deferred'

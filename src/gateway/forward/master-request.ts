@@ -15,6 +15,7 @@ import type { SentTransaction } from '#link/codec/sent-transactions.ts'
 import type { CallLimits, Reply } from '#gateway/routing/route-loop.ts'
 import type { FeedHead } from '#gateway/routing/members.ts'
 import type { ResponseItem } from '#rpc/response.ts'
+import { NODE_LOST } from '#rpc/node-load/workload.ts'
 
 export interface ForwardRequest {
   readonly method: string
@@ -40,6 +41,8 @@ export interface ForwardRequest {
   readonly reportHeadFrom?: number | undefined
   /** Set if the gateway may cache the response until the head moves. */
   readonly isCacheable?: boolean
+  /** Set if the operator has allowed the caller work that the server cannot bound. */
+  readonly isTrusted?: true | undefined
 }
 
 /** Sends one call to one node or upstream. */
@@ -105,6 +108,9 @@ export async function requestMaster(
 /** The response to a call that may have had its side effect. It is not -32005, which client libraries retry. */
 export const OUTCOME_UNKNOWN = gatewayError(TIMED_OUT)
 
+/** The response to a heavy call that a node has lost, and to the later ones of its body. */
+export const HEAVY_CALL_LOST = gatewayError(NODE_LOST)
+
 /**
  * Encodes a call as a JSON-RPC request body.
  *
@@ -113,12 +119,12 @@ export const OUTCOME_UNKNOWN = gatewayError(TIMED_OUT)
 export function encodeCall(
   method: string,
   params: unknown,
-  forMaster: Pick<ForwardRequest, 'at' | 'reportHeadFrom' | 'blockNumber'> & {
+  forMaster: Pick<ForwardRequest, 'at' | 'reportHeadFrom' | 'blockNumber' | 'isTrusted'> & {
     readonly finalized?: number | undefined
     readonly transaction?: SentTransaction | undefined
   } = {},
 ): Uint8Array {
-  const { at, reportHeadFrom, finalized, blockNumber, transaction } = forMaster
+  const { at, reportHeadFrom, finalized, blockNumber, transaction, isTrusted } = forMaster
   const call = {
     jsonrpc: '2.0',
     id: 1,
@@ -129,6 +135,7 @@ export function encodeCall(
     finalized,
     blockNumber,
     transaction,
+    isTrusted,
   }
   return utf8(wellFormed(JSON.stringify(call)))
 }

@@ -1,16 +1,16 @@
 /**
- * Keeps the endpoint's gas cap and fees when a node or an upstream serves a call. The server
+ * Keeps the endpoint's gas cap, timeouts and fees when a node or an upstream serves a call. The server
  * knows nothing of the operator's options, and computes fees at its own head.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import type { Call } from './calls.ts'
-import { withEndpointSettings } from '#rpc/forwarded-settings.ts'
-import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
-import { type ForwardResponse, toForwardResponse } from './master-request.ts'
+import { type EndpointLimits, hasSpentShare, withEndpointLimits } from '#rpc/node-load/endpoint-limits.ts'
+import { CODE } from '#rpc/errors.ts'
+import { type ForwardResponse, gatewayError, toForwardResponse } from './master-request.ts'
 
 interface Context {
-  readonly settings: GatewayEnforced
+  readonly settings: EndpointLimits
   readonly head: HeadContext
   /** Reads the header of `head` from a replica, if there is one. */
   readonly readHeader: () => Promise<unknown>
@@ -22,20 +22,27 @@ interface Context {
 export async function withinSettings(call: Call, context: Context): Promise<Call | undefined> {
   const { settings, head } = context
   const needsTip = call.method === 'eth_fillTransaction' && settings.minPriorityFee > 0
-  const needsBlock = call.method === 'eth_estimateGas' && settings.isGasCapLowered
+  const needsBlock = /_(estimateGas|simulateV1)$/.test(call.method) && settings.isGasCapLowered
   const tip = needsTip ? await resultOf(context, 'eth_maxPriorityFeePerGas') : Infinity
   const block = needsBlock
     ? ((await context.readHeader()) ??
       (await resultOf(context, 'eth_getBlockByNumber', quantityText(head.head.number), false)))
     : {}
   if (tip === undefined || block === undefined) return undefined
-  const blockGasLimit = () => Number((block as { readonly gasLimit?: unknown }).gasLimit)
-  const params = withEndpointSettings(call.method, call.params, {
-    settings,
-    clientTip: Number(tip),
-    blockGasLimit,
-  })
-  return { ...call, params }
+  const blockGasLimit = Number((block as { readonly gasLimit?: unknown }).gasLimit ?? Infinity)
+  return { ...call, params: withEndpointLimits(call, { ...settings, clientTip: Number(tip), blockGasLimit }) }
+}
+
+/** Returns an error in place of a result that the limits of `withinSettings` may have made wrong. */
+export function limitError(
+  { given, sent }: Record<'given' | 'sent', Call>,
+  response: ForwardResponse | undefined,
+  { isGasCapLowered, callGasMax }: EndpointLimits,
+): ForwardResponse | undefined {
+  if (!isGasCapLowered || given.method !== 'eth_simulateV1' || response?.kind !== 'result') return undefined
+  if (!hasSpentShare({ given: given.params, sent: sent.params }, JSON.parse(response.json))) return undefined
+  const message = `a call needs more than an equal share of --rpc-gas-cap: give each call a gas limit, and at most ${callGasMax} in all`
+  return gatewayError({ code: CODE.clientLimit, message })
 }
 
 /** Serves a method with the trait `fee` as a replica at the served head would. Returns undefined if no client responds. */

@@ -28,7 +28,7 @@ export const routeOptions = {
     default: '',
     value: 'method,...',
     group: 'Routing',
-    help: 'Also forward these methods of the execution client: patterns such as debug_* for those that are off by default, exact names for unlisted ones, jsTracers for JavaScript tracers, and eth_subscribe:NAME for an unlisted subscription',
+    help: 'Also forward these methods of the execution client: patterns such as debug_* for those that are off by default, exact names for unlisted ones, jsTracers for JavaScript tracers, unboundedCalls for traces and bundles whose output the client cannot limit, and eth_subscribe:NAME for an unlisted subscription',
   },
   denyMethods: {
     flag: 'deny-methods',
@@ -36,7 +36,7 @@ export const routeOptions = {
     default: '',
     value: 'method,...',
     group: 'Routing',
-    help: 'Reject these methods, whoever serves them, and these tracers of the execution client, such as debug_* or jsTracers. A bare * stands for all that only the client has',
+    help: 'Reject these methods and all with the same effect, whoever serves them, and these tracers of the execution client, such as debug_* or jsTracers. A bare * stands for all that only the client has',
   },
   preconfirmations: {
     flag: 'preconfirmations',

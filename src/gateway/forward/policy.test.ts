@@ -135,7 +135,7 @@ test('a listed subscription is on, another needs its exact name, and a denial wi
 test('checkForwardLists rejects an entry that is forbidden or would have no effect', () => {
   checkForwardLists({
     forwardMethods: ['*', 'jsTracers', 'admin_peers', 'l2_a', 'eth_subscribe:newMoons'],
-    denyMethods: ['ots_*', 'l2_a', 'eth_subscribe:pendingLogs'],
+    denyMethods: ['ots_*', 'l2_a', 'eth_subscribe:pendingLogs', 'eth_subscribe:logs', 'eth_subscribe'],
   })
   for (const [lists, message] of [
     [{ forwardMethods: ['debug_setHead'] }, /controls the node, so it is never forwarded/],
@@ -145,9 +145,7 @@ test('checkForwardLists rejects an entry that is forbidden or would have no effe
     [{ forwardMethods: ['admin_*'] }, /exact name/],
     [{ forwardMethods: ['debug_traceCall'] }, /Drover serves it/],
     [{ forwardMethods: ['eth_subscribe:logs'] }, /Drover serves it/],
-    [{ denyMethods: ['eth_subscribe:logs'] }, /Drover serves it/],
     [{ denyMethods: ['callTracer'] }, /Drover serves it/],
-    [{ denyMethods: ['eth_subscribe'] }, /API key/],
     [{ denyMethods: ['*_call'] }, /only at the end/],
     [{ denyMethods: ['debug_dbget1'] }, /not in docs/],
   ] as const)

@@ -2,14 +2,14 @@
  * The forwarding policy: which of the methods, tracers and subscriptions that only execution clients have a caller may use.
  *
  * The pass-through table sets the defaults. The gateway's lists and those of the caller's API key add to them, and
- * a denial in either wins. Wildcards enable only what is in the table, and never JavaScript. A denial also applies
- * to the methods that Drover serves, except that a bare `*` leaves those alone.
+ * a denial in either wins. Wildcards enable only what is in the table, and never JavaScript or unbounded work. A denial
+ * goes by what a method does (rpc/effects.ts). It also applies to the methods that Drover serves, except
+ * that a bare `*` leaves those alone.
  */
 import { Fault } from '#lib/fault.ts'
 import type { Call } from '#rpc/envelope.ts'
 import { isOwnSubscription } from '#rpc/decode/subscription.ts'
 import { methodNotFound } from '#rpc/dialect/client-errors.ts'
-import { runsWithNearestRules } from '#rpc/decode/nearest-rules.ts'
 import { CODE, type RpcError } from '#rpc/errors.ts'
 import { hasTrait, methodOf, METHODS } from '#rpc/method-table.ts'
 import { forbiddenBecause, hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
@@ -22,10 +22,12 @@ import {
 } from '#rpc/pass-through/table.ts'
 import { clientTracersOf, unknownTracerError } from '#rpc/pass-through/tracers.ts'
 import { unknownMethod } from '#rpc/unknown-method.ts'
-import { matches } from '#gateway/rate-limit/costs.ts'
+import { matches, restricts, ruleNameOf, SUBSCRIPTIONS } from '#rpc/effects.ts'
+import { UNBOUNDED_CALLS } from '#rpc/node-load/bounds.ts'
 
 /** The name that stands for all JavaScript tracers in the lists. */
 const JS_TRACERS = 'jsTracers'
+const DENIED = 'it is denied by --deny-methods'
 /** The prefix of a subscription's name in the lists. */
 const SUBSCRIPTION = 'eth_subscribe:'
 /** The name of a tracer that a client may have built in. */
@@ -51,9 +53,6 @@ export function forwardingError(
 ): RpcError | undefined {
   const error = methodError(call, lists)
   if (error !== undefined) return error
-  const [wrapped] =
-    call.method === 'drover_callWithNearestRules' && Array.isArray(call.params) ? call.params : []
-  if (runsWithNearestRules(wrapped)) return methodError({ method: wrapped, params: [] }, lists)
   for (const name of clientTracersOf(call)) {
     const rejection = tracerError(name, lists)
     if (rejection !== undefined) return rejection
@@ -68,19 +67,13 @@ function methodError(
   const { method, params } = call
   const isUnlisted = methodOf(method) === undefined
   if (isUnlisted && forbiddenBecause(method) !== undefined) return unknownMethod(call)
-  // geth's wording comes first, because programs match on it.
-  const unavailable = (why: string) => ({
-    ...methodNotFound(method),
-    message: `${methodNotFound(method).message}: ${why}`,
-  })
   const isServed = !isUnlisted && !SELECTABLE.has(method)
-  if (isDenied(method, lists, isServed ? '*' : undefined))
-    return unavailable('it is denied by --deny-methods')
+  if (isDenied(method, lists, isServed ? '*' : undefined)) return unavailable(method, DENIED)
   if (isServed) return undefined
   // Most unlisted names exist nowhere, so they get geth's error to the letter.
   if (isUnlisted) return isNamed(method, lists) ? undefined : methodNotFound(method)
   if (PASS_THROUGH.get(method)?.off !== undefined && !isSelected(method, lists))
-    return unavailable(`it is off by default, enable it with --forward-methods ${method}`)
+    return unavailable(method, `it is off by default, enable it with --forward-methods ${method}`)
   // A master rejects parameters by name too, but an upstream might not.
   if (!Array.isArray(params))
     return params == null || !PASS_THROUGH.has(method)
@@ -91,6 +84,12 @@ function methodError(
     code: CODE.invalidParams,
     message: `too many arguments: ${method} may not write a file on the node`,
   }
+}
+
+/** geth's wording comes first, because programs match on it. */
+function unavailable(method: string, why: string): RpcError {
+  const { code, message } = methodNotFound(method)
+  return { code, message: `${message}: ${why}` }
 }
 
 function tracerError(name: string, lists: readonly ForwardLists[]): RpcError | undefined {
@@ -113,6 +112,19 @@ export function isForwardedSubscription(name: string, lists: readonly ForwardLis
   return (CLIENT_SUBSCRIPTIONS.has(name) || isNamed(entry, lists)) && !isDenied(entry, lists)
 }
 
+/** Returns the error for a subscription or a filter of Drover's own that the lists deny, or undefined. */
+export function denialOf(
+  call: Parameters<typeof ruleNameOf>[0],
+  lists: readonly ForwardLists[],
+): RpcError | undefined {
+  return isDenied(ruleNameOf(call), lists, '*') ? unavailable(call.method, DENIED) : undefined
+}
+
+/** Returns whether a caller may send a node work that it cannot bound. */
+export function allowsUnbounded(lists: readonly ForwardLists[]): boolean {
+  return isNamed(UNBOUNDED_CALLS, lists) && !isDenied(UNBOUNDED_CALLS, lists)
+}
+
 function isNamed(name: string, lists: readonly ForwardLists[]): boolean {
   return lists.some(({ forwardMethods }) => forwardMethods?.includes(name))
 }
@@ -123,7 +135,7 @@ function isSelected(name: string, lists: readonly ForwardLists[]): boolean {
 
 function isDenied(name: string, lists: readonly ForwardLists[], ignored?: string): boolean {
   return lists.some(({ denyMethods }) =>
-    denyMethods?.some((pattern) => pattern !== ignored && matches(pattern, name)),
+    denyMethods?.some((pattern) => pattern !== ignored && restricts(pattern, name)),
   )
 }
 
@@ -159,14 +171,22 @@ export function checkForwardLists({ forwardMethods = [], denyMethods = [] }: For
 
 function problemOf(entry: string, flag: string, forwarded: readonly string[]): string | undefined {
   const isDenial = flag === '--deny-methods'
-  const served = isDenial ? [...Object.keys(METHODS), ...forwarded.filter((name) => !name.includes('*'))] : []
+  const served = isDenial
+    ? [...Object.keys(METHODS), ...SUBSCRIPTIONS.keys(), ...forwarded.filter((name) => !name.includes('*'))]
+    : []
   const subscriptions = [...CLIENT_SUBSCRIPTIONS.keys()].map((name) => `${SUBSCRIPTION}${name}`)
-  const names = [...SELECTABLE, ...CLIENT_TRACERS.keys(), JS_TRACERS, ...subscriptions, ...served]
-  if (names.some((name) => matches(entry, name))) return undefined
+  const names = [
+    ...SELECTABLE,
+    ...CLIENT_TRACERS.keys(),
+    JS_TRACERS,
+    UNBOUNDED_CALLS,
+    ...subscriptions,
+    ...served,
+  ]
+  const isMatch = (name: string) => (isDenial || entry.endsWith('*') ? matches(entry, name) : entry === name)
+  if (names.some(isMatch)) return undefined
   if (entry.startsWith(SUBSCRIPTION) && !entry.includes('*'))
     return isOwnSubscription(entry.slice(SUBSCRIPTION.length)) ? 'Drover serves it by itself' : undefined
-  if (isDenial && /^(eth|debug)_(un)?subscribe$/.test(entry))
-    return 'subscriptions can be denied only with `deny` of an API key (docs/reference/api-keys.md)'
   const reason = TRACER_NAME.test(entry) ? undefined : forbiddenBecause(entry)
   const isSigning = hasTrait(entry, 'signs')
   if ((methodOf(entry) !== undefined && !isSigning) || (REPLICA_TRACERS as readonly string[]).includes(entry))

@@ -1,6 +1,6 @@
 /**
  * Bounds the responses to the calls of one body that are routed one by one. All of them stay in memory until the last
- * one arrives.
+ * one arrives. Once a node has lost a heavy call of the body, no further one is sent.
  */
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { Reply } from '#gateway/routing/route-loop.ts'
@@ -11,7 +11,8 @@ import { faultCode } from '#lib/fault.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import type { ResponseItem, ResponseText } from '#rpc/response.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
-import { type Ask, type ForwardResponse, gatewayError, TOO_LARGE } from './master-request.ts'
+import { type Ask, type ForwardResponse, gatewayError, HEAVY_CALL_LOST, TOO_LARGE } from './master-request.ts'
+import { isHeavy } from '#rpc/node-load/workload.ts'
 
 const BYTES_MAX = gatewayLimits.forwardedBytesMax.value
 /** A body that holds more than this gives up under memory pressure, which frees it. Any other waits. */
@@ -20,6 +21,7 @@ export const OUT_OF_MEMORY = gatewayError(retryError('low_memory'))
 
 export class ResponseBudget {
   bytes = 0
+  #hasLostNode = false
   readonly #isShort: MemoryGuard['isShort']
 
   constructor(isShort: MemoryGuard['isShort']) {
@@ -30,13 +32,16 @@ export class ResponseBudget {
   within(ask: Ask): Ask {
     return async (call, limits) => {
       if (this.isSpent()) return { kind: 'answer', value: TOO_LARGE }
+      if (this.#hasLostNode && isHeavy(call)) return { kind: 'answer', value: HEAVY_CALL_LOST }
       if (this.#isShort())
         return { kind: this.bytes > WAITING_BYTES_MAX ? 'answer' : 'deferred', value: OUT_OF_MEMORY }
       const reply = await ask(call, limits)
       // A response that was dropped under memory pressure must not look as if the source had failed.
-      const mayBeDropped = reply.kind === 'lost' && methodOf(call.method)?.repeatable === true
+      const isLost = reply.kind === 'lost' || reply.value === HEAVY_CALL_LOST
+      const mayBeDropped = isLost && methodOf(call.method)?.repeatable === true
       if (this.#isShort(reply.value?.json.length) && mayBeDropped)
         return { kind: 'answer', value: OUT_OF_MEMORY }
+      this.#hasLostNode ||= reply.value === HEAVY_CALL_LOST
       this.bytes += reply.value?.json.length ?? 0
       return this.isSpent() ? { kind: 'answer', value: TOO_LARGE } : reply
     }

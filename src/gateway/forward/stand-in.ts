@@ -18,11 +18,12 @@ import { hasTrait, methodOf } from '#rpc/method-table.ts'
 import { type Need, needOf } from '#rpc/need.ts'
 import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import { clientTracersOf } from '#rpc/pass-through/tracers.ts'
-import { checkAtHead, parentSelectors, unknownBlockResponse } from './block-params.ts'
+import { checkAtHead, checkRange, parentSelectors, unknownBlockResponse } from './block-params.ts'
 import type { Call } from './calls.ts'
 import { type ForwardRequest, type ForwardResponse, toForwardResponse, TOO_LARGE } from './master-request.ts'
 import type { MasterSelector } from './master-selector.ts'
 import { pin, toCheck } from './pin.ts'
+import { timeoutMsOf, traceOptionsOf } from '#rpc/node-load/trace-options.ts'
 
 /** Results that a replica has without reading anything. A client's own accounts stay hidden. */
 const CONSTANTS: Readonly<Record<string, unknown>> = { eth_accounts: [], net_listening: true }
@@ -36,11 +37,30 @@ export function checkCall(
   settings: GatewayEnforced,
 ): ForwardResponse | undefined {
   const { method, given } = call
-  try {
+  return orFailure(() => {
     checkParams(method, given)
     if (Object.hasOwn(CONSTANTS, method)) return toForwardResponse({ result: CONSTANTS[method] })
     if (methodOf(method)?.forwarded && !PASS_THROUGH.has(method)) checkAtHead(call, head, settings)
+    return checkLimits(call, head, settings)
+  })
+}
+
+/** Returns the response to a call that exceeds a limit. A replica may pass a call on before it has checked those. */
+export function checkLimits(
+  call: Call,
+  head: HeadContext,
+  settings: GatewayEnforced,
+): ForwardResponse | undefined {
+  return orFailure(() => {
+    if (methodOf(call.method)?.forwarded) checkRange(call, head, settings)
+    timeoutMsOf(traceOptionsOf(call) ?? {})
     return undefined
+  })
+}
+
+function orFailure(check: () => ForwardResponse | undefined): ForwardResponse | undefined {
+  try {
+    return check()
   } catch (error) {
     if (error instanceof RpcFailure) return toForwardResponse({ error: error.error })
     throw error

@@ -23,6 +23,9 @@ import { historyOf } from './history-masters.ts'
 import { type ForwardRequest, type ForwardResponse, toForwardResponse } from './master-request.ts'
 import type { Endpoint } from './endpoint.ts'
 import { SKEW_BLOCKS } from './master-selector.ts'
+import { boundOf, refusal, withStructLogLimit } from '#rpc/node-load/bounds.ts'
+import { withTraceOptions } from '#rpc/node-load/trace-options.ts'
+import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 
 /** How long an upstream's chain id and its list of unsupported methods are cached. */
 const INFO_TTL_MS = 600_000
@@ -66,6 +69,22 @@ function requiredBlockOf(call: ForwardRequest): ForwardRequest['at'] {
   return number > 0 && read.range.to <= number ? { number: quantityText(number), hash } : call.at
 }
 
+/**
+ * An upstream may be the operator's own archive node, so it gets no unbounded work either. Returns the parameters to
+ * send, or what cannot be limited.
+ */
+function boundedParams(call: ForwardRequest): Pick<ForwardRequest, 'params'> | string {
+  const bound = boundOf(call, DEFAULT_SETTINGS.callGasMax)
+  if (call.isTrusted || bound.kind === 'bounded') return call
+  if (bound.kind === 'unbounded') return bound.what
+  if (bound.of === 'block') return 'the struct logs of a whole block'
+  // A result that is cut at this limit is too large to be received.
+  return {
+    params:
+      withStructLogLimit(call, routingLimits.upstreamResponseBytesMax.value) ?? withTraceOptions(call, {}),
+  }
+}
+
 export class Upstream {
   /** It sends no status, so only an attempt shows whether it is up. */
   readonly source: Source
@@ -94,8 +113,15 @@ export class Upstream {
     { untilMs, caller }: CallLimits,
     place: Place,
   ): Promise<Reply<ForwardResponse>> {
+    const params = boundedParams(call)
+    if (typeof params === 'string')
+      return { kind: 'lacks', value: { ...toForwardResponse({ error: refusal(params) }), isOwn: true } }
     const ownMs = place === 'last' ? Infinity : this.#deps.clock.nowMs() + FAILOVER_MS
-    const response = await this.#request(call, { untilMs: Math.min(untilMs, ownMs), caller }, place)
+    const response = await this.#request(
+      { ...call, ...params },
+      { untilMs: Math.min(untilMs, ownMs), caller },
+      place,
+    )
     const hasFailed = typeof response === 'string'
     caller.explain?.(`${this.endpoint.name}: ${hasFailed ? response : 'responded'}`)
     return hasFailed

@@ -1,44 +1,47 @@
-/** The cost of each JSON-RPC method in rate-limit units, and wildcard patterns for method names. */
+/** The cost of each JSON-RPC method in rate-limit units. */
 import { Fault } from '#lib/fault.ts'
-import { hasTrait, type Method, METHODS } from '#rpc/method-table.ts'
+import { type Method, METHODS } from '#rpc/method-table.ts'
 import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
+import { effectsOf, grants, matches, restricts, SUBSCRIPTIONS } from '#rpc/effects.ts'
 
 const BY_LANE = { light: 1, scan: 5, compute: 50 } satisfies Record<Method['costClass'], number>
 /** Cost of a call that is forwarded to an execution client. */
 export const FORWARDED_COST = 10
-/** Costs of the pass-through methods that execute transactions, and of those that are off by default. */
-const PASS_THROUGH_COSTS = { executes: 100, off: 500 }
-const DEFAULTS: ReadonlyMap<string, number> = new Map([
+/** Costs of the pass-through methods that are heavy, and of those that are off by default. */
+const PASS_THROUGH_COSTS = { heavy: 100, off: 500 }
+const SUBSCRIPTION_COST = 10
+const OWN_COSTS: Costs = new Map([
+  ...[...SUBSCRIPTIONS.keys()].map((name) => [name, SUBSCRIPTION_COST] as const),
   ...Object.entries(METHODS).map(
     ([name, { where, costClass }]) =>
       [name, where === 'master' ? FORWARDED_COST : BY_LANE[costClass]] as const,
   ),
   ...[...PASS_THROUGH].map(
-    ([name, { off, executes }]) =>
-      [name, off ? PASS_THROUGH_COSTS.off : executes ? PASS_THROUGH_COSTS.executes : FORWARDED_COST] as const,
+    ([name, { off, workload }]) =>
+      [
+        name,
+        off ? PASS_THROUGH_COSTS.off : workload !== 'read' ? PASS_THROUGH_COSTS.heavy : FORWARDED_COST,
+      ] as const,
   ),
   ...Object.entries({
     eth_getLogs: 20,
-    drover_getLogs: 20,
-    eth_getFilterLogs: 20,
     eth_getFilterChanges: 5,
     eth_getBlockReceipts: 10,
-    eth_pendingTransactions: 500,
     txpool_content: 500,
-    txpool_inspect: 500,
     debug_intermediateRoots: 500,
-    eth_subscribe: 10,
+    eth_subscribe: SUBSCRIPTION_COST,
     eth_unsubscribe: 1,
-    debug_subscribe: 10,
+    debug_subscribe: SUBSCRIPTION_COST,
     debug_unsubscribe: 1,
   }),
 ])
 
-/** Cost units by method name. Has an entry for every supported method. */
+/** Cost units by the name of a method or subscription. Has an entry for every supported method. */
 export type Costs = ReadonlyMap<string, number>
 
 /**
- * Parses `--costs` and applies it to the default costs.
+ * Parses `--costs` and applies it to the default costs. A method that no entry matches costs as much as its variants,
+ * and at least as much as any method that it can replace.
  *
  * @param entries `PATTERN=UNITS`; later entries override earlier ones
  * @param forwardMethods `--forward-methods`, whose unlisted methods get a cost too
@@ -46,30 +49,31 @@ export type Costs = ReadonlyMap<string, number>
  */
 export function parseCosts(entries: readonly string[], forwardMethods: readonly string[] = []): Costs {
   const unlisted = forwardMethods.filter((name) => /^\w+_\w+$/.test(name))
-  const costs = new Map([...unlisted.map((name) => [name, FORWARDED_COST] as const), ...DEFAULTS])
-  for (const entry of entries) {
+  const own = new Map([...unlisted.map((name) => [name, FORWARDED_COST] as const), ...OWN_COSTS])
+  const names = [...own.keys()]
+  const rules = entries.map((entry) => {
     const [, pattern = '', units] = /^(.+)=([1-9]\d{0,8})$/.exec(entry) ?? []
-    const names = [...costs.keys()].filter((name) => matches(pattern, name))
-    if (names.length === 0)
+    if (!names.some((name) => matches(pattern, name)))
       throw new Fault(
         'options/invalid',
         `invalid --costs entry "${entry}": expected a known method and a cost of at least 1, as in eth_call=10,trace_*=200`,
       )
-    for (const name of names) costs.set(name, Number(units))
+    return { pattern, units: Number(units) }
+  })
+  const costOf = (name: string): number => {
+    const named = rules.findLast(({ pattern }) => matches(pattern, name))
+    const granted = rules.findLast(({ pattern }) => grants(pattern, name))
+    const inherited = rules.filter(({ pattern }) => restricts(pattern, name))
+    const usual = effectsOf(name).map((effect) => own.get(effect) ?? 0)
+    return (
+      (named ?? granted)?.units ??
+      Math.max(own.get(name) ?? 0, ...usual, ...inherited.map(({ units }) => units))
+    )
   }
-  return costs
+  return new Map(names.map((name) => [name, costOf(name)]))
 }
 
 /** Lists the supported methods that match a pattern: an exact name, or a prefix followed by `*`. */
 export function methodsMatching(pattern: string): string[] {
-  return [...DEFAULTS.keys()].filter((name) => matches(pattern, name))
-}
-
-/**
- * Returns true if a name equals a pattern, or starts with what precedes its final `*`. A conditional submission also
- * counts as `eth_sendRawTransaction`, or empty conditions would evade that method's limits.
- */
-export function matches(pattern: string, method: string): boolean {
-  if (hasTrait(method, 'conditional') && matches(pattern, 'eth_sendRawTransaction')) return true
-  return pattern.endsWith('*') ? method.startsWith(pattern.slice(0, -1)) : method === pattern
+  return [...OWN_COSTS.keys()].filter((name) => matches(pattern, name))
 }

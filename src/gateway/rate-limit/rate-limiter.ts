@@ -11,6 +11,7 @@ import type { Account } from './token-bucket.ts'
 import { type Costs, FORWARDED_COST } from './costs.ts'
 import type { GroupLimits } from './group-limits.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
+import { ruleNameOf } from '#rpc/effects.ts'
 
 /** Every `UNIT_BYTES` bytes of a body cost one extra unit. */
 const UNIT_BYTES = 4_096
@@ -69,8 +70,11 @@ export function charge(bytes: Uint8Array, account: Account | undefined, options:
   const calls = callsIn(items).map(withCanonicalName)
   const ofBytes = unitsOfSize(bytes)
   let units = ofBytes + Math.max(1, items.length)
-  for (const { method } of calls)
-    units += (costs.get(method) ?? (account?.terms.forwardMethods?.includes(method) ? FORWARDED_COST : 1)) - 1
+  for (const call of calls) {
+    const { method } = call
+    const cost = costs.get(ruleNameOf(call)) ?? costs.get(method)
+    units += (cost ?? (account?.terms.forwardMethods?.includes(method) ? FORWARDED_COST : 1)) - 1
+  }
   const rejection =
     account && (forbidden(calls, account) ?? checkRateLimit(units, account, options) ?? rejected)
   // Parsing is always charged. Otherwise large refused bodies would cost nothing.
@@ -84,15 +88,12 @@ export function unitsOfSize({ length }: Uint8Array): number {
   return Math.floor(length / UNIT_BYTES)
 }
 
-/** Normalizes a subscription method. As in geth, only the first and the last segment of its name count. */
 function withCanonicalName(call: Call): Call {
-  if (!call.method.endsWith('subscribe')) return call
-  const segments = call.method.split('_')
-  return { ...call, method: `${segments[0]}_${segments.at(-1)}` }
+  return call.method.endsWith('subscribe') ? { ...call, method: ruleNameOf({ method: call.method }) } : call
 }
 
 function forbidden(calls: readonly Call[], account: Account): Rejection | undefined {
-  const method = calls.find((call) => !account.allows(call.method))?.method.slice(0, 64)
+  const method = calls.find((call) => !account.allows(ruleNameOf(call)))?.method.slice(0, 64)
   if (method === undefined) return undefined
   const message = `the method ${method} is not allowed for this API key`
   return { reason: 'method', status: 403, error: { code: CODE.methodNotFound, message } }

@@ -5,7 +5,7 @@
 import type { ApiKey, KeyPolicy } from '#control/client/api-keys.ts'
 import type { Usage } from './usage.ts'
 import { OriginList } from '#lib/origins.ts'
-import { matches } from './costs.ts'
+import { grants, restricts } from '#rpc/effects.ts'
 
 const BURST_SECONDS = 2
 
@@ -75,10 +75,11 @@ export class Account {
     this.#filledMs = nowMs
   }
 
-  allows(method: string): boolean {
+  /** @param name from `ruleNameOf` */
+  allows(name: string): boolean {
     const { allow, deny } = this.terms
-    const fits = (pattern: string): boolean => matches(pattern, method)
-    return (allow?.some(fits) ?? true) && deny?.some(fits) !== true
+    const isAllowed = allow?.some((pattern) => grants(pattern, name)) ?? true
+    return isAllowed && deny?.some((pattern) => restricts(pattern, name)) !== true
   }
 
   /**

@@ -9,6 +9,7 @@ import { DEFAULT_SETTINGS, type RpcSettings } from '#rpc/settings.ts'
 const LIMITS = [
   'batchRequestLimit',
   'callGasMax',
+  'callTimeMaxMs',
   'feeHistoryBlocksMax',
   'filterBlocksMax',
   'logQueryLimit',

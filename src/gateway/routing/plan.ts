@@ -36,6 +36,8 @@ export interface Source {
   readonly notBeforeMs?: number | undefined
   /** How long it may take before another source of its tier gets the request too. Default: while it is not silent. */
   readonly hedgeAfterMs?: number | undefined
+  /** Set if only replicas may get the request while this source has it, even if it falls silent. */
+  readonly isExclusive?: boolean | undefined
 }
 
 export interface Outcome {
@@ -286,6 +288,7 @@ function dueMsOf(candidate: Candidate, all: readonly Candidate[], { isRepeatable
     const sent = other.last?.outcome.kind === 'inFlight' ? other.last : undefined
     // The gateway abandons the requests of a silent replica by itself, and they then count as deferred.
     if (sent !== undefined && (!isRepeatable || other.source.tier === 'replica')) return Infinity
+    if (sent?.source.isExclusive && source.tier !== 'replica') return Infinity
     const order = TIERS.indexOf(other.source.tier) - TIERS.indexOf(source.tier)
     // The operator has ranked the upstreams.
     if (order < 0 || (source.tier === 'upstream' && i < place)) return failoverMsOf(other)

@@ -148,25 +148,27 @@ class Run<T> {
   send(source: Server<T>): void {
     assert(source.send !== undefined, 'a source that is up has a connection')
     const { untilMs, caller } = this.#task.limits
-    const { client, explain, traceparent, isShared } = caller
+    const { client, explain, traceparent, isShared, surcharge } = caller
     const sentMs = this.#deps.clock.nowMs()
     const attempt: Sent<T> = { source, sentMs, endedMs: sentMs, outcome: { kind: 'inFlight' } }
     const cancel = new AbortController()
     this.#attempts.push(attempt)
     this.#cancels.add(cancel)
-    source.send({ untilMs, caller: { signal: cancel.signal, client, explain, traceparent, isShared } }).then(
-      (reply) => {
-        this.#cancels.delete(cancel)
-        const isLate = this.#isClosed || this.#attempts.some(({ outcome }) => outcome.kind === 'answer')
-        if (!isLate) this.record(attempt, reply)
-        else if (reply.value !== undefined) this.#task.discard?.(reply.value)
-      },
-      (error: unknown) => {
-        if (this.#isClosed) throw error
-        this.#bug = { error }
-        this.#wake()
-      },
-    )
+    source
+      .send({ untilMs, caller: { signal: cancel.signal, client, explain, traceparent, isShared, surcharge } })
+      .then(
+        (reply) => {
+          this.#cancels.delete(cancel)
+          const isLate = this.#isClosed || this.#attempts.some(({ outcome }) => outcome.kind === 'answer')
+          if (!isLate) this.record(attempt, reply)
+          else if (reply.value !== undefined) this.#task.discard?.(reply.value)
+        },
+        (error: unknown) => {
+          if (this.#isClosed) throw error
+          this.#bug = { error }
+          this.#wake()
+        },
+      )
   }
 
   record(attempt: Sent<T>, outcome: Reply<T>): void {

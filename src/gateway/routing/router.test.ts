@@ -23,6 +23,7 @@ import { Links } from './links.ts'
 import { BLOCK_READS } from './requirements.ts'
 import { Router, type RouteResult } from './router.ts'
 import { SilentLoad } from './silent-load.ts'
+import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 
 const CALL = utf8('{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":[]}')
 const forEver = new AbortController().signal
@@ -98,7 +99,7 @@ async function rig(
     metrics,
   })
   // It reads only from replicas.
-  const reader = new InternalReader({ head, router, loop, metrics } as unknown as CallRouteDeps)
+  const reader = new InternalReader({ head, router, loop, metrics, settings: () => DEFAULT_SETTINGS } as unknown as CallRouteDeps)
   await clock.advance(50)
   /** Routes a call, advances time, and returns the outcome. */
   const request = async ({ minBlock = 0, ms = 1, needs = BLOCK_READS } = {}): Promise<RouteResult> => {

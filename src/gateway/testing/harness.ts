@@ -37,6 +37,7 @@ interface HarnessOptions {
   readonly cacheBytes?: number
   readonly lenientParams?: boolean
   readonly forwardMethods?: readonly string[]
+  readonly denyMethods?: readonly string[] | undefined
   readonly maxLag?: GatewaySettings['maxLag']
   readonly isShort?: () => boolean
   readonly timeoutMs?: number
@@ -132,6 +133,7 @@ export async function openHarness(config: HarnessOptions) {
       preconfirmations: config.preconfirmations ?? false,
       lenientParams: config.lenientParams ?? false,
       forwardMethods: config.forwardMethods,
+      denyMethods: config.denyMethods,
     },
     { ...deps, ...own, sharing: config.isInGroup ? group.sharing(FOLLOWER) : undefined },
     scope,

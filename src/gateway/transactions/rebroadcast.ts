@@ -7,11 +7,11 @@
 import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
-import type { RouteOptions } from '#gateway/routing/router.ts'
+import { isUnmined, type ReceiptPollDeps } from './receipt-polls.ts'
 import { classifyError } from '#rpc/dialect/client-errors.ts'
 import { CODE } from '#rpc/errors.ts'
 import type { ResponseItem } from '#rpc/response.ts'
-import type { InternalReader } from '#gateway/forward/internal-reads.ts'
+import type { InternalReader, ReadOptions } from '#gateway/forward/internal-reads.ts'
 import type { Visibility, Tracking, PendingEntry } from './tracker.ts'
 import { errorMessageOf, RELAYS_UNREACHABLE, type Submit } from './submit.ts'
 
@@ -26,7 +26,7 @@ const RESENT_MAX = 64
 const ROUND_MS = 10_000
 const REJECTION_CHARACTERS_MAX = 256
 
-interface Deps extends Tracking {
+interface Deps extends Tracking, Pick<ReceiptPollDeps, 'masters'> {
   readonly lanes: Readonly<Record<Visibility, Submit>>
   readonly reader: InternalReader
   readonly clock: Clock
@@ -62,12 +62,16 @@ export function createRebroadcast(
  *
  * @returns those that are confirmed to be still pending
  */
-async function settle(
-  { tracker, commit, reader, clock }: Deps,
-  signal: AbortSignal,
-): Promise<PendingEntry[]> {
+async function settle(deps: Deps, signal: AbortSignal): Promise<PendingEntry[]> {
+  const { tracker, commit, reader, clock } = deps
   const waiting = tracker.pending()
-  const options = { minBlock: 0, untilMs: clock.nowMs() + ROUND_MS, caller: { signal } }
+  const limits = { untilMs: clock.nowMs() + ROUND_MS, caller: { signal } }
+  const options: ReadOptions = {
+    ...limits,
+    minBlock: 0,
+    isAbsent: async ({ call, searched }) =>
+      call.method === 'eth_getTransactionReceipt' && isUnmined(call.params, { ...limits, searched }, deps),
+  }
   const open: PendingEntry[] = []
   for (let at = 0; at < waiting.length; at += LOOKUPS_MAX) {
     if (signal.aborted || clock.nowMs() >= options.untilMs) break
@@ -126,7 +130,7 @@ async function resendOne(one: PendingEntry, batch: object, { lanes, commit, cloc
 }
 
 /** Looks up the outcome of each transaction at the served head. Returns undefined if no replica responds. */
-async function lookUp(due: readonly PendingEntry[], options: RouteOptions, reader: InternalReader) {
+async function lookUp(due: readonly PendingEntry[], options: ReadOptions, reader: InternalReader) {
   const senders = [...new Set(due.flatMap(({ senderNonce }) => senderNonce?.from ?? []))]
   const calls = [
     ...due.map(({ hash }) => ({ method: 'eth_getTransactionReceipt', params: [hash] })),

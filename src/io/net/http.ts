@@ -219,6 +219,9 @@ export interface HttpListener {
   close(options: { readonly graceMs: number; readonly idleGraceMs?: number }): Promise<void>
 }
 
+/** Receives the length of each piece that arrives. If it returns a promise, reading pauses until that resolves. */
+export type Throttle = (bytes: number) => Promise<void> | undefined
+
 export interface HttpClient {
   /**
    * Sends a request and buffers its response.
@@ -233,7 +236,8 @@ export interface HttpClient {
       readonly body?: Uint8Array | string
       readonly timeoutMs: number
       readonly responseBytesMax: number
-      readonly signal?: AbortSignal
+      readonly signal?: AbortSignal | undefined
+      readonly throttle?: Throttle | undefined
     },
   ): Promise<{
     readonly status: number

@@ -257,7 +257,7 @@ test('decodeToCaller rejects a head move with too many blocks', () => {
 const json = fc.string({ unit: 'grapheme', maxLength: 300 })
 const item: fc.Arbitrary<ResponseItem> = fc.oneof(
   record({ kind: fc.constant('responded'), json }),
-  record({ kind: fc.constant('responded'), json, usedClient: fc.constant(true) }),
+  record({ kind: fc.constant('responded'), json, fetches: fc.nat() }),
   record({ kind: fc.constant('silent') }),
   record({
     kind: fc.constant('forward'),

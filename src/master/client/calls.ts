@@ -44,19 +44,17 @@ interface Pending {
 
 export interface CallLimits {
   readonly timeoutMs: number
-  /** Default: `CALLS_IN_FLIGHT_MAX`. */
-  readonly inFlightMax?: number | undefined
   /** Paces the large responses of all trackers that share it. Without one, each response is parsed on arrival. */
   readonly pacer?: ResponsePacer | undefined
 }
 
 export function createCallTracker(
-  { timeoutMs, inFlightMax = CALLS_IN_FLIGHT_MAX, pacer }: CallLimits,
+  { timeoutMs, pacer }: CallLimits,
   clock: Clock,
   send: (text: string, id: number) => Promise<void>,
 ): CallTracker {
   const pending = new Map<number, Pending>()
-  const semaphore = new Semaphore(inFlightMax)
+  const semaphore = new Semaphore(CALLS_IN_FLIGHT_MAX)
   let lastId = 0
   let failed = new AbortController()
 

@@ -4,9 +4,7 @@
  * cores busy.
  */
 import { faultCode } from '#lib/fault.ts'
-import { aborted, anySignal } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
-import type { RpcOutcome } from './calls.ts'
 import type { ExecutionClient } from './client.ts'
 
 export interface BestEffortCalls {
@@ -54,42 +52,6 @@ export function createBestEffortCalls(
       await running?.ended
       return [...results]
     },
-  }
-}
-
-/**
- * Like `ExecutionClient.request`, but the client stops working on the call when the signal is aborted or the
- * timeout expires.
- */
-export type CancellableRequest = (
-  method: string,
-  params: readonly unknown[],
-  signal: AbortSignal,
-) => Promise<RpcOutcome>
-
-/**
- * Creates a request function that opens a connection per call, and closes it on abort or after `timeMaxMs`.
- * Only IPC and WebSocket need this: over HTTP, geth ends a call by itself.
- */
-export function createCancellableRequest(
-  connect: () => ExecutionClient,
-  timeMaxMs: number,
-  clock: Clock,
-): CancellableRequest {
-  return async (method, params, signal) => {
-    const stop = new AbortController()
-    const timer = clock.after(timeMaxMs, () => stop.abort())
-    const until = anySignal(signal, stop.signal)
-    const client = connect()
-    const running = openConnection(client, until)
-    try {
-      await Promise.race([running.connected, aborted(until)])
-      return await client.request(method, params) // fails if the connection never opened
-    } finally {
-      timer.cancel()
-      stop.abort()
-      await running.ended
-    }
   }
 }
 

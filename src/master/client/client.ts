@@ -11,7 +11,7 @@ import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { redactUrl } from '#lib/url-format.ts'
 import { orAborted } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
-import type { HttpClient } from '#io/net/http.ts'
+import type { HttpClient, Throttle } from '#io/net/http.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Random } from '#io/random.ts'
 import type { WebSocketClient, WebSocketConnection } from '#io/net/web-socket.ts'
@@ -64,8 +64,6 @@ export interface ExecutionClient {
 export interface ClientOptions extends CallLimits {
   /** ws(s)://, http(s):// or ipc:PATH. */
   readonly url: string
-  /** If true, a socket subscribes to nothing, and `run` calls `onHead` only when it has connected. */
-  readonly isForCallsOnly?: boolean
 }
 
 export interface ExecutionClientDeps {
@@ -187,10 +185,8 @@ class ReconnectingClient implements ExecutionClient {
       if (!this.#overHttp) this.#onConnected()
       const calls = this.#overHttp ? headCalls(connection, this.#options, this.#deps) : this.#calls
       const onSubscribed = (refusal: string | undefined): void => this.#onSubscribed(refusal)
-      const { isForCallsOnly = false } = this.#options
       await listen(connection, calls, {
         url: this.#redactedHeadsUrl,
-        isForCallsOnly,
         onHead,
         onSubscribed,
         signal,
@@ -278,7 +274,6 @@ class ReconnectingClient implements ExecutionClient {
 
 interface HeadListener {
   readonly url: string
-  readonly isForCallsOnly: boolean
   readonly onHead: OnHead
   /** Called with the client's response to the subscription: undefined, or why it refused. */
   readonly onSubscribed: (refusal: string | undefined) => void
@@ -293,7 +288,7 @@ interface HeadListener {
 async function listen(
   connection: WebSocketConnection,
   calls: CallTracker,
-  { url, isForCallsOnly, onHead, onSubscribed, signal }: HeadListener,
+  { url, onHead, onSubscribed, signal }: HeadListener,
 ): Promise<void> {
   const { promise: ended, reject: fail } = Promise.withResolvers<never>()
   connection.onLost((cause) => fail(lost(url, cause)))
@@ -303,15 +298,13 @@ async function listen(
     const hash = (notification.result as { readonly hash?: unknown } | null | undefined)?.hash
     onHead(typeof hash === 'string' ? hash : undefined)
   })
-  if (!isForCallsOnly) {
-    const subscribed = await orAborted(
-      Promise.race([ended, calls.request('eth_subscribe', ['newHeads'])]),
-      signal,
-    )
-    if (subscribed === undefined) return
-    if ('error' in subscribed) onSubscribed(subscribed.error.message)
-    else onSubscribed(subscribed.result === null ? 'it returned null' : undefined)
-  }
+  const subscribed = await orAborted(
+    Promise.race([ended, calls.request('eth_subscribe', ['newHeads'])]),
+    signal,
+  )
+  if (subscribed === undefined) return
+  if ('error' in subscribed) onSubscribed(subscribed.error.message)
+  else onSubscribed(subscribed.result === null ? 'it returned null' : undefined)
   onHead()
   await orAborted(ended, signal)
 }
@@ -348,13 +341,24 @@ function headCalls(
   return createCallTracker(options, deps.clock, async (text) => connection.send(text))
 }
 
-async function post(http: HttpClient, options: ClientOptions, text: string): Promise<string> {
+/**
+ * Sends a call over HTTP, and returns the text of its response.
+ *
+ * @throws Fault master/client-busy, master/client-lost, and as `HttpClient.request` does
+ */
+export async function post(
+  http: HttpClient,
+  options: ClientOptions & { readonly signal?: AbortSignal; readonly throttle?: Throttle },
+  text: string,
+): Promise<string> {
   const response = await http.request(options.url, {
     method: 'POST',
     headers: { 'content-type': 'application/json' },
     body: text,
     timeoutMs: options.timeoutMs,
     responseBytesMax: limits.RESPONSE_BYTES_MAX,
+    signal: options.signal,
+    throttle: options.throttle,
   })
   const body = new TextDecoder().decode(response.body)
   const { status } = response
@@ -369,7 +373,8 @@ async function post(http: HttpClient, options: ClientOptions, text: string): Pro
   return body
 }
 
-function lost(url: string, cause?: unknown, detail: { readonly status?: number } = {}): Fault {
+/** Creates the fault for a connection that has ended. `url` must be redacted. */
+export function lost(url: string, cause?: unknown, detail: { readonly status?: number } = {}): Fault {
   const reason = cause === undefined ? '' : `: ${messageOf(cause)}`
   return new Fault(
     'master/client-lost',

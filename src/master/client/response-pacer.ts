@@ -17,7 +17,7 @@ const PAUSE_FACTOR = 4
 /** Calls `handle` when a response of this length has its turn, or never if the signal is aborted first. */
 export type ResponsePacer = (characters: number, handle: () => void, signal: AbortSignal) => void
 
-/** Creates a pacer that handles one large response at a time. The cap on forwarded calls bounds how many wait. */
+/** Creates a pacer that handles one large response at a time. The budget for responses bounds how many wait. */
 export function createResponsePacer(clock: Pick<Clock, 'nowMs' | 'after'>): ResponsePacer {
   const turn = new Semaphore(1)
   return (characters, handle, signal) => {

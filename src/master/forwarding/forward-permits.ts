@@ -3,7 +3,7 @@
  * together. An eighth of it is reserved for transactions and another for proofs, so that slow reads delay neither.
  * The rest is open to every call. Callers take turns, and one caller cannot hold all open permits with slow
  * calls. Its light reads take their own turns, so that they do not wait behind those. The bulk calls of backfill use
- * a quarter of the cap at most, and only permits that nobody is waiting for.
+ * a quarter of the cap at most, and only permits that nobody is waiting for. Heavy calls share half of it by weight.
  */
 import { anySignal } from '#lib/abort.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
@@ -12,6 +12,7 @@ import { isSend, methodOf } from '#rpc/method-table.ts'
 
 const RESERVED_SHARE = 1 / 8
 const BULK_SHARE = 1 / 4
+const HEAVY_SHARE = 1 / 2
 const PROOFS = /^(eth_getProof|debug_executionWitness)$/
 
 /** Hands out the permits for forwarded calls. The links bound how many calls can wait. */
@@ -20,6 +21,7 @@ export class ForwardPermits {
   readonly #transactions: Semaphore
   readonly #proofs: Semaphore
   readonly #bulk: Semaphore
+  readonly #heavy: Semaphore
 
   /** @param callsMax at least 3 */
   constructor(callsMax: number) {
@@ -28,10 +30,30 @@ export class ForwardPermits {
     this.#transactions = new Semaphore(reserved)
     this.#proofs = new Semaphore(reserved)
     this.#bulk = new Semaphore(Math.ceil(BULK_SHARE * callsMax))
+    this.#heavy = new Semaphore(Math.ceil(HEAVY_SHARE * callsMax), { fairShare: true })
   }
 
   /** Waits for a permit, and returns the function that releases it. Returns undefined if the signal ends the wait. */
-  async acquire(method: string, client: CallerKey, signal: AbortSignal): Promise<(() => void) | undefined> {
+  async acquire(
+    { method, weight = 0 }: { readonly method: string; readonly weight?: number },
+    caller: CallerKey,
+    signal: AbortSignal,
+  ): Promise<(() => void) | undefined> {
+    if (weight === 0) return this.#acquireOne(method, caller, signal)
+    if ((await this.#heavy.acquire({ caller, weight, signal })) !== 'acquired') return undefined
+    const releaseOne = await this.#acquireOne(method, caller, signal)
+    const release = (): void => {
+      releaseOne?.()
+      this.#heavy.release(caller, weight)
+    }
+    return releaseOne === undefined ? void release() : release
+  }
+
+  async #acquireOne(
+    method: string,
+    client: CallerKey,
+    signal: AbortSignal,
+  ): Promise<(() => void) | undefined> {
     const pools = this.#poolsFor(method)
     const isLight = pools.length === 1 && methodOf(method)?.costClass === 'light'
     const caller = isLight && client !== undefined ? ~client >>> 0 : client

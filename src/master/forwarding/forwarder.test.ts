@@ -2,13 +2,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import { aborted } from '#lib/abort.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { ClientState } from '#link/codec/master-status.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { type CancellableRequest, createCancellableRequest } from '#master/client/cancellable-calls.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
-import type { ExecutionClient } from '#master/client/client.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import type { ClientProfile } from '#master/profile/profile.ts'
 import { createForwarder } from './forwarder.ts'
@@ -22,16 +19,12 @@ type SendRequest = (method: string, params: readonly unknown[]) => Promise<RpcOu
 
 const CALLS_MAX = 16
 
-function forwarderTo(
-  request: SendRequest,
-  state: ClientState = 'connected',
-  cancellableRequest?: CancellableRequest,
-) {
+function forwarderTo(request: SendRequest, state: ClientState = 'connected', pooled?: SendRequest) {
   const metrics = createMasterMetrics(createMeterRegistry())
   const forwarder = createForwarder({
     client: { request },
     callsMax: CALLS_MAX,
-    cancellableRequest,
+    pool: pooled && { request: pooled },
     clientState: () => state,
     metrics,
   })
@@ -65,7 +58,7 @@ test('the forwarder rejects the calls that sign, control the node or write files
   for (const text of ['{', '7', '[]', '{"method":5}']) assert.equal((await nothing(text)).error?.code, -32600)
 })
 
-test('a large call has its own connection, and fails for good if the client refuses its size', async () => {
+test('a large call fails for good if the client refuses its size', async () => {
   const large = call('eth_call', ['0'.repeat(4_200_000)])
   const cause = new Fault('net/lost', 'closed', { closeCode: 1009 })
   for (const fault of [
@@ -230,44 +223,12 @@ test('bulk calls use a quarter of the permits, and none that another call is wai
   assert.deepEqual(kinds, [...Array(4).fill('responded'), ...Array(4).fill('retry')])
 })
 
-test('a log range query uses its own connection, which closes on response, cancellation or timeout', async () => {
-  const clock = createVirtualClock()
-  let open = 0
-  const connect = () => {
-    const lost = Promise.withResolvers<never>()
-    lost.promise.catch(() => {}) // a completed call does not await it
-    const run: ExecutionClient['run'] = async (onHead, signal) => {
-      open++
-      onHead()
-      await aborted(signal)
-      open--
-      lost.reject(new Fault('master/client-lost', 'closed'))
-    }
-    const request: SendRequest = (_, [how]) =>
-      how === 'fast' ? Promise.resolve({ result: [] }) : lost.promise
-    return { run, request } as ExecutionClient
-  }
-  const onChain: SendRequest = async () => ({ result: { hash: '0xaa' } })
-  const forward = forwarderTo(onChain, 'connected', createCancellableRequest(connect, 1_000, clock))
-  const search = (how: string, signal?: AbortSignal) =>
-    forward({ ...call('eth_getLogs', [how]), at: { number: '0x1', hash: '0xaa' } }, signal)
-  assert.deepEqual([(await search('fast')).result, open], [[], 0])
-  const user = new AbortController()
-  const [cancelled, slow] = [search('slow', user.signal), search('slow')]
-  await clock.advance(999)
-  user.abort()
-  assert.deepEqual([(await cancelled).kind, open], ['retry', 1])
-  await clock.advance(1)
-  assert.deepEqual([(await slow).kind, open], ['retry', 0])
-})
-
-test('an oversized response is reported only to the call that has the connection to itself', async () => {
-  const cause = new Fault('net/response-too-large', 'over the limit')
-  const closed: SendRequest = () => Promise.reject(new Fault('master/client-lost', 'closed', {}, { cause }))
-  const dedicated = forwarderTo(() => assert.fail('it used the shared connection'), 'connected', closed)
-  for (const method of ['debug_traceCall', 'trace_filter', 'eth_getLogs', 'txpool_content'])
-    assert.deepEqual((await dedicated(call(method))).error, { code: -32003, message: 'response too large' })
-  assert.equal((await forwarderTo(closed, 'connected', echo)(call('eth_getBalance'))).kind, 'retry')
+test("only a light call uses the master's own connection if the client accepts no further one", async () => {
+  const forward = forwarderTo(echo, 'connected', () =>
+    Promise.reject(new Fault('master/client-unreachable', 'full')),
+  )
+  assert.deepEqual((await forward(call('eth_getBalance'))).result, ['eth_getBalance'])
+  assert.equal((await forward(call('txpool_content'))).kind, 'retry')
 })
 
 test('the forwarder writes the prefix of hex values in lower case', async () => {

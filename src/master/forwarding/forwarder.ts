@@ -1,7 +1,7 @@
 /**
- * Forwards JSON-RPC calls from gateways to the execution client. The client has no protection of its own, so
- * the forwarder rejects the methods that sign, control the node or write files, and limits concurrency. Errors and
- * results are translated into geth's.
+ * Forwards JSON-RPC calls from gateways and replicas to the execution client. The client has no protection of its own,
+ * so the forwarder rejects the methods that sign, control the node or write files, limits concurrency, and passes each
+ * call through the gate (node-gate.ts). Errors and results are translated into geth's.
  *
  * A call has its caller's time. If the caller gives up, the call keeps its permit for as long as the client still
  * works on it, so the cap also holds for calls that have timed out.
@@ -17,14 +17,14 @@ import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Caller } from '#link/requests.ts'
 import type { LinkHandler } from '#link/server-deps.ts'
 import type { RetryItem, RpcResponse } from '#rpc/response.ts'
-import { CODE, errorText } from '#rpc/errors.ts'
-import { hasTrait, isSend, methodOf } from '#rpc/method-table.ts'
+import { CODE, errorText, RpcFailure } from '#rpc/errors.ts'
+import { isSend } from '#rpc/method-table.ts'
 import { hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
 import type { NamedHash } from '#rpc/need.ts'
 import { lookUp, mayRevealBlock, type Outcome } from '#rpc/revealed-head.ts'
 import type { ClientState } from '#link/codec/master-status.ts'
-import type { CancellableRequest } from '#master/client/cancellable-calls.ts'
-import { isResponseTooLarge, type RpcError, type RpcOutcome } from '#master/client/calls.ts'
+import type { ConnectionPool, PooledCall } from '#master/client/connection-pool.ts'
+import { type RpcError, type RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import {
   classifyError,
@@ -50,9 +50,11 @@ import {
   type SentTransaction,
 } from '#link/codec/sent-transactions.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
-
-/** A larger call gets a dedicated connection, because a client may close the connection that it arrives on. */
-const SHARED_BODY_BYTES_MAX = 4 * 1024 * 1024
+import type { Throttle } from '#io/net/http.ts'
+import { masterLimits } from '#master/limits.ts'
+import { isHeavy, workloadOf } from '#rpc/node-load/workload.ts'
+import { type GatedCall, type GateDeps, NodeGate } from './node-gate.ts'
+import { ResponseMemory } from './response-memory.ts'
 
 /** A replica requests a proof for every cold read. A client that serves none gets one in this many. */
 const REFUSED_PROOFS_PER_RETRY = 256
@@ -69,30 +71,42 @@ interface Body {
   readonly blockNumber?: unknown
   /** True for a call of backfill, which yields to all others. */
   readonly bulk?: unknown
+  /** True if the operator has allowed the caller unbounded work. */
+  readonly isTrusted?: unknown
 }
 
-interface Call extends Body {
-  readonly method: string
-  readonly params: readonly unknown[]
-  readonly isLarge: boolean
+interface Call extends Omit<Body, keyof GatedCall>, GatedCall {
+  readonly throttle: Throttle
+  /** False while only the calls that prepare it have been made. */
+  isSent: boolean
   /** Called if the client has the transaction that the call sends. */
   readonly onAccepted: (() => void) | undefined
 }
 
-export function createForwarder(deps: {
-  readonly client: Pick<ExecutionClient, 'request'>
-  readonly callsMax: number
-  /** Sends a call on a dedicated connection. Closing that connection is also the only way to cancel a log search in geth. */
-  readonly cancellableRequest?: CancellableRequest | undefined
-  readonly clientState: () => ClientState
-  readonly profile?: () => ClientProfile | undefined
-  readonly chain?: () => ChainView | undefined
-  readonly history?: HistoryCache
-  /** Receives the client's own message. */
-  readonly onTransactionRejected?: (message: string) => void
-  readonly metrics: MasterMetrics
-}): LinkHandler<undefined> {
-  const { client, cancellableRequest, clientState, history, metrics } = deps
+export function createForwarder(
+  deps: GateDeps & {
+    readonly callsMax: number
+    /** Without it, calls use `client`. So do light ones while the client accepts no further connection. */
+    readonly pool?: Pick<ConnectionPool, 'request'> | undefined
+    readonly clientState: () => ClientState
+    readonly profile?: () => ClientProfile | undefined
+    readonly chain?: () => ChainView | undefined
+    readonly history?: HistoryCache
+    /** Receives the client's own message. */
+    readonly onTransactionRejected?: (message: string) => void
+    readonly metrics: MasterMetrics
+  },
+): LinkHandler<undefined> {
+  const { pool, clientState, history, metrics } = deps
+  const client = {
+    request: (method: string, params: readonly unknown[], options?: PooledCall): Promise<RpcOutcome> =>
+      pool?.request(method, params, options).catch((error: unknown) => {
+        if (!isUnsent(error) || isHeavy({ method, params })) throw error
+        return deps.client.request(method, params)
+      }) ?? deps.client.request(method, params),
+  }
+  const gate = new NodeGate({ ...deps, client })
+  const memory = new ResponseMemory(masterLimits.forwardedBytesMax.value)
   const permits = new ForwardPermits(deps.callsMax)
   /** The proofs requested since the client last refused one, while its profile has none. */
   let sinceRefusedProof: number | undefined
@@ -103,7 +117,7 @@ export function createForwarder(deps: {
   const sent = new SentTransactions({
     chain: () => deps.chain?.(),
     async request(method, params, caller) {
-      const release = await permits.acquire(method, caller, new AbortController().signal)
+      const release = await permits.acquire({ method }, caller, new AbortController().signal)
       try {
         return clientState() === 'connected' ? await client.request(method, params) : undefined
       } catch (error) {
@@ -118,14 +132,15 @@ export function createForwarder(deps: {
     method === 'eth_getProof' && deps.profile?.()?.stateproofs.kind === 'refused'
 
   /** Makes one call, and translates its outcome into geth's. */
-  const execute = async ({ method, params, isLarge }: Call, signal: AbortSignal): Promise<Outcome> => {
-    const isDedicated = cancellableRequest !== undefined && (isLarge || isUnbounded(method))
-    const request: ExecutionClient['request'] = (name, values) =>
-      isDedicated
-        ? cancellableRequest(name, values, signal).catch(rejectIfTooLarge)
-        : client.request(name, values)
+  const execute = async (call: Call, signal: AbortSignal): Promise<Outcome> => {
+    const { method, params, throttle } = call
+    const options = { signal, throttle, isCancellable: workloadOf(call) === 'search' }
+    const request: ExecutionClient['request'] = (name, values) => client.request(name, values, options)
     const hasProofs = !isDoubtedProof(method)
-    const own = await requestAdapted(request, deps.profile?.(), [method, params])
+    const own = await gate.pass(call, (limited) => {
+      call.isSent = true
+      return requestAdapted(request, deps.profile?.(), [method, limited])
+    })
     const outcome = await diagnoseError(client, own, { method, params, hasProofs })
     // The diagnosis shows only that the block is missing too, and not that the client has the method.
     if (!hasProofs) sinceRefusedProof = isRefusal(own) ? 0 : undefined
@@ -178,9 +193,7 @@ export function createForwarder(deps: {
 
   const send = async (call: Call, caller: Caller, read?: Read): Promise<RpcResponse> => {
     const { client: key, signal } = caller
-    const release = await (call.bulk
-      ? permits.acquireBulk(signal)
-      : permits.acquire(call.method, key, signal))
+    const release = await (call.bulk ? permits.acquireBulk(signal) : permits.acquire(call, key, signal))
     if (release === undefined)
       return retryLater('refused', signal.aborted ? 'the call was cancelled' : 'too many calls are queued')
     try {
@@ -190,10 +203,7 @@ export function createForwarder(deps: {
       metrics.forwardedCalls.add(1)
       return await respond(call, caller.signal, read)
     } catch (error) {
-      if (faultCode(error) === undefined) throw error
-      if (faultCode(error) === 'net/response-too-large') return failure(TOO_LARGE)
-      if (call.isLarge && isRefusedAsTooLarge(error)) return failure(REQUEST_TOO_LARGE)
-      return retryLater('lost', messageOf(error)) // the client is unreachable or slow
+      return responseToFailure(error, call)
     } finally {
       release()
     }
@@ -224,17 +234,38 @@ export function createForwarder(deps: {
       ++sinceRefusedProof < REFUSED_PROOFS_PER_RETRY
     )
       return failure(methodNotFound(method))
-    const call = {
-      ...given,
-      method,
-      params: list,
-      onAccepted: checkSent,
-      isLarge: body.length > SHARED_BODY_BYTES_MAX,
+    const { throttle, beforeSending, release } = memory.reserve()
+    work.holdPermit(release)
+    try {
+      const gated = gate.classify(method, list, { isTrusted: given.isTrusted === true })
+      const call = { ...given, ...gated, onAccepted: checkSent, throttle, isSent: false }
+      const read = typeof finalized === 'number' ? history?.open({ ...call, finalized }) : undefined
+      const response = await (history && read
+        ? history.serve(read, work, (caller) => send(call, caller, read))
+        : send(call, work))
+      const [item] = response.items
+      if (item?.kind === 'responded') await beforeSending(item.json.length, work.signal)
+      return response
+    } catch (error) {
+      if (error instanceof RpcFailure) return failure(error.error)
+      throw error
     }
-    const read = typeof finalized === 'number' ? history?.open({ ...call, finalized }) : undefined
-    if (history === undefined || read === undefined) return send(call, work)
-    return history.serve(read, work, (caller) => send(call, caller, read))
   }
+}
+
+/** Converts a fault of the connection to the client, and rethrows any other error. */
+function responseToFailure(error: unknown, { weight, isSent }: Call): RpcResponse {
+  const code = faultCode(error)
+  if (code === undefined) throw error
+  if (code === 'net/response-too-large') return failure(TOO_LARGE)
+  if (isRefusedAsTooLarge(error)) return failure(REQUEST_TOO_LARGE)
+  // A heavy call that is lost goes to no other node, so it counts as lost only if it may be the cause.
+  if (weight > 0 && code === 'master/client-busy') return retryLater('refused', messageOf(error))
+  return retryLater(weight > 0 && (!isSent || isUnsent(error)) ? 'deferred' : 'lost', messageOf(error))
+}
+
+function isUnsent(error: unknown): boolean {
+  return faultCode(error) === 'master/client-unreachable'
 }
 
 /** Returns a function that sends each distinct call to the client only once. */
@@ -246,14 +277,6 @@ function onceEach(client: Pick<ExecutionClient, 'request'>): ExecutionClient['re
     sent.set(key, outcome)
     return outcome
   }
-}
-
-/**
- * A call whose response or run time a caller can make arbitrarily large gets a dedicated connection. Closing it
- * cancels the call, and an oversized response, which closes a WebSocket, fails no other call.
- */
-function isUnbounded(method: string): boolean {
-  return hasTrait(method, 'unbounded') || (methodOf(method)?.costClass ?? 'compute') === 'compute'
 }
 
 /** A client that only lacks the block or its state does offer the method. */
@@ -272,11 +295,6 @@ const REQUEST_TOO_LARGE: RpcError = {
   message: 'request too large for the execution client',
 }
 const TOO_LARGE = withKind({ code: CODE.tooLarge, message: 'response too large' }, 'tooLarge')
-
-/** On a dedicated connection, an oversized response can only belong to the one call. */
-function rejectIfTooLarge(error: unknown): never {
-  throw isResponseTooLarge(error) ? new Fault('net/response-too-large', messageOf(error)) : error
-}
 
 async function isOnChain(client: Pick<ExecutionClient, 'request'>, at: Call['at']): Promise<boolean> {
   if (at === undefined) return true

@@ -15,7 +15,7 @@ import type { Random } from '#io/random.ts'
 import type { Transport } from '#io/net/transport.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { ClientState, MasterStatus } from '#link/codec/master-status.ts'
-import type { CancellableRequest } from '#master/client/cancellable-calls.ts'
+import type { ConnectionPool } from '#master/client/connection-pool.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import { jsonObject } from '#chain/codec/json-fields.ts'
 import type { Exchange } from '#net/exchange.ts'
@@ -38,12 +38,8 @@ export interface MasterLinkOptions {
 export interface MasterLinkDeps {
   readonly statusSource: MasterStatusSource
   readonly client: WatchedClient
-  /**
-   * The connection for forwarded calls, whose responses would otherwise queue ahead of the master's own. While it
-   * is down, or without one, they use `client`.
-   */
-  readonly forwardClient?: Pick<ExecutionClient, 'request' | 'connected'> | undefined
-  readonly cancellableRequest?: CancellableRequest | undefined
+  /** Carries forwarded calls, whose responses would otherwise queue ahead of the master's own. */
+  readonly pool?: ConnectionPool | undefined
   readonly transport: Transport
   readonly clock: Clock
   readonly random: Random
@@ -56,9 +52,7 @@ export interface MasterLinkDeps {
 
 /** Spawns a task in `scope` that listens for gateways once the master has joined its feed. */
 export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps, scope: Scope): void {
-  const { statusSource, client, forwardClient } = deps
-  const request: ExecutionClient['request'] = (method, params) =>
-    (forwardClient?.connected() ? forwardClient : client).request(method, params)
+  const { statusSource, client } = deps
   const clientState = (): ClientState => {
     if (statusSource.now()?.isMaintained === true) return 'maintenance'
     if (!client.connected()) return 'unreachable'
@@ -106,7 +100,8 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
         ...deps,
         forward: createForwarder({
           ...deps,
-          client: { request },
+          connectionId: () => client.connection?.().id,
+          gasCap: () => statusSource.now()?.settings?.now().gasCap,
           callsMax: options.forwardedCallsMax,
           clientState,
           profile: () => statusSource.now()?.profile,

@@ -114,11 +114,11 @@ export const replicaRpcLimits = {
     what: 'time that a trace may spend fetching state that is not local yet, or each block from before the feed',
     over: 'the trace is requested from an execution client, or else rejected with -32005; fetched state is kept',
   },
-  traceTimeoutMs: {
-    value: 5_000, // as in geth
-    unit: 'ms',
-    what: 'default time to trace one transaction',
-    over: 'rejected with -32000, `execution timeout`',
+  stateFetchesMax: {
+    value: 256,
+    unit: 'calls',
+    what: 'calls to the execution client that fetch state for one call, where 16 slots count as one more; in trace_filter, for each block, and 16 times as many in all',
+    over: 'the call is forwarded once instead',
   },
   deltaKeysMax: {
     value: 200_000,

@@ -142,7 +142,7 @@ export function durationMs(text: string): number {
   let ms = 0
   for (const [, number, unit = ''] of parts) {
     if (unit === '') throw failed('server', `time: missing unit in duration ${quoted}`)
-    const unitMs = UNITS_MS[unit]
+    const unitMs = Object.hasOwn(UNITS_MS, unit) ? UNITS_MS[unit] : undefined
     if (unitMs === undefined)
       throw failed('server', `time: unknown unit ${JSON.stringify(unit)} in duration ${quoted}`)
     ms += Number(number) * unitMs

@@ -29,6 +29,8 @@ export type ErrorKind =
   | 'unavailable'
   | 'timeout'
   | 'tooLarge'
+  /** Drover has refused the call, because this client cannot limit it. */
+  | 'unbounded'
   | 'reverted'
   /** The transaction is already in the pool. */
   | 'alreadyKnown'

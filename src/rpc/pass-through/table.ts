@@ -10,9 +10,57 @@
 export interface ForwardLists {
   readonly forwardMethods?: readonly string[] | undefined
   readonly denyMethods?: readonly string[] | undefined
+  /** Only an API key has it. */
+  readonly deny?: readonly string[] | undefined
 }
 
-export interface PassThroughMethod {
+/** What a call makes an execution client do. `rpc/node-load/` has the limits of each. */
+export type Workload =
+  /** It reads a block, an account or a few of them, or submits a transaction. */
+  | 'read'
+  /** It executes a caller's call within the gas cap. */
+  | 'call'
+  /** It loops until it has a result, or until its connection closes. */
+  | 'search'
+  /** It executes a caller's calls, which share the gas cap. */
+  | 'simulation'
+  /** It executes a caller's calls, each within the gas cap. */
+  | 'bundle'
+  /** It returns much of the node's own data, such as its pool, a witness or a range of its database. */
+  | 'dump'
+  /** It traces transactions of the chain. */
+  | 'replay'
+  /** It traces a caller's call with one of geth's tracers. */
+  | 'tracedCall'
+  /** It executes or traces a caller's transactions, and no parameter limits the total time and output. */
+  | 'unbounded'
+
+/** A path into a parameter, of field names and list indexes. `*` stands for each element of a list. */
+export type CallPath = readonly (string | number)[]
+
+export const CALL_PATHS = {
+  single: [],
+  pairs: ['*', 0],
+  bundles: ['*', 'transactions', '*'],
+  simulation: ['blockStateCalls', '*', 'calls', '*'],
+} as const satisfies Record<string, CallPath>
+
+/** The columns that protect the node and enforce access rules. Both method tables have them. */
+export interface Classified {
+  readonly workload: Workload
+  /** Where the first parameter has calls to which the gas cap applies. */
+  readonly calls?: CallPath
+  /** What it does, if another method does that too. Access rules, costs and range limits follow it (effects.ts). */
+  readonly does?: Effect
+}
+
+/** `same` names the principal method of which this one is a variant. `also` names those that it can replace. */
+export type Effect = { readonly same: string } | { readonly also: readonly string[] }
+
+export const sameAs = (same: string) => ({ does: { same } })
+export const alsoDoes = (...also: string[]) => ({ does: { also } })
+
+export interface PassThroughMethod extends Classified {
   /** The clients that have it. Only the docs use this, because a client that lacks a method says so itself. */
   readonly clients: string
   /** The parameters that select a block. */
@@ -27,8 +75,6 @@ export interface PassThroughMethod {
   readonly impermanent?: true
   /** Set if the method is off by default, because one call can occupy the client for a long time. */
   readonly off?: 'database' | 'range' | 'witness'
-  /** Set if a call executes transactions. */
-  readonly executes?: true
   /** The number of parameters that are safe to pass on, if a further one is not. */
   readonly paramsMax?: number
 }
@@ -61,167 +107,215 @@ export const STATE_CONTEXT = latest(1, 'blockNumber')
 const TRANSACTION: BlockParam = { index: 0, by: 'transaction' }
 const FILTER = [block(0, 'fromBlock'), latest(0, 'toBlock'), block(0, 'blockHash')]
 
-const read = (clients: string, ...blocks: BlockParam[]): PassThroughMethod => ({ clients, blocks })
-const execute = (...args: Parameters<typeof read>): PassThroughMethod => ({
-  ...read(...args),
-  executes: true,
-})
+const row =
+  (workload: Workload, off?: PassThroughMethod['off']) =>
+  (clients: string, ...blocks: BlockParam[]): PassThroughMethod => ({
+    clients,
+    blocks,
+    workload,
+    ...(off && { off }),
+  })
+const [read, dump, replay, unbounded] = [row('read'), row('dump'), row('replay'), row('unbounded')]
+const [range, witness] = [row('dump', 'range'), row('dump', 'witness')]
 const atHead = (clients: string): PassThroughMethod => ({ ...read(clients), readsHead: true })
-const range = (...args: Parameters<typeof read>): PassThroughMethod => ({ ...read(...args), off: 'range' })
-const witness = (...args: Parameters<typeof read>): PassThroughMethod => ({
-  ...read(...args),
-  off: 'witness',
+const like = (other: string, method: PassThroughMethod): PassThroughMethod => ({
+  ...method,
+  ...alsoDoes(other),
 })
 const pool = (clients: string): PassThroughMethod => ({ ...atHead(clients), data: 'pool' })
 const accessList = (clients: string): PassThroughMethod => ({ ...read(clients, block(0)), everyBlock: true })
 const receipts = (method: PassThroughMethod): PassThroughMethod => ({ ...method, data: 'receipts' })
+const logs = (method: PassThroughMethod): PassThroughMethod => like('eth_getLogs', receipts(method))
 const impermanent = (method: PassThroughMethod): PassThroughMethod => ({ ...method, impermanent: true })
-const database = (clients: string): PassThroughMethod => ({ ...atHead(clients), off: 'database' })
+const database = (clients: string): PassThroughMethod => ({
+  ...atHead(clients),
+  workload: 'dump',
+  off: 'database',
+})
 
 const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   eth_coinbase: read('reth, Erigon, bor'),
-  eth_etherbase: read('bor'),
+  eth_etherbase: { ...read('bor'), ...sameAs('eth_coinbase') },
   eth_hashrate: read('reth, Erigon, bor'),
   eth_mining: read('reth, Erigon, bor'),
   eth_protocolVersion: read('reth, Erigon, Nethermind, Besu'),
   // reth takes one object, and Erigon a list of transaction hashes and a block.
-  eth_callBundle: impermanent(execute('reth, Erigon', block(0, 'stateBlockNumber'), block(1))),
-  eth_getAccount: read('reth, Nethermind', latest(1)),
+  eth_callBundle: like(
+    'eth_call',
+    impermanent(unbounded('reth, Erigon', block(0, 'stateBlockNumber'), block(1))),
+  ),
+  eth_getAccount: {
+    ...read('reth, Nethermind', latest(1)),
+    ...alsoDoes('eth_getBalance', 'eth_getTransactionCount'),
+  },
   eth_getBlockAccessList: accessList('reth, Erigon, Nethermind, Besu'),
-  eth_getBlockAccessListByBlockHash: accessList('reth'),
-  eth_getBlockAccessListByBlockNumber: accessList('reth'),
-  eth_getBlockAccessListRaw: { ...accessList('reth'), raw: true },
-  eth_getBorBlockLogs: receipts(range('bor', latest(0, 'fromBlock'), ...FILTER.slice(1))),
+  eth_getBlockAccessListByBlockHash: { ...accessList('reth'), ...sameAs('eth_getBlockAccessList') },
+  eth_getBlockAccessListByBlockNumber: { ...accessList('reth'), ...sameAs('eth_getBlockAccessList') },
+  eth_getBlockAccessListRaw: { ...accessList('reth'), raw: true, ...sameAs('eth_getBlockAccessList') },
+  eth_getBorBlockLogs: logs(range('bor', latest(0, 'fromBlock'), ...FILTER.slice(1))),
   eth_getBorBlockReceipt: receipts(read('bor', block(0))),
-  eth_getMultiProof: read('reth', latest(1)),
+  eth_getMultiProof: like('eth_getProof', read('reth', latest(1))),
   eth_getRootHash: range('bor', block(0), block(1)),
-  eth_getTdByHash: read('bor', block(0)),
+  eth_getTdByHash: { ...read('bor', block(0)), ...sameAs('eth_getTdByNumber') },
   eth_getTdByNumber: read('bor', block(0)),
-  eth_getTransactionBySenderAndNonce: { ...atHead('reth, Besu'), readsPool: true },
-  eth_getTransactionReceiptsByBlock: receipts(read('bor', block(0))),
+  eth_getTransactionBySenderAndNonce: like('eth_getTransactionByHash', {
+    ...atHead('reth, Besu'),
+    readsPool: true,
+  }),
+  eth_getTransactionReceiptsByBlock: like('eth_getBlockReceipts', receipts(read('bor', block(0)))),
   eth_getTxWitness: witness('Erigon', block(0)),
   eth_getWitness: witness('Erigon', block(0)),
 
-  debug_accountAt: execute('reth, Erigon, Besu', block(0)),
-  debug_accountInfoAt: execute('reth', block(0)),
+  debug_accountAt: like('eth_getAccountInfo', replay('reth, Erigon, Besu', block(0))),
+  debug_accountInfoAt: like('eth_getAccountInfo', replay('reth', block(0))),
   debug_accountRange: impermanent(range('geth, Erigon, Besu, bor', block(0))),
   debug_chainConfig: read('reth'),
   debug_chaindbProperty: database('geth, bor'),
-  debug_codeByHash: read('reth', latest(1)),
+  debug_codeByHash: like('eth_getCode', read('reth', latest(1))),
   debug_config: read('Nethermind'),
   debug_dbAncient: database('geth, bor'),
   debug_dbAncients: database('geth, bor'),
   debug_dbGet: database('geth, reth, bor'),
   debug_dumpBlock: impermanent(range('geth, bor', block(0))),
   debug_executionWitness: witness('geth, reth, Erigon, Nethermind, bor', block(0)),
-  debug_executionWitnessByBlockHash: witness('reth', block(0)),
-  debug_executionWitnessByHash: witness('bor', block(0)),
+  debug_executionWitnessByBlockHash: { ...witness('reth', block(0)), ...sameAs('debug_executionWitness') },
+  debug_executionWitnessByHash: { ...witness('bor', block(0)), ...sameAs('debug_executionWitness') },
   debug_getAccessibleState: impermanent(
     range('geth, bor', { ...block(0), ignoresTags: true }, { ...block(1), ignoresTags: true }),
   ),
   // geth and Nethermind take the name of a file to write.
-  debug_getBadBlocks: { ...read('geth, reth, Erigon, Nethermind, Besu, bor'), paramsMax: 0 },
+  debug_getBadBlocks: { ...dump('geth, reth, Erigon, Nethermind, Besu, bor'), paramsMax: 0 },
   debug_getChainLevel: { ...database('Nethermind'), blocks: [block(0)] },
-  debug_getModifiedAccountsByHash: range('geth, Erigon, bor', hash(0), hash(1)),
+  debug_getModifiedAccountsByHash: {
+    ...range('geth, Erigon, bor', hash(0), hash(1)),
+    ...sameAs('debug_getModifiedAccountsByNumber'),
+  },
   debug_getModifiedAccountsByNumber: range('geth, Erigon, bor', block(0), block(1)),
-  debug_getRawBlockAccessList: { ...read('reth, Erigon, Nethermind, Besu', block(0)), raw: true },
-  debug_getRawTransactions: read('reth', block(0)),
+  debug_getRawBlockAccessList: {
+    ...read('reth, Erigon, Nethermind, Besu', block(0)),
+    raw: true,
+    ...sameAs('eth_getBlockAccessList'),
+  },
+  debug_getRawTransactions: like('eth_getBlockByNumber', read('reth', block(0))),
   debug_preimage: database('geth, bor'),
-  debug_printBlock: read('geth, bor', block(0)),
-  debug_replayBadBlock: execute('geth'),
-  debug_simulateV1: execute('Nethermind', latest(1)),
+  debug_printBlock: like('eth_getBlockByNumber', read('geth, bor', block(0))),
+  debug_replayBadBlock: dump('geth'),
+  debug_simulateV1: {
+    ...unbounded('Nethermind', latest(1)),
+    calls: CALL_PATHS.simulation,
+    ...alsoDoes('eth_simulateV1', 'debug_traceCall'),
+  },
   debug_stateRootWithUpdates: witness('reth', latest(1)),
   debug_stateSize: impermanent(read('bor', latest(0))),
-  debug_storageRangeAt: impermanent(range('geth, Erigon, Nethermind, Besu, bor', block(0))),
-  debug_traceCallMany: execute('reth, Erigon, Nethermind', STATE_CONTEXT),
-  debug_traceTransactionByBlockAndIndex: execute('Nethermind', block(0)),
-  debug_traceTransactionByBlockhashAndIndex: execute('Nethermind', block(0)),
-  debug_traceTransactionInBlockByHash: { ...execute('Nethermind'), readsHead: true },
-  debug_traceTransactionInBlockByIndex: { ...execute('Nethermind'), readsHead: true },
+  debug_storageRangeAt: like(
+    'drover_getStorageRange',
+    impermanent(range('geth, Erigon, Nethermind, Besu, bor', block(0))),
+  ),
+  debug_traceCallMany: like('debug_traceCall', {
+    ...unbounded('reth, Erigon, Nethermind', STATE_CONTEXT),
+    calls: CALL_PATHS.bundles,
+  }),
+  debug_traceTransactionByBlockAndIndex: like('debug_traceTransaction', replay('Nethermind', block(0))),
+  debug_traceTransactionByBlockhashAndIndex: like('debug_traceTransaction', replay('Nethermind', block(0))),
+  debug_traceTransactionInBlockByHash: like('debug_traceBlock', {
+    ...unbounded('Nethermind'),
+    readsHead: true,
+  }),
+  debug_traceTransactionInBlockByIndex: like('debug_traceBlock', {
+    ...unbounded('Nethermind'),
+    readsHead: true,
+  }),
 
-  trace_blockOpcodeGas: execute('reth', block(0)),
+  trace_blockOpcodeGas: like('debug_traceBlockByNumber', replay('reth', block(0))),
   // Only reth takes a block, so the others would reject one that was filled in.
-  trace_rawTransaction: execute('reth, Erigon, Nethermind, Besu', block(2)),
-  trace_simulateV1: execute('Nethermind', latest(1)),
-  trace_transactionOpcodeGas: execute('reth', TRANSACTION),
+  trace_rawTransaction: like('debug_traceCall', unbounded('reth, Erigon, Nethermind, Besu', block(2))),
+  trace_simulateV1: {
+    ...unbounded('Nethermind', latest(1)),
+    calls: CALL_PATHS.simulation,
+    ...alsoDoes('eth_simulateV1', 'debug_traceCall'),
+  },
+  trace_transactionOpcodeGas: like('debug_traceTransaction', replay('reth', TRANSACTION)),
 
   ots_getApiLevel: read('reth, Erigon'),
-  ots_getBlockDetails: receipts(read('reth, Erigon', block(0))),
-  ots_getBlockDetailsByHash: receipts(read('reth, Erigon', block(0))),
-  ots_getBlockTransactions: receipts(read('reth, Erigon', block(0))),
-  ots_getContractCreator: { ...atHead('reth, Erigon'), executes: true },
-  ots_getHeaderByNumber: read('reth', block(0)),
-  ots_getInternalOperations: execute('reth, Erigon', TRANSACTION),
+  ots_getBlockDetails: like('eth_getBlockByNumber', receipts(read('reth, Erigon', block(0)))),
+  ots_getBlockDetailsByHash: {
+    ...receipts(read('reth, Erigon', block(0))),
+    ...sameAs('ots_getBlockDetails'),
+  },
+  ots_getBlockTransactions: like('eth_getBlockReceipts', receipts(read('reth, Erigon', block(0)))),
+  ots_getContractCreator: { ...replay('reth, Erigon'), readsHead: true },
+  ots_getHeaderByNumber: like('eth_getHeaderByNumber', read('reth', block(0))),
+  ots_getInternalOperations: like('debug_traceTransaction', replay('reth, Erigon', TRANSACTION)),
   ots_getTransactionBySenderAndNonce: { ...atHead('reth, Erigon'), readsPool: true },
-  ots_getTransactionError: execute('reth, Erigon', TRANSACTION),
+  ots_getTransactionError: replay('reth, Erigon', TRANSACTION),
   ots_hasCode: read('reth, Erigon', latest(1)),
   ots_searchTransactionsAfter: { ...range('Erigon'), readsHead: true },
   ots_searchTransactionsBefore: { ...range('Erigon'), readsHead: true },
-  ots_traceTransaction: execute('reth, Erigon', TRANSACTION),
+  ots_traceTransaction: like('debug_traceTransaction', replay('reth, Erigon', TRANSACTION)),
 
-  mev_simBundle: execute('reth', latest(1, 'parentBlock')),
+  mev_simBundle: like('eth_call', unbounded('reth', latest(1, 'parentBlock'))),
   reth_getBalanceChangesInBlock: read('reth', block(0)),
   // The second parameter is a number of blocks, which may reach beyond the served head.
   reth_getBlockExecutionOutcome: { ...range('reth', block(0)), readsHead: true },
 
-  erigon_blockNumber: atHead('Erigon'),
+  erigon_blockNumber: like('eth_blockNumber', atHead('Erigon')),
   erigon_forks: read('Erigon'),
   erigon_getBalanceChangesInBlock: read('Erigon', block(0)),
-  erigon_getBlockByTimestamp: atHead('Erigon'),
-  erigon_getBlockReceiptsByBlockHash: receipts(read('Erigon', block(0))),
-  erigon_getHeaderByHash: read('Erigon', block(0)),
-  erigon_getHeaderByNumber: read('reth, Erigon', block(0)),
-  erigon_getLatestLogs: receipts(range('Erigon', ...FILTER)),
-  erigon_getLogs: receipts(range('Erigon', ...FILTER)),
-  erigon_getLogsByHash: receipts(read('Erigon', block(0))),
-  overlay_callConstructor: { ...execute('Erigon'), readsHead: true },
-  overlay_getLogs: receipts(range('Erigon', latest(0, 'fromBlock'), ...FILTER.slice(1))),
+  erigon_getBlockByTimestamp: like('eth_getBlockByNumber', atHead('Erigon')),
+  erigon_getBlockReceiptsByBlockHash: like('eth_getBlockReceipts', receipts(read('Erigon', block(0)))),
+  erigon_getHeaderByHash: like('eth_getHeaderByNumber', read('Erigon', block(0))),
+  erigon_getHeaderByNumber: like('eth_getHeaderByNumber', read('reth, Erigon', block(0))),
+  erigon_getLatestLogs: logs(range('Erigon', ...FILTER)),
+  erigon_getLogs: logs(range('Erigon', ...FILTER)),
+  erigon_getLogsByHash: logs(read('Erigon', block(0))),
+  overlay_callConstructor: like('eth_call', { ...unbounded('Erigon'), readsHead: true }),
+  overlay_getLogs: logs(range('Erigon', latest(0, 'fromBlock'), ...FILTER.slice(1))),
 
-  parity_getBlockReceipts: receipts(read('Nethermind', latest(0))),
+  parity_getBlockReceipts: like('eth_getBlockReceipts', receipts(read('Nethermind', latest(0)))),
   // Erigon rejects every block but `latest`, even the head's number.
   parity_listStorageKeys: { ...range('Erigon'), readsHead: true },
-  parity_pendingTransactions: pool('Nethermind'),
-  proof_call: witness('Nethermind', latest(1)),
-  proof_getProofWithMeta: read('Nethermind', latest(2)),
-  proof_getTransactionByHash: read('Nethermind', TRANSACTION),
-  proof_getTransactionReceipt: receipts(execute('Nethermind', TRANSACTION)),
+  parity_pendingTransactions: like('txpool_content', { ...pool('Nethermind'), workload: 'dump' }),
+  proof_call: like('eth_call', { ...witness('Nethermind', latest(1)), calls: CALL_PATHS.single }),
+  proof_getProofWithMeta: like('eth_getProof', read('Nethermind', latest(2))),
+  proof_getTransactionByHash: like('eth_getTransactionByHash', read('Nethermind', TRANSACTION)),
+  proof_getTransactionReceipt: like('eth_getTransactionReceipt', receipts(replay('Nethermind', TRANSACTION))),
   rbuilder_calculateStateRoot: witness('Nethermind', block(0)),
-  rbuilder_getCodeByHash: atHead('Nethermind'),
+  rbuilder_getCodeByHash: like('eth_getCode', atHead('Nethermind')),
 
-  ibft_getValidatorsByBlockHash: read('Besu', block(0)),
+  ibft_getValidatorsByBlockHash: { ...read('Besu', block(0)), ...sameAs('ibft_getValidatorsByBlockNumber') },
   ibft_getValidatorsByBlockNumber: read('Besu', block(0)),
-  qbft_getValidatorsByBlockHash: read('Besu', block(0)),
+  qbft_getValidatorsByBlockHash: { ...read('Besu', block(0)), ...sameAs('qbft_getValidatorsByBlockNumber') },
   qbft_getValidatorsByBlockNumber: read('Besu', block(0)),
-  txpool_besuPendingTransactions: pool('Besu'),
-  txpool_besuStatistics: pool('Besu'),
-  txpool_besuTransactions: pool('Besu'),
+  txpool_besuPendingTransactions: like('txpool_content', { ...pool('Besu'), workload: 'dump' }),
+  txpool_besuStatistics: like('txpool_status', pool('Besu')),
+  txpool_besuTransactions: like('txpool_content', { ...pool('Besu'), workload: 'dump' }),
 
-  bor_blockNumber: atHead('bor'),
+  bor_blockNumber: like('eth_blockNumber', atHead('bor')),
   bor_forks: read('bor'),
   bor_getAuthor: read('Erigon, bor', latest(0)),
   bor_getBalanceChangesInBlock: read('bor', block(0)),
-  bor_getBlockByTimestamp: atHead('bor'),
+  bor_getBlockByTimestamp: like('eth_getBlockByNumber', atHead('bor')),
   bor_getBlockGasParams: read('bor', block(0)),
-  bor_getBlockReceiptsByBlockHash: receipts(read('bor', block(0))),
+  bor_getBlockReceiptsByBlockHash: like('eth_getBlockReceipts', receipts(read('bor', block(0)))),
   bor_getCurrentProposer: atHead('Erigon, bor'),
   bor_getCurrentValidators: atHead('Erigon, bor'),
-  bor_getHeaderByHash: read('bor', block(0)),
-  bor_getHeaderByNumber: read('bor', block(0)),
+  bor_getHeaderByHash: like('eth_getHeaderByNumber', read('bor', block(0))),
+  bor_getHeaderByNumber: like('eth_getHeaderByNumber', read('bor', block(0))),
   bor_getInvalidPreconfBlocks: impermanent(range('bor', block(0), block(1))),
-  bor_getLatestLogs: receipts(range('bor', ...FILTER)),
-  bor_getLogs: receipts(range('bor', ...FILTER)),
-  bor_getLogsByHash: receipts(read('bor', block(0))),
-  bor_getPreconfTransactionReceipt: atHead('bor'),
-  bor_getRootHash: range('Erigon, bor', block(0), block(1)),
+  bor_getLatestLogs: logs(range('bor', ...FILTER)),
+  bor_getLogs: logs(range('bor', ...FILTER)),
+  bor_getLogsByHash: logs(read('bor', block(0))),
+  bor_getPreconfTransactionReceipt: like('eth_getTransactionReceipt', atHead('bor')),
+  bor_getRootHash: { ...range('Erigon, bor', block(0), block(1)), ...sameAs('eth_getRootHash') },
   bor_getSigners: read('Erigon, bor', latest(0)),
-  bor_getSignersAtHash: read('Erigon, bor', block(0)),
+  bor_getSignersAtHash: { ...read('Erigon, bor', block(0)), ...sameAs('bor_getSigners') },
   bor_getSnapshot: read('Erigon, bor', latest(0)),
-  bor_getSnapshotAtHash: read('Erigon, bor', block(0)),
+  bor_getSnapshotAtHash: { ...read('Erigon, bor', block(0)), ...sameAs('bor_getSnapshot') },
   bor_getSnapshotProposer: read('Erigon, bor', latest(0)),
   bor_getSnapshotProposerSequence: read('Erigon, bor', latest(0)),
-  bor_getWitnessByBlockNumberOrHash: witness('bor', block(0)),
-  bor_getWitnessByHash: witness('bor', block(0)),
-  bor_getWitnessByNumber: witness('bor', block(0)),
+  bor_getWitnessByBlockNumberOrHash: { ...witness('bor', block(0)), ...sameAs('debug_executionWitness') },
+  bor_getWitnessByHash: { ...witness('bor', block(0)), ...sameAs('debug_executionWitness') },
+  bor_getWitnessByNumber: { ...witness('bor', block(0)), ...sameAs('debug_executionWitness') },
 }
 
 export const PASS_THROUGH: ReadonlyMap<string, PassThroughMethod> = new Map(Object.entries(TABLE))

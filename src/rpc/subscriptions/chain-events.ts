@@ -73,6 +73,8 @@ export interface ChainEvents {
   served(head: HeadContext): void
   /** Returns the finalized block of the served head, or undefined before the first head. */
   finalized(): BlockRef | undefined
+  /** Returns the number of the last served head, or 0. */
+  headNumber(): number
   /**
    * Returns the move from one served head to a later one, or undefined if it can no longer be reconstructed.
    */
@@ -125,6 +127,7 @@ export function createChainEvents(deps: ChainEventsDeps, scope: Scope): ChainEve
     addMove: (move) => events.addMove(move),
     served: (head) => events.served(head),
     finalized: () => events.finalized(),
+    headNumber: () => events.headNumber(),
     findMove: (from, to) => events.findMove(from, to),
     open: (id, filter, consumer) => events.open(id, filter, consumer),
     resume: (id, filter, consumer, cursor) => events.resume(id, filter, consumer, cursor),
@@ -241,6 +244,10 @@ class EventSystem implements ChainEvents {
     this.#finalizedBlock = finalized
     this.#inbox.push({ position, head })
     this.#processInbox()
+  }
+
+  headNumber(): number {
+    return this.#last?.head.number ?? 0
   }
 
   finalized(): BlockRef | undefined {

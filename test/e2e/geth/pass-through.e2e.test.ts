@@ -23,7 +23,8 @@ const WAIT_MS = 180_000
 const COUNT_STEPS = '{n:0,step(){this.n++},fault(){},result(){return this.n}}'
 /** For geth, a tracer that replicas lack. Without JavaScript reth has none, so it gets one whose output equals geth's. */
 const CLIENT_TRACER = { geth: { tracer: 'opcountTracer' }, reth: { tracer: '4byteTracer' } }
-const FORWARDED = 'debug_accountRange,debug_execution*,debug_storageRangeAt,jsTracers,admin_peers,l2_absent'
+const FORWARDED =
+  'debug_accountRange,debug_execution*,debug_storageRangeAt,jsTracers,unboundedCalls,admin_peers,l2_absent'
 /** Returns the number of the block that it runs in. */
 const READ_NUMBER = { data: '0x435f5260205ff3' }
 

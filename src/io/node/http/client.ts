@@ -76,10 +76,7 @@ function exchange(
     stopWatching = watchSocket(socket, { probe, onDead: (reason) => fail(unreachable(redactedUrl, reason)) })
   })
 
-  request.on(
-    'response',
-    (response) => void collect(response, redactedUrl, options.responseBytesMax).then(resolve, fail),
-  )
+  request.on('response', (response) => void collect(response, redactedUrl, options).then(resolve, fail))
   request.on('error', (cause) => reject(unreachable(redactedUrl, cause)))
   request.end(body)
   if (options.signal?.aborted === true) aborted()
@@ -90,7 +87,11 @@ function exchange(
   })
 }
 
-async function collect(response: IncomingMessage, url: string, bytesMax: number): Promise<Response> {
+async function collect(
+  response: IncomingMessage,
+  url: string,
+  { responseBytesMax: bytesMax, throttle }: RequestOptions,
+): Promise<Response> {
   const chunks: Uint8Array[] = []
   let length = 0
   try {
@@ -99,6 +100,7 @@ async function collect(response: IncomingMessage, url: string, bytesMax: number)
       if (length > bytesMax)
         throw new Fault('net/response-too-large', `response from ${url} exceeds ${bytesMax} bytes`, { url })
       chunks.push(chunk)
+      await throttle?.(chunk.length)
     }
   } catch (error) {
     throw error instanceof Fault ? error : unreachable(url, error)

@@ -55,9 +55,10 @@ function connectionOf(socket: Socket, messageBytesMax: number): WebSocketConnect
     send(text) {
       if (socket.writable) socket.write(`${text}\n`)
     },
-    onMessage(handler) {
+    onMessage(handler, throttle) {
       const take = lineReader(messageBytesMax, handler)
       socket.on('data', (bytes: Buffer) => {
+        if (throttle?.(bytes.length)?.then(() => socket.resume())) socket.pause()
         if (!take(bytes))
           socket.destroy(new Fault('net/response-too-large', `message exceeds ${messageBytesMax} bytes`))
       })

@@ -77,7 +77,11 @@ function connectionOf(
   })
   return {
     send: (text) => webSocket.send(text),
-    onMessage(handler) {
+    onMessage(handler, throttle) {
+      if (throttle !== undefined)
+        socket.prependListener('data', ({ length }: Buffer) => {
+          if (throttle(length)?.then(() => webSocket.resume())) webSocket.pause()
+        })
       webSocket.on('message', (data: Buffer, isBinary) => {
         if (isBinary) fail(new Fault('net/protocol', 'received a binary WebSocket message, expected text'))
         else handler(data.toString())
@@ -87,6 +91,7 @@ function connectionOf(
       /** Set once a new connection has responded. A server that was only paused then gets two more checks. */
       let compared: { readonly bytesRead: number; checks: number } | undefined
       const onSilent = (silentMs: number): void => {
+        if (webSocket.isPaused) return
         if (silentMs >= IDLE_TIMEOUT_MS) return onDead(`no data or pong received for ${silentMs} ms`)
         const { bytesRead } = socket
         if (compared?.bytesRead === bytesRead && ++compared.checks > 1)

@@ -160,6 +160,7 @@ export class BatchExecution implements RpcContext {
   readonly offloadNow: RpcContext['offloadNow']
   readonly turn: RpcContext['turn']
   readonly missed: RpcContext['missed']
+  readonly client: CallerKey
   readonly #deps: ExecutionDeps
   readonly #request: RequestContext
   readonly #mayWait: boolean
@@ -202,6 +203,7 @@ export class BatchExecution implements RpcContext {
     this.offloadNow = deps.offload && throwOffloadRequired
     this.turn = deps.offload && { resumed: undefined, isOver: () => this.#isTurnOver() }
     this.missed = deps.missed
+    this.client = request.client
     this.#deps = deps
     this.#request = request
     this.#mayWait = mayWait
@@ -482,7 +484,7 @@ export class BatchExecution implements RpcContext {
     const more = (from: Cursor, signal: AbortSignal) =>
       offload({ ...call, paging: { from } }, head, { signal, client, isAdmitted: true })
     const stream = streamPages({ parts: item.parts, next }, more, clock)
-    return { kind: 'streamed', stream, ...(item.usedClient && { usedClient: true }) }
+    return { kind: 'streamed', stream, ...(item.fetches !== undefined && { fetches: item.fetches }) }
   }
 
   #set(at: number, item: ResponseItem): undefined {

@@ -16,7 +16,7 @@ import {
   failed,
   TIMED_OUT,
 } from '#rpc/errors.ts'
-import { checkParams } from '#rpc/check-params.ts'
+import { checkParams, paramsErrorOf } from '#rpc/check-params.ts'
 import { unknownMethod } from '#rpc/unknown-method.ts'
 import { type NamedHash, type Need, needOf, partReadBy } from '#rpc/need.ts'
 import { methodOf } from '#rpc/method-table.ts'
@@ -222,7 +222,7 @@ function unknownRules(fault: unknown): ForwardRequired {
 function forwardUnstored(call: Call, context: RpcContext): CallResponse {
   const part = partReadBy(call.method, call.params)
   if (part === 'all') checkParams(call.method, call.params) // it may reach no other replica
-  const [tracer] = clientTracersOf(call)
+  const [tracer] = clientTracersOf({ ...call, params: toClientParams(call.method, call.params) })
   if (tracer !== undefined) throw new ClientTracerRequired(tracer)
   const { holds } = context.snapshot
   const { blocks } = needAt(call, context)
@@ -310,6 +310,10 @@ const SILENT: ResponseItem = { kind: 'silent' }
 
 function forward(call: Call, otherwise: Fallback, blocks: ForwardItem['blocks']): CallResponse {
   if (call.notification) return { item: SILENT }
+  // A handler may give up before its last check. Without rules, it cannot decode a block.
+  const isOpaque = otherwise.reason === 'no_rules' && call.method === 'debug_traceBlock'
+  const invalid = isOpaque ? undefined : paramsErrorOf(call.method, call.params)
+  if (invalid !== undefined) return failure(call, invalid)
   const text =
     'error' in otherwise
       ? errorText(call.idText, otherwise.error)

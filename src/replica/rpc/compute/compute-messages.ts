@@ -11,7 +11,12 @@ import type { StateNeed, SuppliedState } from '#replica/rpc/state-fetch/state-ne
 import type { Cursor, Paging } from '#replica/rpc/view/result-page.ts'
 
 /** An offloaded call. If `paging` is set, its result may be split into pages. `resumed` continues a paused scan. */
-export type HeavyCall = Call & { readonly paging?: Paging; readonly resumed?: object }
+export type HeavyCall = Call & {
+  readonly paging?: Paging
+  readonly resumed?: object
+  /** The state fetches of its earlier turns. */
+  readonly fetches?: number | undefined
+}
 
 /** The outcome of an offloaded call. */
 export type OffloadOutcome =

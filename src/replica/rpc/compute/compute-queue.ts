@@ -30,9 +30,16 @@ import {
   type ComputeReply,
   type HeavyCall,
 } from './compute-messages.ts'
-import type { StateNeed, SuppliedState, StateSupplier } from '#replica/rpc/state-fetch/state-need.ts'
+import type {
+  FetchAccount,
+  StateNeed,
+  SuppliedState,
+  StateSupplier,
+} from '#replica/rpc/state-fetch/state-need.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { WaitingJobs } from './waiting-jobs.ts'
+import { errorText } from '#rpc/errors.ts'
+import { NODE_LOST } from '#rpc/node-load/workload.ts'
 
 const QUEUE_BYTES_MAX = replicaRpcLimits.computeQueueBytesMax.value
 /** The least that a queued call counts for, since its request waits in memory too. */
@@ -83,6 +90,7 @@ interface Job {
   /** Set while the job holds a permit to fetch state. */
   supply?: StateSupplier | undefined
   supplied?: SuppliedState
+  account?: FetchAccount
   timer: Timer | undefined
 }
 
@@ -91,7 +99,7 @@ export interface ComputeQueueDeps {
   readonly log: Logger
   readonly meter: Meter
   /** Creates the state supplier for one call. Undefined if this replica cannot fetch missing state. */
-  readonly supply?: (() => StateSupplier) | undefined
+  readonly supply?: ((account: FetchAccount) => StateSupplier) | undefined
   /** Reports the numbers of idle workers and of all workers whenever they may have changed. */
   readonly onWorkers?: (idle: number, all: number) => void
   /** Absent if the pool has a fixed size. */
@@ -259,8 +267,12 @@ class Scheduler implements ComputeQueue {
     job.timer?.cancel()
     this.#closeSupply(job)
     this.#metrics.calls.add(1, OUTCOME_LABELS[outcome.kind])
-    const usedClient = job.supplied !== undefined && outcome.kind === 'responded'
-    job.settle(usedClient ? { ...outcome, item: { ...outcome.item, usedClient } } : outcome)
+    const { fetches = job.call.fetches, hasLostNode } = job.account ?? {}
+    if (fetches === undefined || outcome.kind !== 'responded') return job.settle(outcome)
+    const item = hasLostNode
+      ? ({ kind: 'responded', json: errorText(job.call.idText, NODE_LOST) } as const)
+      : outcome.item
+    job.settle({ ...outcome, item: { ...(job.call.notification ? outcome.item : item), fetches } })
   }
 
   /** Returns false if the job was not waiting. */
@@ -387,12 +399,15 @@ class Scheduler implements ComputeQueue {
   }
 
   /** A supplier's timeout starts when it is created, so the wait for the permit does not use it up. */
-  async #openSupply({ client, untilMs }: Job, signal: AbortSignal): Promise<StateSupplier | undefined> {
+  async #openSupply(job: Job, signal: AbortSignal): Promise<StateSupplier | undefined> {
+    const { client, untilMs, call } = job
     const { supply, clock } = this.#deps
     if (supply === undefined) return undefined
     const deadline = Number.isFinite(untilMs) ? { clock, untilMs } : undefined
     const outcome = await this.#supplyPermits.acquire({ caller: client, signal, deadline })
-    return outcome === 'acquired' ? supply() : undefined
+    return outcome === 'acquired'
+      ? supply((job.account ??= { client, fetches: call.fetches ?? 0 }))
+      : undefined
   }
 
   #closeSupply(job: Job): void {

@@ -60,7 +60,7 @@ export function inTurns(offload: Offload, clock: Pick<Clock, 'nowMs'>): Offload 
     let outcome = await offload(call, head, caller)
     while (outcome.kind === 'responded' && outcome.progress !== undefined && clock.nowMs() < untilMs) {
       const timeoutMs = untilMs - clock.nowMs()
-      outcome = await offload({ ...call, resumed: outcome.progress }, head, {
+      outcome = await offload({ ...call, resumed: outcome.progress, fetches: outcome.item.fetches }, head, {
         ...caller,
         timeoutMs,
         isAdmitted: true,

@@ -290,6 +290,7 @@ export class SlicedCall {
     }
     const context: RpcContext = {
       snapshot: view.snapshot,
+      client: request.client,
       head,
       announcedNumber,
       config,

@@ -23,6 +23,7 @@ export interface OlderPage {
   readonly end: number
   readonly limit: number
   readonly bytesMax: number
+  readonly blocksMax: number
 }
 
 type ClientLog = Readonly<Record<'blockNumber' | 'blockHash' | 'logIndex', string>>
@@ -34,7 +35,7 @@ type ClientLog = Readonly<Record<'blockNumber' | 'blockHash' | 'logIndex', strin
  */
 export function olderLogPage(
   context: RpcContext,
-  { filter, after, from, end, limit, bytesMax }: OlderPage,
+  { filter, after, from, end, limit, bytesMax, blocksMax }: OlderPage,
 ): Json {
   const { snapshot, head } = context
   const unavailable = () =>
@@ -58,7 +59,7 @@ export function olderLogPage(
   const { address, topics } = rawFilter(filter)
   // Without an address, a filter may match hundreds of logs in each block.
   for (const blocks of PAGE_BLOCKS.slice([address ?? []].flat().length > 0 ? 0 : 1)) {
-    const to = Math.min(end, snapshot.chainFrom - 1, from + blocks - 1)
+    const to = Math.min(end, snapshot.chainFrom - 1, from + Math.min(blocks, blocksMax) - 1)
     const last = blockAt(to)
     const range = { fromBlock: quantityText(from), toBlock: quantityText(to) }
     const [found] = client.results(['eth_getLogs', [{ address, topics, ...range }]])

@@ -82,6 +82,8 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
   const end = Math.min(numberAt(context, last), head.head.number)
   const highest = last.kind === 'number' ? last.number : Number.POSITIVE_INFINITY
   if (lowest > highest) throw failed('invalidParams', 'invalid block range params')
+  const { filterBlocksMax, logRangeLimit } = context.settings
+  const blocksMax = Math.min(LOG_BLOCKS_MAX, filterBlocksMax || Infinity, (logRangeLimit || Infinity) + 1)
   // A store has the hash of its first block, but not its logs.
   const unread = Math.max(lowest, after ? after.block.number + Number(after.logIndex === AFTER_ALL_LOGS) : 0)
   if (unread < snapshot.chainFrom && after?.isRemoved !== true) {
@@ -93,6 +95,7 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
       end,
       limit,
       bytesMax: PAGE_BYTES_MAX,
+      blocksMax,
     })
     return encodedJson((out) => void out.raw(utf8(JSON.stringify(page))))
   }
@@ -101,7 +104,7 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
   const { segments, reached } = after ? pathToCanonical(context, after) : { segments: [], reached: 0 }
   const from = Math.max(lowest, reached + 1)
   if (Math.min(from, unread) < snapshot.chainFrom) throw unknownCursor(head.finalized)
-  const to = Math.min(Math.max(from - 1, Math.min(end, from + LOG_BLOCKS_MAX - 1)), head.head.number)
+  const to = Math.min(Math.max(from - 1, Math.min(end, from + blocksMax - 1)), head.head.number)
   return encodedJson((out) => {
     out.text('{"logs":[')
     const full = writeSegments(out, [...segments, { snapshot, from, to }], {

@@ -13,7 +13,7 @@ import { CODE } from '#rpc/errors.ts'
 import type { ClientCall, Subject } from '#replica/rpc/state-fetch/state-need.ts'
 import { ClientCalls } from '#replica/rpc/trace-state/client-calls.ts'
 import { PRESTATE_TRACER, PrestateView } from '#replica/rpc/trace-state/prestate-view.ts'
-import type { RawCall } from '#replica/rpc/trace-state/traced-state.ts'
+import { prestateCalls, type RawCall } from '#replica/rpc/trace-state/prestate-call.ts'
 import { traceTransactions } from '#replica/rpc/tracers/trace-block.ts'
 import {
   BlockNotYetServed,
@@ -23,7 +23,7 @@ import {
   type RpcContext,
 } from '#replica/rpc/view/rpc-context.ts'
 import { rulesOfBlock } from '#replica/rpc/view/block-rules.ts'
-import { prestateCalls, type TraceSource, withSource } from './parity-sources.ts'
+import { type TraceSource, withSource } from './parity-sources.ts'
 
 const zeros = (bytes: number): string => `0x${'00'.repeat(bytes)}`
 /** A client that has trace_* returns null. */
@@ -108,20 +108,21 @@ function pendingBlock({ head: { head } }: RpcContext, client: ClientCalls): Repl
  * first transaction of any pending block that reads a key sees the value that it has in the parent.
  */
 function parentState(
-  { snapshot, head: { head } }: RpcContext,
+  { snapshot, settings, head: { head } }: RpcContext,
   client: ClientCalls,
   { transactions }: ReplayedBlock,
   calls: readonly RawCall[],
 ): StateView {
   if (!snapshot.hasPartialState) return snapshot.stateAt(head.number)
-  const prestates: unknown[] = client
-    .results(...prestateCalls(calls, head.hash))
+  const withCode: unknown[] = []
+  const withoutCode = client
+    .results(...prestateCalls(calls, head.hash, settings))
     .filter((json) => json !== undefined)
   if (transactions.length > 0) {
     const [traces = []] = client.results(['debug_traceBlockByNumber', ['pending', PRESTATE_TRACER]])
     const [latest] = client.results(['eth_getBlockByNumber', ['latest', false]])
     if (jsonObject(latest, 'a block')['hash'] !== head.hash) throw notSynced() // the traces may be of a later block
-    prestates.unshift(...jsonList(traces, 'prestates').map((trace) => jsonObject(trace, 'a trace')['result']))
+    withCode.push(...jsonList(traces, 'prestates').map((trace) => jsonObject(trace, 'a trace')['result']))
   }
   const hashAt = (number: number) => {
     const stored = snapshot.hashAt(number)
@@ -130,5 +131,5 @@ function parentState(
       : client.peek(['eth_getBlockByNumber', [`0x${number.toString(16)}`, false]])
     return stored ?? (older && unverifiedHeaderFromJson(older.result).hash)
   }
-  return new PrestateView(prestates, { blockHash: head.hash, hashAt }, client)
+  return new PrestateView({ withCode, withoutCode }, { blockHash: head.hash, hashAt }, client)
 }

@@ -20,7 +20,7 @@ import { CODE, failed } from '#rpc/errors.ts'
 import type { ClientCall, Subject } from '#replica/rpc/state-fetch/state-need.ts'
 import { ClientCalls } from '#replica/rpc/trace-state/client-calls.ts'
 import { type Position, PRESTATE_TRACER, PrestateView } from '#replica/rpc/trace-state/prestate-view.ts'
-import { CALLS_MAX, type RawCall } from '#replica/rpc/trace-state/traced-state.ts'
+import { prestateCalls, type RawCall } from '#replica/rpc/trace-state/prestate-call.ts'
 import { replayOf, stateAfter } from '#replica/rpc/tracers/replayed-block.ts'
 import { type TracedRange, traceTransactions } from '#replica/rpc/tracers/trace-block.ts'
 import type { Tracer, TracerDeps } from '#replica/rpc/tracers/tracer.ts'
@@ -144,13 +144,6 @@ function findCanonical(context: RpcContext, where: BlockSelector): number | unde
   }
 }
 
-/** Builds the calls that fetch the state which each of `calls` reads after a block. */
-export function prestateCalls(calls: readonly RawCall[], block: BlockHash): ClientCall[] {
-  return calls
-    .slice(0, CALLS_MAX)
-    .map(({ call, ...overrides }) => ['debug_traceCall', [call, block, { ...PRESTATE_TRACER, ...overrides }]])
-}
-
 /** Its methods throw a `chain/malformed` Fault if the client fails to trace, or its response is unusable. */
 class ClientSource implements TraceSource {
   readonly #context: RpcContext
@@ -231,7 +224,11 @@ class ClientSource implements TraceSource {
         client.speculate(() => {
           const wrong: number[] = []
           for (const { index: i, prestate, gasUsed } of inputs) {
-            const view = new PrestateView([prestate], { ...this.#positionOf(header), index: i }, client)
+            const view = new PrestateView(
+              { withCode: [prestate] },
+              { ...this.#positionOf(header), index: i },
+              client,
+            )
             const checked = (deps: TracerDeps): Tracer => {
               const { watcher, write } = tracer(deps)
               return {
@@ -254,10 +251,10 @@ class ClientSource implements TraceSource {
   withState(number: number, calls: readonly RawCall[], trace: (state: BlockState) => void): void {
     const hash = this.#hashAt(number)
     const header = checkedHeaderFromJson(this.#block(hash, false), hash)
-    const prestates = this.#client.results(...prestateCalls(calls, hash))
+    const prestates = this.#client.results(...prestateCalls(calls, hash, this.#context.settings))
     // A call may be valid only after the preceding ones. The view then reads its keys one by one.
     const known = prestates.filter((prestate) => prestate !== undefined)
-    const view = new PrestateView(known, this.#positionOf(header), this.#client)
+    const view = new PrestateView({ withoutCode: known }, this.#positionOf(header), this.#client)
     const rules = rulesOfBlock(this.#context, number, header.timestamp)
     this.#client.speculate(() => trace({ view, header, rules }))
   }

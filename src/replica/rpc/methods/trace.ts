@@ -119,7 +119,7 @@ export function traceMethods() {
 function withKnownTracer<C extends TraceConfig>(read: (value: unknown, index: number) => C): typeof read {
   return (value, index) => {
     const config = read(value, index)
-    const [missing] = clientTracersIn(value)
+    const [missing] = clientTracersIn(config)
     if (missing !== undefined) throw new ClientTracerRequired(missing)
     return config
   }

@@ -86,7 +86,9 @@ test('the master client fails over when an execution client is down or lacks the
 
   const unavailable: string[] = []
   for (const second of ['unix:pruned', 'unix:absent']) {
-    const failing = clientOf('unix:down', second)('eth_getProof', [], () => unavailable.push(second))
+    const failing = clientOf('unix:down', second)('eth_getProof', [], {
+      onUnavailable: () => unavailable.push(second),
+    })
     assert.equal((await Promise.all([failing, clock.advance(100)]))[0], undefined)
   }
   assert.deepEqual(unavailable, ['unix:absent'], 'a refusal is a response')

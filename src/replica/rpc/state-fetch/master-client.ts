@@ -5,7 +5,7 @@
  * the master in use is far away, the others are measured now and then, and a nearer one takes its place.
  *
  * A fetch waits out a short stall of a master or its client. Its timeout counts from the start of the silence, so
- * fetches fail quickly during a long one.
+ * fetches fail quickly during a long one. A heavy call that a client may have run goes to no other (P11).
  */
 import { utf8 } from '#lib/bytes.ts'
 import type { BufferPool } from '#lib/buffer-pool.ts'
@@ -22,6 +22,8 @@ import type { RpcError } from '#rpc/errors.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { ErrorKind } from '#rpc/dialect/error-table.ts'
 import type { ExecutionClientRpc } from './state-fetcher.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
+import { isHeavy } from '#rpc/node-load/workload.ts'
 
 /** Timeout of one fetch of missing state. */
 const DEADLINE_MS = 5_000
@@ -98,9 +100,9 @@ export function createMasterClient(
   }
   const send = async (
     address: string,
-    call: { readonly body: Uint8Array; readonly deadlineMs: number },
+    call: { readonly body: Uint8Array; readonly deadlineMs: number; readonly client: CallerKey },
     onStalled: () => void,
-  ): Promise<ClientResponse | undefined> => {
+  ): Promise<ClientResponse | 'lost' | undefined> => {
     const opening: Promise<Link | undefined> =
       links.get(address) ?? open(address, () => links.get(address) === opening && links.delete(address))
     links.set(address, opening)
@@ -113,10 +115,13 @@ export function createMasterClient(
     })
     const deadlineMs = call.deadlineMs - (link?.silentMs?.() ?? 0)
     const outcome =
-      deadlineMs > 0 ? await link?.request({ ...call, deadlineMs }, { signal: deps.signal }) : undefined
+      deadlineMs > 0
+        ? await link?.request({ ...call, deadlineMs }, { signal: deps.signal, client: call.client })
+        : undefined
     if (link?.silentMs?.()) markSilent(address, deps.clock.nowMs() - link.silentMs())
     const [item] = outcome?.kind === 'response' ? outcome.response.items : []
     if (item?.kind === 'retry' && item.cause === 'stalled') onStalled()
+    if (outcome?.kind === 'lost' || (item?.kind === 'retry' && item.cause === 'lost')) return 'lost'
     const text = outcome?.kind === 'response' ? responseText(outcome.response) : undefined
     return text === undefined ? undefined : (JSON.parse(text) as ClientResponse)
   }
@@ -133,7 +138,7 @@ export function createMasterClient(
     }
     await Promise.all(masters.map(measure))
   }
-  const request: ExecutionClientRpc = async (method, params, onUnavailable) => {
+  const request: ExecutionClientRpc = async (method, params, { client, onUnavailable, onLost } = {}) => {
     const finalized = options.usesCache ? Number.MAX_SAFE_INTEGER : undefined
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params, finalized }))
     const { masters } = options
@@ -151,7 +156,8 @@ export function createMasterClient(
         markSilent(address)
         if (silentMs(address) < deadlineMs) rounds = 2 + Math.floor(i / masters.length)
       }
-      const response = await send(address, { body, deadlineMs }, onStalled)
+      const sent = await send(address, { body, deadlineMs, client }, onStalled)
+      const response = sent === 'lost' ? undefined : sent
       const kind = response?.error && (response.errorKind ?? classifyError(response.error))
       if (response?.history === 'incomplete') incomplete = response.result
       else if (response !== undefined && kind !== 'unsupported' && !isMissingData(kind)) {
@@ -161,7 +167,9 @@ export function createMasterClient(
       }
       if (response !== undefined) responded.add(index)
       if (response === undefined && preferred === index) preferred = (index + 1) % masters.length
-      if (deps.clock.nowMs() >= untilMs) break
+      const isLost = sent === 'lost' && isHeavy({ method, params })
+      if (isLost) onLost?.()
+      if (isLost || deps.clock.nowMs() >= untilMs) break
     }
     if (responded.size === masters.length && incomplete !== undefined) return incomplete
     if (responded.size === 0 || incomplete !== undefined) onUnavailable?.()

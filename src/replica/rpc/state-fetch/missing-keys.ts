@@ -4,6 +4,7 @@
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { Hex } from '#lib/bytes.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
 
 export interface MissingKeys {
   /** The store's start block, which identifies its base state. */
@@ -12,6 +13,8 @@ export interface MissingKeys {
   readonly block: BlockHash
   /** The state root of `block`. */
   readonly stateRoot: Uint8Array
+  /** The caller whose call has missed them. */
+  readonly client?: CallerKey
   readonly keys: readonly MissingKey[]
 }
 

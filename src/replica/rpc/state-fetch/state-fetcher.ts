@@ -13,6 +13,7 @@ import type { Counter } from '#io/meter.ts'
 import type { BaseStore, FetchedValue } from '#store/base-state/base.ts'
 import type { MissingKeys } from './missing-keys.ts'
 import { provenAccount } from './proven-keys.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
 
 /** Missing accounts queued for fetching; further ones are left to a later call. */
 const ACCOUNTS_MAX = 10_000
@@ -21,15 +22,20 @@ const FETCHES_MAX = 8
 /** geth's limit on the slots in one eth_getProof. */
 const SLOTS_MAX = 1_024
 
-/**
- * Calls a JSON-RPC method on an execution client. Resolves to undefined if no result is available.
- *
- * @param onUnavailable called first if that is because no client has responded, so that a retry may succeed
- */
+export interface FetchOptions {
+  /** The caller whose share of a master's permits the call uses. */
+  readonly client?: CallerKey
+  /** Called if no client has responded, so that a retry may succeed. */
+  readonly onUnavailable?: () => void
+  /** Called if a client has gone away during a heavy call. */
+  readonly onLost?: () => void
+}
+
+/** Calls a JSON-RPC method on an execution client. Resolves to undefined if no result is available. */
 export type ExecutionClientRpc = (
   method: string,
   params: readonly unknown[],
-  onUnavailable?: () => void,
+  options?: FetchOptions,
 ) => Promise<unknown>
 
 export interface StateFetcher {
@@ -38,8 +44,8 @@ export interface StateFetcher {
    * again.
    */
   enqueue(missing: MissingKeys): void
-  /** Fetches keys immediately, for a waiting trace. Resolves to false if some were not stored. */
-  fetch(missing: MissingKeys, isWanted: () => boolean): Promise<boolean>
+  /** Fetches keys immediately through the `request` of a waiting trace. Resolves to false if some were not stored. */
+  fetch(missing: MissingKeys, request: ExecutionClientRpc): Promise<boolean>
   /** Stores state that is already verified. Returns false if the base state cannot be written. */
   store(first: MissingKeys['first'], found: readonly FetchedValue[]): boolean
 }
@@ -86,15 +92,15 @@ export function createStateFetcher({
     kept.add(found.filter(({ kind }) => kind !== 'code').length)
     return true
   }
-  const fetch = async (wanted: AccountFetch): Promise<boolean> => {
+  const fetch = async (wanted: AccountFetch, send: ExecutionClientRpc): Promise<boolean> => {
     const { first, block, stateRoot, address, slots, isAccountMissed } = wanted
     const at = { blockHash: block }
     const slotList = [...slots]
     try {
-      const proof = await request('eth_getProof', [address, slotList, at])
+      const proof = await send('eth_getProof', [address, slotList, at])
       if (proof === undefined) return false
       const { found, codeHash } = provenAccount(proof, { stateRoot, address, slots: slotList })
-      const code = codeHash && (await fetchCode(request, [address, at], codeHash))
+      const code = codeHash && (await fetchCode(send, [address, at], codeHash))
       const missed = found.filter(({ kind }) => kind !== 'account' || isAccountMissed)
       return store(first, code ? [...missed, code] : missed)
     } catch (error) {
@@ -107,22 +113,24 @@ export function createStateFetcher({
       if (wanted === undefined) return
       waiting.delete(wanted.address)
       running++
-      void fetch(wanted).finally(() => {
-        running--
-        next()
-      })
+      void fetch(wanted, (method, params) => request(method, params, { client: wanted.client })).finally(
+        () => {
+          running--
+          next()
+        },
+      )
     }
   }
   return {
     store,
-    async fetch({ keys, ...target }, isWanted) {
+    async fetch({ keys, ...target }, send) {
       // Fetch in chunks, so that no account exceeds the slot limit.
       for (let at = 0; at < keys.length; at += SLOTS_MAX) {
         const part = new Map<Hex, AccountFetch>()
         addTo(part, { ...target, keys: keys.slice(at, at + SLOTS_MAX) })
         for (const left = [...part.values()]; left.length > 0; ) {
-          const some = left.splice(0, FETCHES_MAX).map(fetch)
-          if ((await Promise.all(some)).includes(false) || !isWanted()) return false
+          const some = left.splice(0, FETCHES_MAX).map((one) => fetch(one, send))
+          if ((await Promise.all(some)).includes(false)) return false
         }
       }
       return true

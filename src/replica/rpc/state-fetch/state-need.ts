@@ -5,6 +5,7 @@
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { FetchedValue } from '#store/base-state/base.ts'
 import type { MissingKeys } from './missing-keys.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
 
 /** What is being traced: a block by its number, calls, or whatever the request selects. */
 export type Subject = number | 'calls' | 'request'
@@ -68,6 +69,15 @@ export type SuppliedState = { readonly of?: Subject } & Resumable &
     /** The results of all calls for this subject, by `callKey`. That of a failed call is undefined. */
     | { readonly kind: 'responses'; readonly responses: ReadonlyMap<string, unknown> }
   )
+
+/** What the fetches of one call have cost. Its supplier updates it. */
+export interface FetchAccount {
+  readonly client: CallerKey
+  /** The calls to execution clients. A proof counts once more for each 16 slots. */
+  fetches: number
+  /** Set if a client has gone away during a heavy fetch. The call must then not be forwarded to another. */
+  hasLostNode?: true
+}
 
 /** Fetches what one trace needs, one request at a time. Resolves to undefined if no more can be supplied. */
 export type StateSupplier = (need: StateNeed, signal: AbortSignal) => Promise<SuppliedState | undefined>

@@ -5,9 +5,10 @@
  */
 import { type ClientCall, type Subject, callKey } from '#replica/rpc/state-fetch/state-need.ts'
 import { ForwardRequired, notSynced, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 
-/** Calls per round trip. A run that wants more requests the rest in the next round. */
-const CALLS_MAX = 256
+/** A run that wants so many calls is over its budget, so the rest need not be listed. */
+const CALLS_MAX = replicaRpcLimits.stateFetchesMax.value + 1
 
 export class ClientCalls {
   readonly #of: Subject

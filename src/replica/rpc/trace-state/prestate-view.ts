@@ -34,20 +34,30 @@ export interface Position {
 /** Use it within `ClientCalls.speculate`. Its methods throw a `chain/*` Fault if a response is missing or malformed. */
 export class PrestateView implements StateView {
   readonly #prestates: readonly Fields[]
+  readonly #withCode: readonly Fields[]
   readonly #position: Position
   readonly #client: ClientCalls
   readonly #codes = new Map<Hex, Uint8Array>()
 
-  /** @param prestates results of the prestate tracer at this position */
-  constructor(prestates: readonly unknown[], position: Position, client: ClientCalls) {
-    this.#prestates = prestates.map((json) => jsonObject(json, 'a prestate'))
+  /** The first parameter has results of the prestate tracer at this position. */
+  constructor(
+    { withCode = [], withoutCode = [] }: Partial<Record<'withCode' | 'withoutCode', readonly unknown[]>>,
+    position: Position,
+    client: ClientCalls,
+  ) {
+    this.#prestates = [...withCode, ...withoutCode].map((json) => jsonObject(json, 'a prestate'))
+    this.#withCode = this.#prestates.slice(0, withCode.length)
     this.#position = position
     this.#client = client
+    // Clients differ in whether a prestate without code shows which accounts have any. One round trip reads them all.
+    for (const accounts of this.#prestates.slice(withCode.length))
+      for (const address of Object.keys(accounts) as Hex[])
+        if (this.#listed(address, this.#withCode).length === 0) this.#peek(address)
   }
 
   account(address: Address, out: Uint8Array): Lookup {
     const name = toHex(address)
-    const account = this.#listed(name)[0] ?? this.#read(name)
+    const account = this.#listed(name, this.#withCode)[0] ?? this.#read(name)
     const [nonce, balance] = [integerOf(account['nonce'], 64), integerOf(account['balance'], 256)]
     const code = account['code'] === undefined ? NO_CODE : jsonBytes(account['code'], 'code')
     if (nonce === 0n && balance === 0n && code.length === 0) return Lookup.absent
@@ -83,24 +93,28 @@ export class PrestateView implements StateView {
     return Lookup.found
   }
 
-  #listed(address: Hex): Fields[] {
-    return this.#prestates.flatMap((accounts) =>
+  #listed(address: Hex, prestates = this.#prestates): Fields[] {
+    return prestates.flatMap((accounts) =>
       accounts[address] === undefined ? [] : [jsonObject(accounts[address], 'an account')],
     )
   }
 
   /** Reads an account by tracing a call to it. Until the response is there, the account is guessed to be empty. */
-  #read(to: Hex, overrides: object = {}): Fields {
+  #read(to: Hex, overrides?: object): Fields {
+    const response = this.#peek(to, overrides)
+    return response === undefined
+      ? {}
+      : jsonObject(jsonObject(response.result, 'a prestate')[to] ?? {}, 'an account')
+  }
+
+  #peek(to: Hex, overrides: object = {}): ReturnType<ClientCalls['peek']> {
     const { blockHash, index } = this.#position
     const options = {
       ...PRESTATE_TRACER,
       ...overrides,
       ...(index !== undefined && { txIndex: quantityText(index) }),
     }
-    const response = this.#client.peek(['debug_traceCall', [{ to, gas: READ_GAS }, blockHash, options]])
-    return response === undefined
-      ? {}
-      : jsonObject(jsonObject(response.result, 'a prestate')[to] ?? {}, 'an account')
+    return this.#client.peek(['debug_traceCall', [{ to, gas: READ_GAS }, blockHash, options]])
   }
 }
 

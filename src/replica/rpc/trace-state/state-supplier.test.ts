@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import type { StateNeed } from '#replica/rpc/state-fetch/state-need.ts'
+import type { FetchAccount, StateNeed } from '#replica/rpc/state-fetch/state-need.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import {
   CONCURRENT_FETCHES_MAX,
@@ -10,10 +10,12 @@ import {
   FETCH_ROUNDS_MAX,
   UNAIDED_ROUNDS_MAX,
 } from './state-supplier.ts'
+import { createStateFetcher } from '#replica/rpc/state-fetch/state-fetcher.ts'
+import { silent } from '#io/logger.ts'
 
 const block = '0x01' as BlockHash
 const WITNESS: StateNeed = { of: 7, kind: 'witness', block }
-const KEYS: StateNeed = {
+const KEYS: StateNeed & { kind: 'keys' } = {
   of: 7,
   kind: 'keys',
   cold: { first: block, block, stateRoot: new Uint8Array(32), keys: [] },
@@ -27,15 +29,9 @@ function rig(responses: Readonly<Record<string, unknown>> = {}) {
     requested.push(method)
     return responses[method]
   }
-  return {
-    requested,
-    clock,
-    begin: createStateSupplierFactory({
-      request,
-      clock,
-      fetcher: { store: () => true, fetch: async () => true },
-    }),
-  }
+  const fetcher = createStateFetcher({ request, log: silent, kept: { add() {} }, base: { insert() {} } })
+  const open = createStateSupplierFactory({ request, clock, fetcher })
+  return { requested, clock, begin: (account: FetchAccount = { client: 1, fetches: 0 }) => open(account) }
 }
 
 test('concurrent traces of one block share one witness request', async () => {
@@ -85,4 +81,54 @@ test('each block of a range has its own time for the responses of the client', a
     await clock.advance(replicaRpcLimits.traceStateFetchTimeoutMs.value / 2)
   }
   assert.equal(requested.length, 5)
+})
+
+test('the fetches of one call stay within its budget, and a round that exceeds it is not begun', async () => {
+  const max = replicaRpcLimits.stateFetchesMax.value
+  const hex = (i: number) => `0x${i.toString(16).padStart(40, '0')}` as const
+  const many = <T>(length: number, make: (i: number) => T) => Array.from({ length }, (_, i) => make(i))
+  const calls = (of: number, count: number): StateNeed => ({
+    of,
+    kind: 'responses',
+    calls: many(count, (i) => ['eth_getCode', [hex(i)]]),
+  })
+  const { requested, begin } = rig()
+  for (const keys of [
+    many(max + 1, (i) => ({ kind: 'account', address: hex(i) }) as const),
+    many(16 * max, (i) => ({ kind: 'slot', address: hex(0), slot: hex(i) }) as const),
+  ])
+    assert.equal(await begin()({ ...KEYS, cold: { ...KEYS.cold, keys } }, signal), undefined)
+  assert.equal(await begin()(calls(1, max + 1), signal), undefined)
+  assert.equal(requested.length, 0)
+  const account = { client: 1, fetches: 0 }
+  const supply = begin(account)
+  assert.ok(await supply(calls(1, max), signal))
+  assert.equal(await supply(calls(1, 1), signal), undefined)
+  for (let number = 2; number < 100; number++) await supply(calls(number, max), signal)
+  assert.deepEqual([requested.length, account.fetches], [16 * max, 16 * max])
+})
+
+test('fetches name their caller, and end when a node is lost during one', async () => {
+  const callers: unknown[] = []
+  const account: FetchAccount = { client: 9, fetches: 0 }
+  const supply = createStateSupplierFactory({
+    request: async (_method, _params, options) => (callers.push(options?.client), options?.onLost?.()),
+    clock: createVirtualClock(),
+    fetcher: { store: () => true, fetch: async () => true },
+  })(account)
+  assert.equal(
+    await supply(
+      {
+        of: 'calls',
+        kind: 'prestates',
+        calls: [
+          [{}, block],
+          [{}, block],
+        ],
+      },
+      signal,
+    ),
+    undefined,
+  )
+  assert.deepEqual([callers, account.hasLostNode], [[9], true])
 })

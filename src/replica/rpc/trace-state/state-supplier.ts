@@ -9,6 +9,7 @@ import type { Clock } from '#io/clock.ts'
 import type { ExecutionClientRpc, StateFetcher } from '#replica/rpc/state-fetch/state-fetcher.ts'
 import {
   callKey,
+  type FetchAccount,
   type StateNeed,
   type Subject,
   type SuppliedState,
@@ -25,6 +26,10 @@ export const UNAIDED_ROUNDS_MAX = 256
 export const CONCURRENT_FETCHES_MAX = 4
 /** Calls of one trace that are in flight to the execution client. */
 const CALLS_IN_FLIGHT_MAX = 4
+const FETCHES_MAX = replicaRpcLimits.stateFetchesMax.value
+/** The budgets that all blocks of a trace_filter may use together. */
+const SUBJECTS_MAX = 16
+const SLOTS_PER_FETCH = 16
 const NOTHING: SuppliedState = { kind: 'nothing' }
 
 export interface SupplierDeps {
@@ -34,13 +39,14 @@ export interface SupplierDeps {
 }
 
 /**
- * Creates a factory that returns one `StateSupplier` per trace. Each supplier has its own timeout and round
- * limit, and all share one concurrency limit.
+ * Creates a factory that returns one `StateSupplier` per trace. Each supplier has its own timeout, round limit
+ * and budget, and all share one concurrency limit. A round that the budget cannot cover is not begun.
  */
-export function createStateSupplierFactory(deps: SupplierDeps): () => StateSupplier {
+export function createStateSupplierFactory(deps: SupplierDeps): (account: FetchAccount) => StateSupplier {
   const handleNeed = createNeedHandler(deps)
   const fetches = new Semaphore(CONCURRENT_FETCHES_MAX) // the compute queue bounds how many wait
-  return () => {
+  return (account) => {
+    let fetchesMax = 0
     let untilMs = deps.clock.nowMs() + TIME_MAX_MS
     let rounds = 0
     let roundsMax = FETCH_ROUNDS_MAX
@@ -49,19 +55,30 @@ export function createStateSupplierFactory(deps: SupplierDeps): () => StateSuppl
     return async (need, signal) => {
       // geth cannot take over a `trace_filter`, so each of its blocks gets the whole time.
       if (need.of !== subject && need.kind === 'responses') untilMs = deps.clock.nowMs() + TIME_MAX_MS
+      if (need.of !== subject)
+        fetchesMax = Math.min(account.fetches + FETCHES_MAX, SUBJECTS_MAX * FETCHES_MAX)
       if (need.of !== subject) [subject, rounds, responses] = [need.of, 0, new Map()]
       if ((need.kind === 'keys' || need.kind === 'responses') && ++rounds > roundsMax) return undefined
-      const isWanted = (): boolean => !signal.aborted && deps.clock.nowMs() <= untilMs
-      await fetches.acquire()
+      if (account.fetches + fetchesFor(need) > fetchesMax) return undefined
+      const isWanted = (): boolean => !signal.aborted && !account.hasLostNode && deps.clock.nowMs() <= untilMs
+      const request: ExecutionClientRpc = async (method, params, options) => {
+        if (!isWanted() || account.fetches >= fetchesMax) return options?.onUnavailable?.()
+        const slots = method === 'eth_getProof' ? (params[1] as readonly unknown[]).length : 0
+        account.fetches += 1 + Math.floor(slots / SLOTS_PER_FETCH)
+        const onLost = (): void => void (account.hasLostNode = true)
+        return deps.request(method, params, { ...options, client: account.client, onLost })
+      }
+      await fetches.acquire({ caller: account.client })
       try {
         // Always store proven state, so that the next attempt gets further.
         if (need.kind !== 'keep' && !isWanted()) return undefined
         const supplied = await handleNeed(need, {
-          isWanted,
+          request,
           responses,
           onUntraced: () => (roundsMax = UNAIDED_ROUNDS_MAX),
         })
-        return supplied && { ...supplied, of: need.of, ...(need.progress && { progress: need.progress }) }
+        if (supplied === undefined || account.hasLostNode) return undefined
+        return { ...supplied, of: need.of, ...(need.progress && { progress: need.progress }) }
       } finally {
         fetches.release()
       }
@@ -69,16 +86,25 @@ export function createStateSupplierFactory(deps: SupplierDeps): () => StateSuppl
   }
 }
 
+/** Returns the least that a round costs. An account that turns out to be a contract takes another call. */
+function fetchesFor(need: StateNeed): number {
+  if (need.kind !== 'keys') return 'calls' in need ? need.calls.length : 0
+  const { keys } = need.cold
+  const slots = keys.filter(({ kind }) => kind === 'slot').length
+  return new Set(keys.map(({ address }) => address)).size + Math.floor(slots / SLOTS_PER_FETCH)
+}
+
 interface Attempt {
-  readonly isWanted: () => boolean
+  /** Makes no call once the trace has ended, or has used up its time or its budget. */
+  readonly request: ExecutionClientRpc
   readonly responses: Map<string, unknown>
   readonly onUntraced: () => void
 }
 
-function createNeedHandler({ request, fetcher }: SupplierDeps) {
+function createNeedHandler({ fetcher }: SupplierDeps) {
   /** Each witness is cached from its request until the block's state is stored. */
   const witnesses = new Map<BlockHash, Promise<unknown>>()
-  const witnessOf = async (block: BlockHash): Promise<SuppliedState> => {
+  const witnessOf = async (block: BlockHash, request: ExecutionClientRpc): Promise<SuppliedState> => {
     const pending = witnesses.get(block) ?? request('debug_executionWitness', [block])
     witnesses.set(block, pending)
     if (witnesses.size > CONCURRENT_FETCHES_MAX) witnesses.delete(witnesses.keys().next().value as BlockHash)
@@ -93,18 +119,17 @@ function createNeedHandler({ request, fetcher }: SupplierDeps) {
   }
   return async (
     need: StateNeed,
-    { isWanted, responses, onUntraced }: Attempt,
+    { request, responses, onUntraced }: Attempt,
   ): Promise<SuppliedState | undefined> => {
     switch (need.kind) {
       case 'witness':
-        return witnessOf(need.block)
+        return witnessOf(need.block, request)
       case 'keep':
         witnesses.delete(need.block)
         return fetcher.store(need.first, need.found) ? NOTHING : undefined
       case 'prestates': {
         const jsons: unknown[] = []
         for (const params of need.calls) {
-          if (!isWanted()) break
           const json = await request('debug_traceCall', params)
           if (json === undefined) onUntraced()
           // If the client has pruned the block, the same call at its head reads mostly the same keys.
@@ -118,15 +143,14 @@ function createNeedHandler({ request, fetcher }: SupplierDeps) {
         const onUnavailable = (): void => void (isUnavailable = true)
         const requestNext = async (): Promise<void> => {
           for (const call of calls)
-            if (!isUnavailable && isWanted())
-              responses.set(callKey(call), await request(...call, onUnavailable))
+            if (!isUnavailable) responses.set(callKey(call), await request(...call, { onUnavailable }))
         }
         await Promise.all(Array.from({ length: CALLS_IN_FLIGHT_MAX }, requestNext))
         // The trace would take a missing response for pruned data, and fail with an error that nobody retries.
         return isUnavailable ? undefined : { kind: 'responses', responses }
       }
       case 'keys':
-        return (await fetcher.fetch(need.cold, isWanted)) ? NOTHING : undefined
+        return (await fetcher.fetch(need.cold, request)) ? NOTHING : undefined
     }
   }
 }

@@ -28,11 +28,10 @@ import {
   ForwardRequired,
   headerAt,
 } from '#replica/rpc/view/rpc-context.ts'
+import { prestateCalls, type RawCall } from './prestate-call.ts'
 
 /** Keys from the client's prestate tracer that are prefetched per trace; the rest are fetched on demand. */
 const KEYS_MAX = 4_096
-/** Calls of one trace_callMany that are sent to the client's prestate tracer. */
-export const CALLS_MAX = 32
 /** Offset of the code hash in the 72-byte account record. */
 const CODE_HASH_AT = 40
 
@@ -71,13 +70,6 @@ export function stateOfBlock(context: RpcContext, replay: Omit<Replay, 'pace'>):
   })
 }
 
-/** A call and its overrides, as raw JSON from the request. */
-export interface RawCall {
-  readonly call: unknown
-  readonly stateOverrides?: unknown
-  readonly blockOverrides?: unknown
-}
-
 /**
  * Returns the state after block `number` for tracing these calls, or undefined if missing state cannot be
  * supplied. The view throws `ForwardRequired` at a missing key.
@@ -102,14 +94,7 @@ export function stateOfCalls(
       throw new ForwardRequired(fallback, { of, kind: 'keys', cold: { ...target, keys } })
     }
     const at = { blockHash: snapshot.hashAt(number) }
-    const tracer = { tracer: 'prestateTracer', tracerConfig: { disableCode: true, includeEmpty: true } }
-    const calls = rawCalls
-      .slice(0, CALLS_MAX)
-      .map(({ call, stateOverrides, blockOverrides }) => [
-        call,
-        at,
-        { ...tracer, stateOverrides, blockOverrides },
-      ])
+    const calls = prestateCalls(rawCalls, at, context.settings).map(([, params]) => params)
     throw requireState({ of, kind: 'prestates', calls })
   })
 }

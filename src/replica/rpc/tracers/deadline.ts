@@ -5,7 +5,7 @@
 import type { Pace } from '#lib/pace.ts'
 import { durationMs } from '#rpc/decode/trace-config.ts'
 import { failed } from '#rpc/errors.ts'
-import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+import { rpcLimits } from '#rpc/limits.ts'
 import { type RpcContext, DeadlineExceeded } from '#replica/rpc/view/rpc-context.ts'
 
 const CALL_TIMEOUT_MESSAGE =
@@ -39,7 +39,7 @@ export function createDeadline({ nowMs, pace }: Pick<RpcContext, 'nowMs' | 'pace
       }
     },
     start(timeout) {
-      endsMs = nowMs() + (timeout === undefined ? replicaRpcLimits.traceTimeoutMs.value : durationMs(timeout))
+      endsMs = nowMs() + (timeout === undefined ? rpcLimits.traceTimeoutMs.value : durationMs(timeout))
     },
   }
 }

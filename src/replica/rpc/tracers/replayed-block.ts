@@ -11,7 +11,7 @@ import { type Replay, type ReplayedBlock, stateBeforeTransaction } from '#evm/tr
 import type { BlockSelector } from '#rpc/decode/params.ts'
 import { tracedBlock } from '#rpc/decode/traced-block.ts'
 import { failed } from '#rpc/errors.ts'
-import { stateOfBlock, stateOfCalls, type RawCall } from '#replica/rpc/trace-state/traced-state.ts'
+import { stateOfBlock, stateOfCalls } from '#replica/rpc/trace-state/traced-state.ts'
 import {
   type RpcContext,
   findNumber,
@@ -24,6 +24,7 @@ import {
 import { requireRules, rulesOfBlock } from '#replica/rpc/view/block-rules.ts'
 import { createDeadline } from './deadline.ts'
 import type { TracedResult } from './tracer.ts'
+import type { RawCall } from '#replica/rpc/trace-state/prestate-call.ts'
 
 /**
  * Resolves a selector to a block number, failing with geth's error if there is no such block.

@@ -429,6 +429,9 @@ export function viewAt(context: RpcContext, selector: BlockSelector): StateView 
   return viewOf(context, stateNumber(context, selector))
 }
 
+/** The accounts that are fetched in the background for a call that is forwarded. Its own cost covers so many. */
+const PREFETCHED_ACCOUNTS_MAX = 4
+
 function viewOf(context: RpcContext, number: number): StateView {
   const { snapshot, missed, offloadNow } = context
   // `pace` cannot interrupt the read of a single key. Offload at the first read rather than now, because
@@ -438,12 +441,16 @@ function viewOf(context: RpcContext, number: number): StateView {
   const view = snapshot.stateAt(number)
   const head = context.head.head.number
   if (missed === undefined || !snapshot.hasPartialState) return view
+  let accounts: Set<string> | undefined
   return new PartialStateView(view, (key) => {
     const at = blockToFetch(context, number, key)
     // The key can be fetched at the next head. A compute thread serves no removed head, so the gateway waits for that.
     if (at < head && snapshot.isSideChain) offloadNow?.()
     const target = fetchTarget(context, at)
-    if (target !== undefined) missed({ ...target, keys: [key] })
+    // A call that waits for its state has a budget instead.
+    const isWanted =
+      context.supplied || (accounts ??= new Set()).add(key.address).size <= PREFETCHED_ACCOUNTS_MAX
+    if (target !== undefined && isWanted) missed({ ...target, client: context.client, keys: [key] })
     if (at < head) throw lostState(number, key)
   })
 }

@@ -73,6 +73,10 @@ export interface SocketDeps {
   readonly clientSubscriptions?: ClientSubscriptions | undefined
   /** The lists of the caller's API key. */
   readonly forwardLists?: ForwardLists | undefined
+  /** The most old blocks whose logs or traces one subscription may read, from the caller's API key. */
+  readonly rangeBlocks?: () => number | undefined
+  /** Returns the error for a subscription that the gateway's lists, or these, deny. */
+  readonly denialOf?: (call: Pick<Call, 'method' | 'params'>, ofKey: ForwardLists) => RpcError | undefined
   /** Undefined on a replica, where a `syncing` subscription gets no notifications. */
   readonly watchSyncStatus?: WatchSyncStatus | undefined
   /**

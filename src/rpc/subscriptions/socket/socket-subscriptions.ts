@@ -14,7 +14,7 @@ import {
 } from '#rpc/decode/subscription.ts'
 import type { Call } from '#rpc/envelope.ts'
 import type { MessageGate } from '#rpc/gate.ts'
-import { errorText, failed, resultText, RpcFailure } from '#rpc/errors.ts'
+import { errorText, failed, resultText, type RpcError, RpcFailure } from '#rpc/errors.ts'
 import type { Backpressure } from '#rpc/subscriptions/broadcast.ts'
 import { encodeSyncingEvent, type WatchSyncStatus } from '#rpc/sync-status.ts'
 import type { ChainEvents, Consumer } from '#rpc/subscriptions/chain-events.ts'
@@ -35,6 +35,8 @@ import {
 } from '#rpc/subscriptions/trace/trace-chain.ts'
 import { retryFailure } from '#rpc/retry-reasons.ts'
 import type { RpcSettings } from '#rpc/settings.ts'
+import { exceeds } from '#chain/client-settings.ts'
+import { tooManyBlocks } from '#rpc/size-errors.ts'
 
 /** Notifications held until eth_subscribe has responded; above it, further events wait in their queue. */
 export const HELD_BYTES_MAX = 1024 * 1024
@@ -69,6 +71,8 @@ export interface SocketSubscriptionsDeps {
   readonly pending?: PendingEvents | undefined
   readonly clientSubscriptions?: ClientSubscriptions | undefined
   readonly forwardLists?: ForwardLists | undefined
+  readonly rangeBlocks?: () => number | undefined
+  readonly denialOf?: (call: Pick<Call, 'method' | 'params'>, ofKey: ForwardLists) => RpcError | undefined
   readonly watchSyncStatus?: WatchSyncStatus | undefined
   /**
    * Resolves with false if other gateways may have served later heads, in which case the first events would
@@ -135,6 +139,8 @@ export class SocketSubscriptions {
       return this.#relay(clientSubscriptions, given as readonly unknown[], callBytes)
     const { params, cursor } = splitCursorOption(given)
     const request = decodeSubscribe(method, params, this.#deps.settings().logQueryLimit)
+    const denial = this.#deps.denialOf?.({ method, params }, forwardLists ?? {})
+    if (denial !== undefined) throw new RpcFailure(denial)
     const resumeAfter = typeof cursor === 'string' ? cursorParam(cursor, 1) : undefined
     if (request.kind === 'newPendingTransactions' && pending === undefined)
       throw failed(
@@ -143,7 +149,7 @@ export class SocketSubscriptions {
       )
     const needsHead = request.kind !== 'newPendingTransactions' && request.kind !== 'syncing'
     if (canStart !== undefined && needsHead && !(await canStart())) throw retryFailure('no_read_lease')
-    this.#checkLimits(request)
+    this.#checkLimits(request, resumeAfter)
     const id = this.#admit(callBytes)
     if (request.kind === 'traceChain') return this.#traceChain(id, request, callBytes)
     const consumer = this.#createConsumer(id, { wantsCursors: cursor !== undefined })
@@ -189,7 +195,11 @@ export class SocketSubscriptions {
     return { result: JSON.stringify(id), newId: id }
   }
 
-  #checkLimits(request: SubscriptionRequest | TraceChainRequest): void {
+  #checkLimits(request: SubscriptionRequest | TraceChainRequest, cursor: Cursor | undefined): void {
+    const blocksMax = this.#deps.rangeBlocks?.() ?? 0
+    const from = Math.min(cursor?.from.head.number ?? Infinity, cursor?.to.head.number ?? Infinity)
+    if (request.kind !== 'newHeads' && exceeds(this.#deps.events.headNumber() - from, blocksMax))
+      throw tooManyBlocks(blocksMax, from + 1)
     if (request.kind === 'traceChain' && this.#tracing.size >= TRACE_CHAINS_MAX)
       throw retryFailure(
         'subscription_limit',
@@ -222,12 +232,14 @@ export class SocketSubscriptions {
       this.#tracing.delete(id)
       gate.ended(callBytes)
     })
-    const sendAll = await openTraceChain(request, { ...traces, signal: ended.signal }).catch(
-      (error: unknown) => {
-        this.#end(id)
-        throw error
-      },
-    )
+    const sendAll = await openTraceChain(
+      request,
+      { ...traces, signal: ended.signal },
+      this.#deps.rangeBlocks?.(),
+    ).catch((error: unknown) => {
+      this.#end(id)
+      throw error
+    })
     sendAll({
       isReady: () => !this.#held.has(id) && traces.isReady(),
       notify: (result) => traces.notify([startOf('debug_subscription', id), ',"result":', ...result, END]),

@@ -14,6 +14,8 @@ import type { TraceChainRequest } from '#rpc/decode/subscription.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import type { Call } from '#rpc/envelope.ts'
 import { CODE, failed, resultText, type RpcError, RpcFailure } from '#rpc/errors.ts'
+import { exceeds } from '#chain/client-settings.ts'
+import { tooManyBlocks } from '#rpc/size-errors.ts'
 
 const RETRY_PAUSE_MS = 250
 const UNREAD_PAUSE_MS = 20
@@ -46,6 +48,7 @@ interface Block {
 /**
  * Validates the block range of a `traceChain` subscription.
  *
+ * @param blocksMax the longest range, or 0 for any
  * @returns a function that sends the traces. It rejects if a block cannot be read or is reorged out, or when
  *   the subscription ends.
  * @throws RpcFailure
@@ -53,6 +56,7 @@ interface Block {
 export async function openTraceChain(
   { start, end, config }: TraceChainRequest,
   deps: TraceChainDeps,
+  blocksMax = 0,
 ): Promise<(reader: TraceReader) => Promise<void>> {
   const from = Number((await blockAt(start, deps)).number)
   const to = Number((await blockAt(end, deps)).number)
@@ -61,6 +65,7 @@ export async function openTraceChain(
       'server',
       `end block (#${displayNumber(end)}) needs to come after start block (#${displayNumber(start)})`,
     )
+  if (exceeds(to - from, blocksMax)) throw tooManyBlocks(blocksMax, from + 1)
   return async ({ isReady, notify }) => {
     let parent: Block | undefined
     for (let number = from + 1; number <= to; number++) {

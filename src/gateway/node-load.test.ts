@@ -1,0 +1,216 @@
+/** P11 from a gateway's port to the node, through a master's real forwarder. The node only records its calls. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import '#test/support/wasm.ts'
+import { openHarness, rpc } from '#gateway/testing/harness.ts'
+import { block } from '#gateway/testing/stub-replica.ts'
+import { fromUtf8 } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { createPrng } from '#lib/prng.ts'
+import type { RpcOutcome } from '#master/client/calls.ts'
+import { createForwarder } from '#master/forwarding/forwarder.ts'
+import { createMasterMetrics } from '#master/metrics.ts'
+import { FORWARD_REASONS, type ForwardReason } from '#rpc/forward-reasons.ts'
+import { methodOf, METHODS } from '#rpc/method-table.ts'
+import { isHeavy } from '#rpc/node-load/workload.ts'
+import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { drawParams, type ReceivedCall, violationOf } from '#test/support/node-limits.ts'
+
+const LIMITS = { gas: 600_000, callMs: 2_000, requestMs: 5_000, blocks: 4, transactions: 4 }
+const SETTINGS =
+  'callGasMax=600000 isGasCapLowered=1 callTimeMaxMs=2000 filterBlocksMax=4 traceFilterBlocksMax=4 feeHistoryBlocksMax=4'
+const CHAIN = { number: 50, hash: block(50).hash, transaction: block(51).hash, rlp: '0xc0' }
+const NAMES = [...Object.keys(METHODS), ...PASS_THROUGH.keys()]
+const TRACE = rpc('debug_traceBlockByNumber', ['0x5', { tracer: 'callTracer' }])
+const OWN_TRACE = rpc('debug_traceCall', [{}, '0x5', { tracer: 'callTracer' }])
+
+type Node = (method: string, params: readonly unknown[]) => RpcOutcome | undefined | Promise<RpcOutcome>
+
+function usualResult(method: string, [first]: readonly unknown[]): unknown {
+  if (method.startsWith('eth_getBlockTransactionCount')) return '0x4'
+  if (method === 'debug_traceCall') return { structLogs: [{}] }
+  if (method === 'eth_getTransactionByHash') return { blockNumber: '0x32', blockHash: CHAIN.hash }
+  if (!method.startsWith('eth_getBlockBy')) return /Logs|simulate/.test(method) ? [] : '0x1'
+  const number = method.endsWith('Hash') ? 50 : Number(first) || 105
+  return { number: `0x${number.toString(16)}`, hash: block(number).hash, gasLimit: '0x1000000' }
+}
+
+/** Starts a gateway whose replica passes every call on, in front of two nodes. */
+async function open(options: { reason?: ForwardReason; node?: Node; forwardMethods?: string[] } = {}) {
+  const { reason = 'old_state', node, forwardMethods = ['*'] } = options
+  const none = () => undefined
+  const stage = await openHarness({ replicas: [{ respond: none }], masters: [none, none], forwardMethods })
+  const received: (ReceivedCall & { readonly node: number })[] = []
+  for (const [i, master] of stage.masters.entries())
+    master.forward = createForwarder({
+      client: {
+        async request(method, params) {
+          received.push({ method, params: JSON.parse(JSON.stringify(params)), node: i })
+          return node?.(method, params) ?? { result: usualResult(method, params) }
+        },
+      },
+      callsMax: 32,
+      clientState: () => master.client.state,
+      metrics: createMasterMetrics(createMeterRegistry()),
+    })
+  for (const replica of stage.replicas) {
+    const otherwise = '{"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"not here"}}'
+    replica.settings = SETTINGS
+    replica.respond = async (body, { head }) => {
+      const calls: unknown = JSON.parse(fromUtf8(body))
+      const items = [calls].flat().map(() => ({ kind: 'forward', reason, blocks: [], otherwise }) as const)
+      return { batch: Array.isArray(calls), block: head.head, items }
+    }
+  }
+  await stage.clock.advance(200)
+  if (reason === 'stand_in') await stage.replicas[0]?.port.close()
+  await stage.clock.advance(reason === 'stand_in' ? 6_000 : 0)
+  return { ...stage, received }
+}
+
+for (const reason of Object.keys(FORWARD_REASONS) as ForwardReason[])
+  test(`whatever a node receives for the reason ${reason} is within the limits`, async () => {
+    await using stage = await open({ reason })
+    const random = createPrng(reason)
+    const reached = new Set<string>()
+    for (const method of NAMES.filter((name) => methodOf(name)?.forwarded))
+      for (let draws = /trace|call|simulate|Gas|Logs/i.test(method) ? 12 : 1; draws > 0; draws--) {
+        const request = rpc(method, drawParams(method, CHAIN, random))
+        await stage.post(request)
+        for (const call of stage.received.splice(0)) {
+          assert.equal(violationOf(call, LIMITS), undefined, JSON.stringify({ request, call }))
+          reached.add(call.method)
+        }
+      }
+    assert.ok(reached.size > 150, `only ${reached.size} methods have reached a node`)
+  })
+
+test('unbounded work is refused with the name of its setting, and passes with that setting', async () => {
+  const twice = { callTracer: {}, muxTracer: { callTracer: {} } }
+  for (const call of [
+    OWN_TRACE,
+    rpc('debug_traceBlock', ['0xc0']),
+    rpc('debug_traceBlockByNumber', ['pending', { tracer: 'callTracer' }]),
+    rpc('debug_traceBlockByNumber', ['0x5', { tracer: 'muxTracer', tracerConfig: twice }]),
+    rpc('trace_replayBlockTransactions', ['0x5', ['vmTrace']]),
+    rpc('eth_callMany', [[{ transactions: Array(17).fill({}) }]]),
+    rpc('eth_callBundle', [{ txs: [] }]),
+  ]) {
+    await using strict = await open()
+    const { status, json } = await strict.post(call)
+    assert.deepEqual([status, json.error.code], [200, -32000])
+    assert.match(json.error.message, /--forward-methods unboundedCalls/)
+    await using trusting = await open({ forwardMethods: ['unboundedCalls'] })
+    assert.ok((await trusting.post(call)).json.result)
+  }
+})
+
+test('a node that lacks an unbounded method says so, and one that ignores `limit` builds no struct logs', async () => {
+  const node: Node = (method) =>
+    ({
+      eth_callBundle: { error: { code: -32601, message: 'Method not found' } },
+      debug_traceCall: { result: { structLogs: [{}, {}] } },
+    })[method]
+  await using stage = await open({ node, reason: 'client_only' })
+  assert.equal((await stage.post(rpc('eth_callBundle', [{}]))).json.error.code, -32601)
+  assert.match((await stage.post(rpc(TRACE.method, ['0x5']))).json.error.message, /size of its struct logs/)
+  assert.ok(!stage.received.some(({ method }) => method === TRACE.method))
+  assert.ok((await stage.post(TRACE)).json.result)
+})
+
+test("struct logs that the gate's limit has cut are an error, and those that the caller's has cut are not", async () => {
+  const node: Node = (method) =>
+    ({
+      eth_getBlockTransactionCountByNumber: { result: '0x10000' },
+      debug_traceBlockByNumber: { result: [{ result: { structLogs: [{ op: 'x'.repeat(512) }] } }] },
+    })[method]
+  await using stage = await open({ node })
+  assert.equal((await stage.post(rpc(TRACE.method, ['0x5']))).json.error.code, -32003)
+  assert.ok((await stage.post(rpc(TRACE.method, ['0x5', { limit: 500 }]))).json.result)
+})
+
+test('a simulated call that fails on its share of a lowered gas cap is an error, not a result', async () => {
+  for (const [gasUsed, code] of [
+    ['0x493e0', -38026],
+    ['0x5208', undefined],
+  ] as const) {
+    const result = [{ calls: [{ status: '0x0', gasUsed }, { status: '0x1' }] }]
+    await using stage = await open({
+      node: (method) => (method === 'eth_simulateV1' ? { result } : undefined),
+    })
+    const { json } = await stage.post(rpc('eth_simulateV1', [{ blockStateCalls: [{ calls: [{}, {}] }] }]))
+    assert.equal(json.error?.code, code)
+  }
+})
+
+test('a heavy call that a node has lost goes to no other node, and is not retryable', async () => {
+  let fatal = ''
+  const node: Node = (method) =>
+    method === fatal ? Promise.reject(new Fault('master/client-lost', 'closed')) : undefined
+  await using stage = await open({ node, forwardMethods: ['*', 'unboundedCalls'] })
+  const outcomeOf = async (method: string, params: unknown[]) => {
+    fatal = method
+    const { status, json } = await stage.post(rpc(method, params))
+    return [stage.received.splice(0).filter((call) => call.method === method).length, status, json.error.code]
+  }
+  for (const method of NAMES.filter((name) => methodOf(name)?.forwarded)) {
+    const params = /Logs|filter/.test(method) ? [{ fromBlock: '0x1', toBlock: '0x2' }] : []
+    const expected = isHeavy({ method, params }) || /trace|simulate|txpool_content$/.test(method)
+    if (expected) assert.deepEqual(await outcomeOf(method, params), [1, 200, -32000], method)
+  }
+  assert.deepEqual(await outcomeOf('eth_getBalance', []), [2, 503, -32005])
+})
+
+test('a heavy call stays with a node that falls silent, and its batch ends when that node is lost', async () => {
+  const death = Promise.withResolvers<never>()
+  await using stage = await open({ node: (method) => (method === TRACE.method ? death.promise : undefined) })
+  const nodes = () => stage.received.filter(({ method }) => method === TRACE.method).map(({ node }) => node)
+  const setState = (node: number, state: 'silent' | 'connected' | 'unreachable') => {
+    Object.assign(stage.masters[node]?.client ?? {}, { state })
+    return stage.clock.advance(600)
+  }
+  await setState(1, 'unreachable')
+  const response = stage.begin(Array(40).fill(TRACE))
+  await stage.clock.advance(10)
+  const running = nodes()
+  assert.ok(running.length > 0 && running.length <= 8)
+  await setState(1, 'connected')
+  await setState(0, 'silent')
+  death.reject(new Fault('master/client-lost', 'closed'))
+  await setState(0, 'unreachable')
+  for (const { error } of (await response).json) assert.match(error.message, /went away/)
+  assert.deepEqual(nodes(), running)
+})
+
+test('a trace keeps its permit after its caller has timed out, and light calls pass meanwhile', async () => {
+  await using stage = await open({
+    node: (method) => (method === TRACE.method ? new Promise(() => {}) : undefined),
+  })
+  for (let round = 0; round < 3; round++) {
+    for (let i = 0; i < 30; i++) void stage.begin(TRACE, { remote: `192.0.2.${i}` })
+    await stage.clock.advance(6_000)
+  }
+  assert.equal(stage.received.filter(({ method, node }) => method === TRACE.method && node === 0).length, 8)
+  assert.equal((await stage.post(rpc('eth_getBalance'))).json.result, '0x1')
+})
+
+test('an upstream gets the same limits', async () => {
+  const received: ReceivedCall[] = []
+  await using stage = await openHarness({
+    replicas: [{ respond: () => undefined }],
+    upstream: [
+      (method, params) => {
+        received.push({ method, params })
+        return { result: method === 'eth_chainId' ? '0x539' : usualResult(method, params) }
+      },
+    ],
+  })
+  assert.match((await stage.post(OWN_TRACE)).json.error.message, /unboundedCalls/)
+  assert.ok((await stage.post(rpc('debug_traceCall', [{}, '0x5', { Timeout: '1m' }]))).json.result)
+  const traces = received.filter(({ method }) => method === 'debug_traceCall')
+  assert.deepEqual(
+    traces.map(({ params }) => params[2]),
+    [{ timeout: '5s', limit: 16 * 2 ** 20 }],
+  )
+})

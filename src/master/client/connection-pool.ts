@@ -1,0 +1,158 @@
+/**
+ * The connections for forwarded calls. Each carries one call at a time, as in HTTP/1.1, so that a call can be paused
+ * or cancelled, or can fail for its size, without affecting another. The cap on forwarded calls bounds their number.
+ *
+ * Closing its connection ends a search in geth, but not a trace. So any other call is awaited even if its caller has
+ * given up, and keeps its permit for as long as the client works on it.
+ */
+import { Fault, messageOf } from '#lib/fault.ts'
+import type { Timer } from '#io/clock.ts'
+import type { Throttle } from '#io/net/http.ts'
+import * as limits from '#master/client-limits.ts'
+import { redactUrl } from '#lib/url-format.ts'
+import { type CallTracker, createCallTracker, isResponseTooLarge, type RpcOutcome } from './calls.ts'
+import { type ClientOptions, type ExecutionClientDeps, lost, post } from './client.ts'
+import { assertIpcMethod } from './ipc-allowlist.ts'
+
+const IDLE_MS = 30_000
+/** An unwanted response is read up to this length, to keep its connection. */
+const DRAINED_BYTES_MAX = 64 * 1024
+/** geth stops writing a response after 10 s, and may leave the connection open. */
+const PAUSED_MS_MAX = 9_000
+
+export interface PooledCall {
+  /** Aborted when nobody wants the response any more. */
+  readonly signal?: AbortSignal
+  /** Set if the client stops working on the call when its connection closes. */
+  readonly isCancellable?: boolean
+  readonly throttle?: Throttle
+}
+
+interface Connection {
+  readonly calls: CallTracker
+  close(): void
+  throttle?: Throttle | undefined
+  idleTimer?: Timer
+}
+
+type Deps = Pick<ExecutionClientDeps, 'clock' | 'http' | 'webSocket'>
+
+export class ConnectionPool {
+  readonly #options: ClientOptions
+  readonly #deps: Deps
+  readonly #open = new Set<Connection>()
+  /** The most recently used is last, so that the others can expire. */
+  #idle: Connection[] = []
+  #isClosed = false
+
+  constructor(options: ClientOptions, deps: Deps) {
+    this.#options = options
+    this.#deps = deps
+  }
+
+  /**
+   * Makes a call on an idle or a new connection.
+   *
+   * @throws Fault master/client-unreachable if the call was not sent, master/client-busy if its response was paused
+   *   for too long, net/response-too-large, and as `ExecutionClient.request` does
+   */
+  async request(method: string, params: readonly unknown[], call: PooledCall = {}): Promise<RpcOutcome> {
+    const { clock } = this.#deps
+    const { signal, isCancellable, throttle } = call
+    if (this.#options.url.startsWith('ipc:')) assertIpcMethod(method)
+    const connection = this.#idle.pop() ?? (await this.#connect())
+    const cancel = (): void => this.#drop(connection, this.#lost('the call was cancelled'))
+    const giveUp = (): void =>
+      this.#drop(connection, new Fault('master/client-busy', 'too many large responses are waiting'))
+    let [received, isReusable] = [0, false]
+    let paused: Timer | undefined
+    connection.idleTimer?.cancel()
+    connection.throttle = (bytes) => {
+      // Once a response arrives, the client's work on it is done.
+      if ((received += bytes) > DRAINED_BYTES_MAX && signal?.aborted) return void cancel()
+      const resumed = throttle?.(bytes)
+      if (resumed !== undefined) paused ??= clock.after(PAUSED_MS_MAX, giveUp)
+      return resumed
+    }
+    if (isCancellable) signal?.addEventListener('abort', cancel)
+    try {
+      if (this.#isClosed || (isCancellable && signal?.aborted)) throw notSent('the call was cancelled')
+      const outcome = await connection.calls.request(method, params)
+      isReusable = paused === undefined && received <= limits.RESPONSE_BYTES_MAX
+      return outcome
+    } catch (error) {
+      if (isResponseTooLarge(error)) throw new Fault('net/response-too-large', messageOf(error))
+      throw (error as { cause?: { syscall?: unknown } }).cause?.syscall === 'connect' ? notSent(error) : error
+    } finally {
+      signal?.removeEventListener('abort', cancel)
+      paused?.cancel()
+      connection.throttle = undefined
+      if (isReusable && this.#open.has(connection)) this.#keep(connection)
+      else this.#drop(connection)
+    }
+  }
+
+  /** Closes all connections, and fails their calls. */
+  close(): void {
+    this.#isClosed = true
+    for (const connection of this.#open) this.#drop(connection)
+  }
+
+  async #connect(): Promise<Connection> {
+    const connection = /^https?:/.test(this.#options.url) ? this.#overHttp() : await this.#overSocket()
+    this.#open.add(connection)
+    return connection
+  }
+
+  /** The HTTP client pools the sockets itself. */
+  #overHttp(): Connection {
+    const closed = new AbortController()
+    const throttle: Throttle = (bytes) => connection.throttle?.(bytes)
+    const calls = createCallTracker(this.#options, this.#deps.clock, async (text, id) =>
+      calls.receive(
+        await post(this.#deps.http, { ...this.#options, signal: closed.signal, throttle }, text),
+        id,
+      ),
+    )
+    const connection: Connection = { calls, close: () => closed.abort(this.#lost()) }
+    return connection
+  }
+
+  async #overSocket(): Promise<Connection> {
+    const socket = await this.#deps.webSocket
+      .connect(this.#options.url, {
+        timeoutMs: limits.CONNECT_TIMEOUT_MS,
+        messageBytesMax: limits.RESPONSE_BYTES_MAX,
+      })
+      .catch((cause: unknown) => Promise.reject(notSent(cause)))
+    const calls = createCallTracker(this.#options, this.#deps.clock, async (text) => {
+      if (!this.#open.has(connection)) throw notSent('the connection has closed')
+      socket.send(text)
+    })
+    const connection: Connection = { calls, close: () => socket.close() }
+    socket.onLost((cause) => this.#drop(connection, this.#lost(cause)))
+    socket.onMessage(calls.receive, (bytes) => connection.throttle?.(bytes))
+    return connection
+  }
+
+  #keep(connection: Connection): void {
+    connection.idleTimer = this.#deps.clock.after(IDLE_MS, () => this.#drop(connection))
+    this.#idle.push(connection)
+  }
+
+  #drop(connection: Connection, fault = this.#lost()): void {
+    if (!this.#open.delete(connection)) return
+    this.#idle = this.#idle.filter((other) => other !== connection)
+    connection.idleTimer?.cancel()
+    connection.calls.failAll(fault)
+    connection.close()
+  }
+
+  #lost(cause?: unknown): Fault {
+    return lost(redactUrl(this.#options.url), cause)
+  }
+}
+
+function notSent(cause: unknown): Fault {
+  return new Fault('master/client-unreachable', messageOf(cause), {}, { cause })
+}

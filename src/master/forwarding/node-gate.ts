@@ -1,0 +1,147 @@
+/**
+ * The gate through which every call of a gateway or a replica reaches the execution client (P11 in
+ * docs/internals/promises.md). It judges the parameters that will be sent, gives each trace a timeout and each struct
+ * logger a size limit, and refuses what the client cannot bound (rpc/node-load/bounds.ts).
+ *
+ * A result that the limit has cut short is never returned, because it looks like a complete one.
+ */
+import { RESPONSE_BYTES_MAX } from '#master/client-limits.ts'
+import type { RpcOutcome } from '#master/client/calls.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { classifyError, withKind } from '#rpc/dialect/client-errors.ts'
+import { toClientParams } from '#rpc/dialect/client-params.ts'
+import { CODE, RpcFailure } from '#rpc/errors.ts'
+import { METHODS } from '#rpc/method-table.ts'
+import { type Bound, boundOf, refusal, UNBOUNDED_CALLS, withStructLogLimit } from '#rpc/node-load/bounds.ts'
+import { nodeLimits } from '#rpc/node-load/limits.ts'
+import { timeoutMsOf, timeoutText, traceOptionsOf, withTraceOptions } from '#rpc/node-load/trace-options.ts'
+import { WEIGHTS, workloadOf } from '#rpc/node-load/workload.ts'
+import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
+
+/** Struct logs take the most memory, so by default a client builds two at a time. */
+const STRUCT_LOGS_WEIGHT = 8
+/** The blocks that a client with the option `reexec` may execute to rebuild a state. It is their default. */
+const REEXEC_BLOCKS_MAX = 128
+/** Go escapes some characters that JSON.stringify does not, so logs that are this near the limit may be cut too. */
+const CUT_SHARE = 7 / 8
+/** Four steps and a limit of two. The result has one step if the limit is in bytes, and two if it is in steps. */
+const LIMIT_PROBE = [{ gas: '0x7a120', data: '0x5b5b5b00' }, 'latest', { limit: 2, timeout: '1s' }]
+const TRANSACTION_COUNTS: Readonly<Record<string, string>> = {
+  debug_traceBlockByNumber: 'eth_getBlockTransactionCountByNumber',
+  debug_traceBlockByHash: 'eth_getBlockTransactionCountByHash',
+}
+
+/** A call that has been classified. */
+export interface GatedCall {
+  readonly method: string
+  readonly params: readonly unknown[]
+  readonly bound: Bound
+  /** True if the operator has allowed the caller unbounded work. */
+  readonly isTrusted: boolean
+  /** See `WEIGHTS`. */
+  readonly weight: number
+}
+
+export interface GateDeps {
+  readonly client: Pick<ExecutionClient, 'request'>
+  /** The client's own gas cap, if it is known. 0 means none. */
+  readonly gasCap?: () => number | undefined
+  /** Changes when the client may have been replaced. */
+  readonly connectionId?: () => number | undefined
+}
+
+export class NodeGate {
+  readonly #deps: GateDeps
+  /** What the client has responded to the probe of each method. */
+  readonly #probes = new Map<string, { readonly connection: unknown; readonly outcome: RpcOutcome }>()
+
+  constructor(deps: GateDeps) {
+    this.#deps = deps
+  }
+
+  /**
+   * Classifies a call, and puts its parameters into the form that will be sent.
+   *
+   * @throws RpcFailure if its timeout is invalid
+   */
+  classify(method: string, given: readonly unknown[], caller: { readonly isTrusted: boolean }): GatedCall {
+    const { isTrusted } = caller
+    const workload = workloadOf({ method, params: given })
+    let params = WEIGHTS[workload] > 0 ? (toClientParams(method, given) as readonly unknown[]) : given
+    const options = params.length > 0 ? traceOptionsOf({ method, params }) : undefined
+    if (options !== undefined) {
+      const isLong = typeof options.reexec !== 'number' || options.reexec > REEXEC_BLOCKS_MAX
+      const timeout = timeoutText(timeoutMsOf(options))
+      params = withTraceOptions(
+        { method, params },
+        { timeout, ...(isLong && !isTrusted && { reexec: undefined }) },
+      )
+    }
+    const bound = boundOf({ method, params }, this.#deps.gasCap?.() ?? DEFAULT_SETTINGS.callGasMax)
+    const weight = bound.kind === 'structLogs' ? STRUCT_LOGS_WEIGHT : WEIGHTS[workload]
+    return { method, params, bound, isTrusted, weight: bound.kind === 'unbounded' && !isTrusted ? 0 : weight }
+  }
+
+  /**
+   * Makes a call within its limits. The caller must hold a permit.
+   *
+   * @throws RpcFailure if the call is refused, or its output is over the limit; and the errors of the client
+   */
+  async pass(
+    call: GatedCall,
+    send: (params: readonly unknown[]) => Promise<RpcOutcome>,
+  ): Promise<RpcOutcome> {
+    const { method, params, bound, isTrusted } = call
+    if (bound.kind === 'unbounded' && !isTrusted) return this.#refuse(method, bound.what)
+    if (bound.kind !== 'structLogs') return send(params)
+    // A result that is cut at this limit is too large to be received.
+    if (isTrusted) return send(withStructLogLimit(call, RESPONSE_BYTES_MAX) ?? params)
+    const probe = await this.#probe('debug_traceCall', LIMIT_PROBE)
+    if (structLogsIn(probe)[0]?.length !== 1) return this.#refuse(method, 'the size of its struct logs')
+    const transactions = bound.of === 'block' ? await this.#transactionCount(call) : 1
+    const bytesMax = Math.max(1, Math.floor(nodeLimits.nodeTraceBytesMax.value / transactions))
+    const limited = withStructLogLimit(call, bytesMax)
+    const outcome = await send(limited ?? params)
+    if (limited && structLogsIn(outcome).some((logs) => JSON.stringify(logs).length > CUT_SHARE * bytesMax)) {
+      const message = `response too large: the execution client may return ${bytesMax} bytes of struct logs for each transaction of this call. Trace less at once, or set --forward-methods ${UNBOUNDED_CALLS} for the gateway or an API key`
+      throw new RpcFailure(withKind({ code: CODE.tooLarge, message }, 'tooLarge'))
+    }
+    return outcome
+  }
+
+  /** Returns the client's own error if it lacks the method, because no setting would help then. */
+  async #refuse(method: string, what: string): Promise<RpcOutcome> {
+    const isStandard = method.startsWith('debug_') && Object.hasOwn(METHODS, method)
+    const probe = await (isStandard ? this.#probe('debug_traceCall', LIMIT_PROBE) : this.#probe(method, []))
+    if ('error' in probe && classifyError(probe.error) === 'unsupported') return probe
+    throw new RpcFailure(refusal(what))
+  }
+
+  async #probe(method: string, params: readonly unknown[]): Promise<RpcOutcome> {
+    const connection = this.#deps.connectionId?.()
+    const known = this.#probes.get(method)
+    if (known !== undefined && known.connection === connection) return known.outcome
+    const outcome = await this.#deps.client.request(method, params)
+    const isLasting =
+      'result' in outcome ||
+      outcome.error.code === CODE.invalidParams ||
+      classifyError(outcome.error) === 'unsupported'
+    if (isLasting) this.#probes.set(method, { connection, outcome })
+    return outcome
+  }
+
+  /** A block of an unknown size counts as endless. Its call is still sent, for the client's error if there is no such block. */
+  async #transactionCount({ method, params: [block] }: GatedCall): Promise<number> {
+    const lookup = TRANSACTION_COUNTS[method]
+    const outcome = lookup === undefined ? undefined : await this.#deps.client.request(lookup, [block])
+    const count = outcome !== undefined && 'result' in outcome && outcome.result
+    return typeof count === 'string' && Number(count) >= 0 ? Math.max(1, Number(count)) : Infinity
+  }
+}
+
+/** Lists the struct logs of each transaction in the trace of a transaction, a call or a block. */
+function structLogsIn(outcome: RpcOutcome): readonly (readonly unknown[])[] {
+  const result = 'result' in outcome ? outcome.result : undefined
+  const traces = Array.isArray(result) ? result.map((each) => each?.result) : [result]
+  return traces.map((trace) => trace?.structLogs).filter(Array.isArray)
+}

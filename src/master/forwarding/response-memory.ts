@@ -1,0 +1,70 @@
+/**
+ * A master's budget in bytes for forwarded responses, from their first byte until a link has sent them.
+ *
+ * Over the budget, the master stops reading all long responses but the oldest, which guarantees progress. The rest
+ * stay in the execution client's socket. So the master holds at most the budget and one more response.
+ */
+import { Semaphore } from '#lib/semaphore.ts'
+import type { Throttle } from '#io/net/http.ts'
+import { OUTBOX_BYTES_MAX } from '#link/caller.ts'
+import { PIECE_BYTES_MAX } from '#link/codec/response.ts'
+
+/** A shorter response is always read, so that light calls never wait. The cap on calls bounds their total. */
+const LONG_BYTES = 512 * 1024
+
+/** The memory of one call's response. */
+export interface Reservation {
+  /** Counts the bytes that arrive from the execution client. */
+  readonly throttle: Throttle
+  /** Waits until a link has room for a response of this length, which may be from the cache. */
+  beforeSending(bytes: number, signal: AbortSignal): Promise<void>
+  /** Call it once. */
+  readonly release: () => void
+}
+
+export class ResponseMemory {
+  readonly #bytesMax: number
+  /** The bytes of each long response, oldest first. */
+  readonly #long = new Map<Reservation, number>()
+  /** A link rejects what exceeds its outbox, which also holds the short responses. */
+  readonly #sending = new Semaphore((3 / 4) * OUTBOX_BYTES_MAX)
+  #bytes = 0
+  #released = Promise.withResolvers<void>()
+
+  constructor(bytesMax: number) {
+    this.#bytesMax = bytesMax
+  }
+
+  reserve(): Reservation {
+    let [received, sending] = [0, 0]
+    const own: Reservation = {
+      throttle: (bytes) => {
+        if ((received += bytes) < LONG_BYTES) return undefined
+        this.#bytes += received - (this.#long.get(own) ?? 0)
+        this.#long.set(own, received)
+        return this.#mustWait(own) ? this.#waitForTurn(own) : undefined
+      },
+      beforeSending: async (weight, signal) => {
+        if (weight > PIECE_BYTES_MAX && (await this.#sending.acquire({ weight, signal })) === 'acquired')
+          sending = weight
+      },
+      release: () => {
+        this.#sending.release(undefined, sending)
+        this.#bytes -= this.#long.get(own) ?? 0
+        if (!this.#long.delete(own)) return
+        this.#released.resolve()
+        this.#released = Promise.withResolvers()
+      },
+    }
+    return own
+  }
+
+  #mustWait(reservation: Reservation): boolean {
+    const [oldest] = this.#long.keys()
+    return this.#bytes > this.#bytesMax && this.#long.has(reservation) && oldest !== reservation
+  }
+
+  async #waitForTurn(reservation: Reservation): Promise<void> {
+    while (this.#mustWait(reservation)) await this.#released.promise
+  }
+}

@@ -1,0 +1,37 @@
+/**
+ * Builds the call that makes an execution client list the state which a caller's call reads. It has the endpoint's
+ * limits, and leaves out code, so that the gas bounds its output (rpc/node-load/bounds.ts).
+ */
+import { exceeds } from '#chain/client-settings.ts'
+import { toClientParams } from '#rpc/dialect/client-params.ts'
+import { KEYS_GAS_MAX } from '#rpc/node-load/bounds.ts'
+import { withEndpointLimits } from '#rpc/node-load/endpoint-limits.ts'
+import type { RpcSettings } from '#rpc/settings.ts'
+import type { ClientCall } from '#replica/rpc/state-fetch/state-need.ts'
+
+/** Calls of one trace_callMany that are sent to the client's prestate tracer. */
+const CALLS_MAX = 32
+const METHOD = 'debug_traceCall'
+const TRACER = { tracer: 'prestateTracer', tracerConfig: { disableCode: true, includeEmpty: true } }
+
+/** A call and its overrides, as raw JSON from the request. */
+export interface RawCall {
+  readonly call: unknown
+  readonly stateOverrides?: unknown
+  readonly blockOverrides?: unknown
+}
+
+/** Returns one `debug_traceCall` for each of the first calls, on the state after `block`. */
+export function prestateCalls(
+  calls: readonly RawCall[],
+  block: unknown,
+  settings: RpcSettings,
+): ClientCall[] {
+  const limits = exceeds(settings.callGasMax || Infinity, KEYS_GAS_MAX)
+    ? { ...settings, callGasMax: KEYS_GAS_MAX, isGasCapLowered: true }
+    : settings
+  return calls.slice(0, CALLS_MAX).map(({ call, stateOverrides, blockOverrides }) => {
+    const params = toClientParams(METHOD, [call, block, { ...TRACER, stateOverrides, blockOverrides }])
+    return [METHOD, withEndpointLimits({ method: METHOD, params }, limits) as unknown[]]
+  })
+}
