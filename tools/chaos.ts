@@ -14,6 +14,8 @@ import { startProcessesFromBundle } from './release/bundle.ts'
 /** Maximum number of violations to print. */
 const SHOWN_MAX = 20
 
+process.env['DROVER_MIN_FREE_DISK'] ??= '0' // as in tools/test.ts
+
 const dir = join(import.meta.dirname, '..', 'test', 'chaos')
 const names = readdirSync(dir).flatMap((file) => (file.endsWith('.chaos.ts') ? [file.slice(0, -9)] : []))
 

@@ -54,7 +54,6 @@ const JUSTIFIED = {
     'filterRecordsBytesMax',
     'spoolsBytesMax',
     'callerSpoolsBytesMax',
-    'spoolFreeBytesMin',
   ],
   'the request has waited, for something that is missing rather than busy': [
     'headWaitMaxMs',

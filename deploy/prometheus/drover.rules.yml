@@ -65,6 +65,15 @@ groups:
           summary: Feed stalled
           description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which is falling behind. A running master still accepts transactions. If attached to a running node: State that no replica has stays readable until the execution client prunes it. Check the feed host or the brokers: they may be down or out of disk space.'
           runbook: docs/operations/runbooks.md#droverfeedstalled
+      - alert: DroverDiskLow
+        expr: drover_datadir_spare_bytes < 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: Disk space is low
+          description: Copies, caches and backfill are paused. New blocks stop at half of --min-free-disk. Free disk space or, if no node shares the volume, lower --min-free-disk. Writing resumes automatically.
+          runbook: docs/operations/runbooks.md#droverdisklow
       - alert: DroverAllMastersDown
         expr: max by (cluster) (up{job="drover-master"}) == 0
         for: 30s

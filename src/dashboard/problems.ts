@@ -55,6 +55,9 @@ export type ProblemText = Omit<Verdict, 'since'>
 const CHECK_NETWORK =
   'Check that both ends are running, the network and firewall between them, and the advertised address.'
 
+const FREE_SPACE =
+  'Free disk space or, if no node shares the volume, lower --min-free-disk. Writing resumes automatically.'
+
 export const PROBLEMS = {
   gatewayDown: ({ isDev, isOne }) => ({
     level: 'critical',
@@ -108,14 +111,16 @@ export const PROBLEMS = {
     effect: `Reads are served at ${head}. Drover is working, but the execution client has no newer block.`,
     advice: 'Check the execution client and its consensus client.',
   }),
-  feedStalled: ({ head, missingState }) => ({
+  feedStalled: ({ finding, head, missingState }) => ({
     level: 'critical',
-    title: 'Feed stalled',
+    title: finding || 'Feed stalled',
     effect: sentences(
       `Reads are served at ${head}, which is falling behind. A running master still accepts transactions.`,
       missingState,
     ),
-    advice: 'Check the feed host or the brokers: they may be down or out of disk space.',
+    advice: finding
+      ? FREE_SPACE
+      : 'Check the feed host or the brokers: they may be down or out of disk space.',
   }),
   noMaster: ({ finding, isOne, head, rejected }) => ({
     level: 'critical',
@@ -273,6 +278,12 @@ export const PROBLEMS = {
     title: finding,
     effect: sentences(cause, callers, failures),
     advice: 'Check that gateway’s log, and the reasons in drover_rpc_retryable_errors_total.',
+  }),
+  diskLow: () => ({
+    level: 'warning',
+    title: 'Disk space is low',
+    effect: 'Copies, caches and backfill are paused. New blocks stop at half of --min-free-disk.',
+    advice: FREE_SPACE,
   }),
   noRules: ({ rules }) => ({
     level: 'warning',

@@ -9,6 +9,7 @@ import { type Condition, conditionOf } from '#telemetry/condition-table.ts'
 import type { DisputeReport, StopReport } from '#link/codec/master-status.ts'
 import type { DevCapabilities, Gateway, MemberRole, MemberSummary, Network, Verdict } from './contract.ts'
 import type { RulesReport } from './gateway-report.ts'
+import type { MemberReport } from './reports/member-report.ts'
 import {
   describeMissingState,
   describeRejectedRequests,
@@ -42,6 +43,10 @@ export interface NetworkFacts extends Pick<Network, 'lostHosts' | 'feed' | 'cont
   readonly clients: readonly string[]
   /** Feed hosts, brokers and control members that nobody reaches. */
   readonly services: readonly string[]
+  readonly lowDisks: readonly (NonNullable<MemberReport['lowDisk']> & {
+    readonly role: string
+    readonly owner: string
+  })[]
 }
 
 /** Detects one problem. Returns the affected members, or undefined if the problem is absent. */
@@ -180,6 +185,7 @@ const RULES = {
   masterStarts: ({ masters }) => nonEmpty(masters.filter(isJoining)),
   missing: ({ members }) => nonEmpty(members.filter(({ state }) => state === 'missing')),
   gatewayDegraded: (facts) => gatewaysWhere(facts, isDegraded),
+  diskLow: ({ network }) => (network.lowDisks.length > 0 ? [] : undefined),
   // These can last for months, so they must not hide another problem.
   noRules: ({ members }) => notDown(members.filter(({ conditions }) => conditions.includes('fork/no-rules'))),
   noStateSource: ({ replicas }) =>
@@ -299,12 +305,24 @@ function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Fac
   const more = [
     ...(isUneven ? [callers] : []),
     ...(text.level === 'critical' && problem !== 'clientDown' ? [cause] : []),
+    ...describeLowDisks(facts.network),
   ]
   return {
     ...text,
     effect: sentences(text.effect, ...more.filter((one) => !text.effect.includes(one))),
     since: BY_CONDITION.includes(problem) ? null : latest(about),
   }
+}
+
+/** Names the feed's disk and those with the least space. They may be the cause of any problem, even of an execution client's exit. */
+function describeLowDisks({ lowDisks }: NetworkFacts): string[] {
+  return lowDisks
+    .toSorted((a, b) => Number(b.role === 'feed') - Number(a.role === 'feed') || a.freeBytes - b.freeBytes)
+    .slice(0, CAUSES_MAX)
+    .map(
+      ({ owner, path, freeBytes, isFull }) =>
+        `The disk of ${owner} is ${isFull ? 'full' : 'low'}: ${path} has ${count(Math.floor(freeBytes / 2 ** 20))} MiB free.`,
+    )
 }
 
 /** Returns the title of a problem that is named after what was found, and the sentences that explain it. */
@@ -328,6 +346,11 @@ function findingOf(
       explain(control?.hasQuorum === false ? [NO_QUORUM] : []),
     ]
   if (problem === 'unreachable' || problem === 'oneClientDown') return [[...cuts, ...services][0] ?? '', '']
+  if (
+    problem === 'feedStalled' &&
+    facts.network.lowDisks.some(({ role, isFull }) => role === 'feed' && isFull)
+  )
+    return ['Feed stalled: the disk is full', '']
   if (problem === 'noMaster' && about.some(isJoining))
     return ['No master has finished starting', explain(causes)]
   if (problem === 'gatewayLags')

@@ -162,7 +162,7 @@ export function openStore(
       const tx = kv.read()
       return bindSnapshot(tx, statusOf(tx), writeContext(tx), { layers, stateCache })
     },
-    commit(change) {
+    commit(change, space) {
       try {
         return kv.write((tx) => {
           const status = readStatus(tx)
@@ -170,7 +170,7 @@ export function openStore(
           change(storeWriter(tx, status, writeContext(tx)))
           putStatus(tx, status)
           return status.sequence
-        })
+        }, space)
       } catch (error) {
         cache.clear()
         throw error

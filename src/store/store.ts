@@ -7,6 +7,7 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { BlockFrame, Frame } from '#chain/block/frame.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import type { Row } from '#io/storage/key-value.ts'
+import type { WriteSpace } from '#io/storage/key-value.ts'
 import type { Repair } from './base-state/corrections.ts'
 import type { BlockRows } from './rows/block-rows.ts'
 import type { OlderRows } from './rows/older-rows.ts'
@@ -67,7 +68,7 @@ export interface Store {
   /** A snapshot of the last commit. The caller must release it within a second. */
   snapshot(): Snapshot
   /** Runs `change` in one transaction, which an exception rolls back. Returns the new commit sequence. */
-  commit(change: (writer: StoreWriter) => void): number
+  commit(change: (writer: StoreWriter) => void, space?: WriteSpace): number
   /** Merges all diff layers, in several transactions. Call it before reading the state tables directly. */
   flushDiffLayers(): void
   /** Returns the approximate disk usage of history in bytes. */

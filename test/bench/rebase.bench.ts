@@ -80,7 +80,7 @@ function storeIn(dataPath: string, name: string, scope: Scope) {
     openScratch(join(dataPath, `${name} scratch`), scope),
   ]
   const [repository, chunks] = [
-    openLocalChunks({ dataPath }),
+    openLocalChunks({ dataPath, freeDiskBytesMin: 0 }),
     openChunkReader({ dataPath, snapshots: [] }, scope),
   ]
   const store = openStore(kv, { compress: stored, chunks })

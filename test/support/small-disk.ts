@@ -3,10 +3,11 @@ import { spawnSync } from 'node:child_process'
 import { closeSync, mkdirSync, mkdtempSync, openSync, rmSync, writeSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { freeDiskBytes } from '#io/node/disk/free-space.ts'
 
 export interface SmallDisk {
-  /** Fills the rest of the file system. */
-  fill(): void
+  /** Fills the file system until `leftBytes` are free, by default none. */
+  fill(leftBytes?: number): void
   empty(): void
   unmount(): void
 }
@@ -18,11 +19,11 @@ export function mountSmallDisk(dir: string, megabytes: number): SmallDisk {
   run('mount', '-t', 'tmpfs', '-o', `size=${megabytes}m`, 'tmpfs', dir)
   const filler = join(dir, 'filler')
   return {
-    fill() {
+    fill(leftBytes = -1) {
       const file = openSync(filler, 'a')
       const step = new Uint8Array(STEP_BYTES)
       try {
-        while (writeSync(file, step) > 0);
+        while (freeDiskBytes(dir) > leftBytes && writeSync(file, step) > 0);
       } catch (error) {
         if ((error as NodeJS.ErrnoException).code !== 'ENOSPC') throw error
       } finally {

@@ -91,6 +91,11 @@ const RULES = {
     expression: `${up('feedHost')} == 0 or ${byCluster('min', condition('master', 'feed/unreachable'))} == 1`,
     for: '30s',
   },
+  diskLow: {
+    name: 'DroverDiskLow',
+    expression: 'drover_datadir_spare_bytes < 0',
+    for: '1m',
+  },
   noMaster: {
     name: 'DroverAllMastersDown',
     expression: `${byCluster('max', up('master'))} == 0`,

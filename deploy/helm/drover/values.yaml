@@ -19,6 +19,8 @@ config:
   # The default is the release's name.
   cluster: ""
   chain: mainnet
+  # Each pod has a volume of its own. Raise this to 8GiB if your storage class puts volumes on the disk of an execution client.
+  minFreeDisk: 128MiB
   feed:
     # Required, such as [kafka-0.kafka:9092, kafka-1.kafka:9092, kafka-2.kafka:9092].
     kafka: []

@@ -56,6 +56,15 @@ function mistakesIn(text: string): string {
   }
 }
 
+test('the disk floor is low only on a machine that is known to have no node', () => {
+  const floors = (text: string, command = 'replica') =>
+    ['a', 'c'].map((machine) => optionsOf(command, machine, text)['min-free-disk'])
+  for (const command of ['replica', 'snapshot retain'])
+    assert.deepEqual(floors(FILE, command), [undefined, `${128 << 20}`])
+  assert.deepEqual(floors(FILE.replace('ws://127.0.0.1', 'ws://10.0.0.3')), [undefined, undefined])
+  assert.deepEqual(floors(`${FILE}minFreeDisk: 20GiB`), ['20GiB', '20GiB'])
+})
+
 test('ids, addresses, seeds, the topic and the control members follow from the machines', () => {
   assert.partialDeepStrictEqual(optionsOf('replica', 'c'), {
     id: 'c-replica',

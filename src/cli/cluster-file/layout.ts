@@ -17,6 +17,7 @@ import { dashboardOptions } from '#dashboard/options.ts'
 import { feedHostOptions } from '#feed/server/options.ts'
 import { gossipOptions } from '#gossip/options.ts'
 import type { OptionSpec, OptionTable } from '#lib/options.ts'
+import { floorOptions } from '#io/storage/disk-floor.ts'
 import { masterOptions } from '#master/options.ts'
 import { listenOptions } from '#net/options.ts'
 import { replicaOptions } from '#replica/rpc/options.ts'
@@ -75,7 +76,7 @@ export const TOP_KEYS: Keys = {
     help: 'Directory in which each role gets a folder',
   },
   join: { ...gossipOptions.join, help: 'Addresses of some members, in a file without machines' },
-  ...keysOf({ ...secretOptions, ...logOptions }),
+  ...keysOf({ ...floorOptions, ...secretOptions, ...logOptions }),
 }
 
 /** The keys of a machine, apart from its role sections. */

@@ -6,6 +6,7 @@
  * addresses, as does the gateway's public port. A port that needs no credentials listens on loopback.
  */
 import { join } from 'node:path'
+import { LOW_FLOOR_BYTES } from '#io/storage/disk-floor.ts'
 import type { FileOptions } from '#cli/shared/options/parse.ts'
 import { USUAL_PORTS } from '#net/options.ts'
 import { DEFAULT_DATADIR, PROCESS_OPTIONS, type Role, SECTIONS } from './layout.ts'
@@ -58,6 +59,7 @@ export function membersOn({ feed }: Topology, { name, roles }: Host): Member[] {
 export function memberOptions(topology: Topology, host: Host, role: Member): FileOptions {
   const { control: _, ...withoutControl } = clusterOptions(topology)
   return {
+    ...defaultFloor(topology, host),
     // Only gateways use the control store, so that blocks flow whether it is up or not.
     ...(role === 'gateway' ? clusterOptions(topology) : withoutControl),
     ...derived(topology, {
@@ -89,7 +91,7 @@ export function clusterOptions(topology: Topology): FileOptions {
       control: control.address ?? (addressesOf('gateway').join() || undefined),
       join: seeds.join(),
     }),
-    ...pick(document.options, /^(secret|secret-file|join|log-.*)$/),
+    ...pick(document.options, /^(secret|secret-file|join|min-free-disk|log-.*)$/),
     ...optionsIn(document, 'tls'),
     ...pick(optionsIn(document, 'feed'), /^(kafka-|accept-history-loss$)/),
     ...pick(optionsIn(document, 'control'), /^(etcd-|control-)/),
@@ -113,6 +115,7 @@ export function snapshotOptions(
     ...clusterOptions(topology),
     ...derived(topology, { keep: document.sections['snapshots'] && SECTIONS.snapshots.keep.default }),
     ...pick(optionsIn(document, 'snapshots'), /^(?!interval$)/),
+    ...pick(replica, /^min-free-disk$/),
     ...(role === 'snapshot'
       ? pick(replica, /^datadir$/)
       : {
@@ -165,6 +168,18 @@ export function derived(
   return Object.fromEntries(
     present.map(([flag, value]) => [flag, { text: String(value), source: `derived from ${path}` }]),
   )
+}
+
+/** Lowers the disk floor of a machine that has no node: it runs no master, and each master is beside its node. */
+function defaultFloor(topology: Topology, host: Host): FileOptions {
+  const masters = topology.hosts.filter(({ roles }) => roles.includes('master'))
+  const isNodeElsewhere = (master: Host): boolean =>
+    master.address !== host.address &&
+    /^(ipc:|[^:]+$|\w+:\/\/(127\.|localhost[:/]))/.test(
+      writtenOptions(topology, master, 'master')['client']?.text ?? '',
+    )
+  const hasNoNode = !isLoopback(host) && masters.every(isNodeElsewhere)
+  return derived(topology, { 'min-free-disk': hasNoNode ? LOW_FLOOR_BYTES : undefined })
 }
 
 function defaultsOf(topology: Topology, host: Host, role: Member): FileOptions {

@@ -4,6 +4,7 @@ import { createRuntime, type Runtime } from '#cli/shared/runtime.ts'
 import { loadSecretFile } from '#cli/shared/secret.ts'
 import { controlLimits } from '#control/client/limits.ts'
 import { urlOf } from '#lib/url-format.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
 import { checksum } from '#io/node/checksum/crc32c.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
 import { lockDirectory } from '#io/node/disk/directory-lock.ts'
@@ -57,7 +58,7 @@ export function prepareMember(values: MemberValues): {
   if (dataPath === undefined) throw controlOptionError('a control store member requires --control-datadir')
   const token = readControlToken(values, secret)
   const start = async (listen: ProcessPort, identify: Identify) => {
-    const disk = createDisk(dataPath)
+    const disk = createDisk(dataPath, floorOf('controlStore'))
     scope.defer(lockDirectory(dataPath, { code: 'control/locked', what: 'control store' }))
     const { id, initialMembers } = await identify({ ...runtime, disk, checksum })
     const memory = joinMemories(createHeapMemory(), createProcessMemory({ maxBytes: values.memoryMaxBytes }))

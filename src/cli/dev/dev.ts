@@ -30,6 +30,7 @@ import { loggerFor, logOptions } from '#cli/shared/logging.ts'
 import { runService, STOP_ALL_MS } from '#cli/shared/service.ts'
 import { isStyled } from '#cli/shared/terminal.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
+import { floorOptions, LOW_FLOOR_BYTES } from '#io/storage/disk-floor.ts'
 import { lockHolderPid, lockDirectory } from '#io/node/disk/directory-lock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
@@ -146,7 +147,10 @@ const options = {
   horizon: replicaOptions.horizon,
   ...backfillOptions,
   syncDutyCyclePercent: stateSyncOptions.syncDutyCyclePercent,
-  freeDiskBytesMin: stateSyncOptions.freeDiskBytesMin,
+  freeDiskBytesMin: {
+    ...floorOptions.freeDiskBytesMin,
+    help: `${floorOptions.freeDiskBytesMin.help}. With anvil or another dev node, the default is 128MiB`,
+  },
   localProving: localStoreOptions.localProving,
   ...logOptions,
   logLevel: { ...logOptions.logLevel, default: 'warn' },
@@ -169,7 +173,11 @@ const CLIENT_TIMEOUT_MS = 10_000
 const PROBE_EVERY_MS = 25
 const PARENT_EVERY_MS = 500
 
-type DevOptions = OptionValues<typeof options> & { readonly masters: number; readonly gateways: number }
+type DevOptions = OptionValues<typeof options> & {
+  readonly masters: number
+  readonly gateways: number
+  readonly hasDefaultFloor: boolean
+}
 
 export const devCommand = defineCommand({
   name: 'dev',
@@ -196,10 +204,15 @@ export const devCommand = defineCommand({
     'state',
   ],
   options,
-  async run({ values: given }) {
+  async run({ values: given, origins }) {
     // Beside a real node, a second master would double the load on it, and may keep another copy of its state.
     const redundancy = given.clientUrl === undefined ? 2 : 1
-    const values = { ...given, masters: given.masters ?? redundancy, gateways: given.gateways ?? redundancy }
+    const values = {
+      ...given,
+      masters: given.masters ?? redundancy,
+      gateways: given.gateways ?? redundancy,
+      hasDefaultFloor: origins.freeDiskBytesMin === 'default',
+    }
     checkForwardLists(values)
     parseCorsOrigins(values)
     const log = loggerFor('dev', values)
@@ -295,6 +308,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
     : []
   const client = values.clientUrl ?? (anvil as Anvil).webSocket
   const starter = { ...childStarter(values, client, log, scope), step }
+  const hasLowFloor = values.hasDefaultFloor && (usesAnvil || examined?.profile.isDev)
   const plan = {
     masters: values.masters,
     replicas: values.replicas,
@@ -307,10 +321,8 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
     trustRulesAt: values.trustRulesAt,
     blockHistory: values.history,
     localProving: values.localProving,
-    syncArgs: [
-      ...['--sync-duty-cycle', `${values.syncDutyCyclePercent}`],
-      ...['--min-free-disk', `${values.freeDiskBytesMin}`],
-    ],
+    syncArgs: ['--sync-duty-cycle', `${values.syncDutyCyclePercent}`],
+    freeDiskBytesMin: hasLowFloor ? LOW_FLOOR_BYTES : values.freeDiskBytesMin,
     replicaArgs: [
       ...argsOf({ ...rpcSettingsOptions, ...corsOptions, bodyBytesMax, requestTimeMaxMs }, values),
       `--state-history=${formatValue(options.horizon, values.horizon)}`,
@@ -390,7 +402,10 @@ async function waitForPreviousCluster(
  */
 async function checkClient(clientUrl: string, values: DevOptions): Promise<Examination> {
   installCommittedWasm()
+  const hasFeed = values.dataPath !== undefined && existsSync(join(values.dataPath, 'feed'))
+  const copies = !hasFeed && values.genesisPath === undefined && values.state === 'sync' ? values.replicas : 0
   const examined = await examineClient({
+    disk: { ...values, path: values.dataPath ?? tmpdir(), copies },
     clientUrl,
     clientTimeoutMs: CLIENT_TIMEOUT_MS,
     genesis: values.genesisPath === undefined ? undefined : readGenesisBlock(values.genesisPath),
@@ -398,7 +413,6 @@ async function checkClient(clientUrl: string, values: DevOptions): Promise<Exami
     checksPeerPort: false, // the replica that syncs the state reports on its source
   })
   // A master continues an existing feed under rules with which it would not create one.
-  const hasFeed = values.dataPath !== undefined && existsSync(join(values.dataPath, 'feed'))
   const hasStore = hasFeed && existsSync(localStorePath({ dataPath: join(values.dataPath ?? '', 'm1') }))
   const failed = examined.findings.find(
     ({ topic, status, code }) =>

@@ -41,6 +41,7 @@ export interface RolesPlan {
   readonly localProving: string
   /** Arguments that configure the state sync of each replica and master. */
   readonly syncArgs: readonly string[]
+  readonly freeDiskBytesMin: number
   readonly replicaArgs: readonly string[]
   readonly gatewayArgs: readonly string[]
 }
@@ -82,7 +83,8 @@ export async function startRoles(
   const feed = `unix:${join(sockets, 'feed')}`
   const addressOf = (name: string): string => `unix:${join(sockets, name)}`
   const member = (name: string): string[] => ['--join', feed, '--listen', addressOf(name)]
-  const hostArgs = ['--datadir', join(dir, 'feed'), '--listen', feed, '--metrics-port', '0']
+  const floor = `--min-free-disk=${plan.freeDiskBytesMin}`
+  const hostArgs = ['--datadir', join(dir, 'feed'), '--listen', feed, '--metrics-port', '0', floor]
   const feedHost = start('feed host', 'feed', 'serve', ...hostArgs)
   // Several gateways share a single-member control store, which holds only their head record and is therefore temporary.
   const control = addressOf('control')
@@ -103,7 +105,7 @@ export async function startRoles(
   for (let i = 1; i <= plan.masters; i++) {
     const id = `m${i}`
     const port = String(await reservePort(scope))
-    const instanceArgs = ['--id', id, '--datadir', join(dir, id), '--port', port]
+    const instanceArgs = ['--id', id, '--datadir', join(dir, id), '--port', port, floor]
     const expected = plan.chain === undefined ? [] : ['--chain', plan.chain]
     if (plan.trustRulesAt !== undefined) expected.push(`--trust-rules-at=${plan.trustRulesAt}`)
     const local = usesStateSync
@@ -125,7 +127,7 @@ export async function startRoles(
   for (let i = 1; i <= plan.replicas; i++) {
     const id = `r${i}`
     const port = String(await reservePort(scope))
-    const instanceArgs = ['--id', id, '--datadir', join(dir, id), '--port', port]
+    const instanceArgs = ['--id', id, '--datadir', join(dir, id), '--port', port, floor]
     // With a genesis, a replica needs the masters only to trace blocks beyond its state history.
     const stateArgs =
       plan.fetchesMissingState || genesisPath !== undefined

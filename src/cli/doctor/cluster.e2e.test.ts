@@ -24,6 +24,7 @@ const scratch = mkdtempDisposableSync(join(tmpdir(), 'drover-doctor-'))
 after(() => scratch.remove())
 const subnet = `127.${randomInt(1, 255)}.${randomInt(255)}`
 const path = join(scratch.path, 'drover.yaml')
+delete process.env['DROVER_MIN_FREE_DISK'] // it would override the file
 const FILE = `cluster: c
 chain: 1337
 datadir: data
@@ -35,7 +36,7 @@ machines:
   c: { address: ${subnet}.3, roles: [replica, gateway] }
 feed: { embedded: b }
 master: { client: geth.ipc }
-replica: { minFreeDisk: 0 }
+minFreeDisk: 0
 snapshots: { url: ., trim: false }
 `
 const write = (name: string, text: string, mode = 0o600): void => {
@@ -73,7 +74,7 @@ test('doctor finds each mistake that only the machine can show', async () => {
     ['File: secret', 'File: short', /^failed peers: .*only 5 characters/m],
     ['File: secret', 'File: public', /^limited files: every user .*public/m],
     ['datadir: data', 'datadir: secret/data', /^failed disk: cannot write/m],
-    ['minFreeDisk: 0', 'minFreeDisk: 900000GB', /^limited disk: .*replica needs/m],
+    ['minFreeDisk: 0', 'minFreeDisk: 900000GB', /^failed disk: .*no blocks are stored/m],
     ['good.ca', 'other.ca', /^failed tls: .*not signed/m],
     ['good.key', 'other.key', /^failed tls: .*does not match/m],
     ['good.', 'future.', /^failed tls: .*clock says/m],

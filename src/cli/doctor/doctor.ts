@@ -2,6 +2,7 @@
  * `drover doctor`: reports whether this machine can run its part of a cluster file or, with `--client`, what Drover can
  * do beside an execution client. It works before anything is started.
  */
+import { resolve } from 'node:path'
 import type { ClusterContext } from '#cli/cluster-file/machine.ts'
 import { type DefinedCommand, defineCommand } from '#cli/shared/command.ts'
 import { readExpectedChain } from '#cli/shared/expected-chain.ts'
@@ -9,10 +10,12 @@ import { readGenesisBlock } from '#cli/shared/genesis-file.ts'
 import { parseCommandLine } from '#cli/shared/options/flags.ts'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { Fault } from '#lib/fault.ts'
+import { floorOptions } from '#io/storage/disk-floor.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { redactUrl } from '#lib/url-format.ts'
 import { masterOptions } from '#master/options.ts'
 import type { Finding } from '#master/profile/findings.ts'
+import type { DiskPlan } from './disk-space.ts'
 import { type Examination, examineClient } from './examine.ts'
 import { attempt, renderFindings } from './report.ts'
 
@@ -23,6 +26,14 @@ const options = {
   clientTimeoutMs,
   chain,
   genesisPath,
+  dataPath: {
+    flag: 'datadir',
+    type: 'text',
+    default: '.',
+    value: 'dir',
+    help: 'With --client, the directory whose free space is checked',
+  },
+  ...floorOptions,
   json: { flag: 'json', type: 'switch', help: 'Print JSON' },
 } as const satisfies OptionTable
 
@@ -86,7 +97,8 @@ export const doctorCommand: DefinedCommand = {
 }
 
 async function reportClient(url: string, values: Values): Promise<void> {
-  const examining = examine(url, values)
+  const copies = values.genesisPath === undefined ? 1 : 0
+  const examining = examine(url, values, { ...values, path: resolve(values.dataPath), copies })
   const { profile, findings } = await (values.json ? examining.catch(toFailedFinding) : examining)
   const client = redactUrl(url)
   const title = `${profile?.version ?? 'Unnamed client'} at ${client}, block ${profile?.head}`
@@ -108,13 +120,14 @@ async function reportCluster(cluster: ClusterContext, values: Values): Promise<v
   print('cluster', { title, findings, json: values.json }, { cluster: file.cluster, machine: machine?.name })
 }
 
-function examine(url: string, values: Values): Promise<Examination> {
+function examine(url: string, values: Values, disk?: DiskPlan): Promise<Examination> {
   return examineClient({
     ...values,
     clientUrl: url,
     genesis: values.genesisPath === undefined ? undefined : readGenesisBlock(values.genesisPath),
     expected: readExpectedChain(values),
     checksPeerPort: true,
+    disk,
   })
 }
 

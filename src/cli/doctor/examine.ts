@@ -7,6 +7,7 @@ import { describeFork } from '#chain/fork/rules.ts'
 import { presetNameOf } from '#chain/fork/presets.ts'
 import { createSocketClient } from '#cli/shared/client-address.ts'
 import { aborted, anySignal } from '#lib/abort.ts'
+import { estimateStore } from '#store/size-estimate.ts'
 import { Fault } from '#lib/fault.ts'
 import { openScope } from '#lib/scope.ts'
 import { silent } from '#io/logger.ts'
@@ -26,6 +27,7 @@ import { fetchRules, requireAgreement } from '#master/source/chain-config.ts'
 import { describeRejections } from '#master/source/choose-rules.ts'
 import { isTransientClientError } from '#master/session/session.ts'
 import { checkChangeSources } from './change-sources.ts'
+import { checkDiskSpace, type DiskPlan } from './disk-space.ts'
 import { checkHeadAge } from './head-age.ts'
 import { describeLocalProving } from './local-proving.ts'
 import { checkPeerPort } from './peer-port.ts'
@@ -40,6 +42,8 @@ export interface ExamineOptions {
   readonly expected: ExpectedChain | undefined
   /** Whether to find out if replicas can sync the state from the client, and which change sources it offers. */
   readonly checksPeerPort: boolean
+  /** The volume to check, unless the client is a dev node. */
+  readonly disk?: DiskPlan | undefined
 }
 
 export interface Examination {
@@ -89,6 +93,7 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
       ? await checkChangeSources(client, { url, profile, heavy, clock })
       : undefined
     const hasChangeSource = sources !== undefined && sources.proving.length > 0
+    const genesisHash = isUsable && !profile.isDev ? (await fetchGenesisHeader(client)).hash : undefined
     const findings = [
       rules,
       ...(isUsable && !profile.isDev ? await checkHead(client, clock.wallMs()) : []),
@@ -97,9 +102,10 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
       ),
       ...(sources ? [changeSourcesFinding(sources, profile)] : []),
       ...(tracker ? settingsFindings(tracker.now()) : []),
-      ...(needsPeer && isUsable
-        ? [describeLocalProving((await fetchGenesisHeader(client)).hash, profile)]
+      ...(options.disk && genesisHash
+        ? [checkDiskSpace(options.disk, estimateStore(genesisHash).stateBytes)]
         : []),
+      ...(needsPeer && genesisHash ? [describeLocalProving(genesisHash, profile)] : []),
       ...(needsPeer ? [await checkPeerPort(client, { url, profile, clock }, scope.signal)] : []),
     ]
     return { profile, findings }

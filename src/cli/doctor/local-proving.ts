@@ -1,7 +1,7 @@
 /** Tells an operator what a master's local store costs and saves (docs/concepts/verification.md). */
 import { canStart, type ClientProfile } from '#master/profile/profile.ts'
 import type { Finding } from '#master/profile/findings.ts'
-import { estimateStore, STORE_BYTES_PER_LEAF } from '#master/source/store-estimate.ts'
+import { estimateStore, STORE_BYTES_PER_LEAF } from '#store/size-estimate.ts'
 
 /** Seconds to copy a million accounts and slots and to build their trie, at the default duty cycle and at 100. */
 const SECONDS_PER_MILLION = { byDefault: 85, fastest: 16 }
@@ -10,9 +10,9 @@ const SECONDS_PER_MILLION = { byDefault: 85, fastest: 16 }
 export function describeLocalProving(genesisHash: string, profile: ClientProfile): Finding {
   const estimate = estimateStore(genesisHash)
   const { byDefault, fastest } = SECONDS_PER_MILLION
-  const hours = (seconds: number): number => Math.round((seconds * (estimate?.leaves ?? 0)) / 1e6 / 3_600)
+  const hours = (seconds: number): number => Math.round((seconds * estimate.leaves) / 1e6 / 3_600)
   const cost =
-    estimate === undefined
+    estimate.leaves === 0
       ? `${STORE_BYTES_PER_LEAF} MB of disk and ${byDefault} s (${fastest} s with --sync-duty-cycle 100) per million accounts and slots`
       : `${Math.round(estimate.bytes / 1e9)} GB of disk and ${hours(byDefault)} hours (${hours(fastest)} with --sync-duty-cycle 100)`
   const gain = canStart(profile)

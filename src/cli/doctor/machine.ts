@@ -1,19 +1,22 @@
 /** Checks what the roles of this machine need from it: an address, their files, disk space, memory and descriptors. */
-import { accessSync, constants, existsSync, statfsSync, statSync } from 'node:fs'
+import { accessSync, constants, existsSync, statSync } from 'node:fs'
 import { totalmem } from 'node:os'
 import { dirname } from 'node:path'
 import type { ClusterFile, Machine } from '#cli/cluster-file/cluster-file.ts'
-import { PROCESS_OPTIONS } from '#cli/cluster-file/layout.ts'
 import type { Process } from '#cli/cluster-file/processes.ts'
 import { checkMachine } from '#cli/cluster-file/run.ts'
 import { isLoopback } from '#cli/cluster-file/topology.ts'
 import { environmentName } from '#cli/shared/options/parse.ts'
 import { parseBytes } from '#cli/shared/options/units.ts'
 import { httpLimits } from '#io/node/http/limits.ts'
+import { freeDiskBytes, nearestExisting } from '#io/node/disk/free-space.ts'
+import { floorOptions } from '#io/storage/disk-floor.ts'
+import { estimateStore } from '#store/size-estimate.ts'
 import { resolvesToLoopback } from '#io/node/net/own-address.ts'
 import { openFilesMax } from '#io/node/process/usage.ts'
 import { messageOf } from '#lib/fault.ts'
 import type { Finding } from '#master/profile/findings.ts'
+import { checkDiskSpace, inGb } from './disk-space.ts'
 import { attempt } from './report.ts'
 
 const GB = 1e9
@@ -23,8 +26,6 @@ const MEMORY_BYTES: Partial<Record<Process['role'], number>> = {
   master: GB,
   gateway: GB / 4,
 }
-/** A copy of mainnet's state and code (docs/production/requirements.md#mainnet), plus the default state history. */
-const MAINNET_STATE_BYTES = (132 + 4) * GB
 const DISK_BYTES_MIN = GB / 4
 /** An HTTP server keeps a tenth of the limit for other uses. */
 const OPEN_FILES_MIN = httpLimits.connectionsMax.value / 0.9
@@ -48,8 +49,7 @@ export function textOf({ options }: Process, flag: string): string | undefined {
 
 /** Checks that this user could create files in a directory. Returns its nearest existing ancestor, or the reason why not. */
 export function findWritable(path: string): { readonly existing: string } | { readonly error: string } {
-  let existing = path
-  while (!existsSync(existing) && dirname(existing) !== existing) existing = dirname(existing)
+  const existing = nearestExisting(path)
   try {
     accessSync(existing, constants.W_OK | constants.X_OK)
   } catch (error) {
@@ -100,27 +100,24 @@ function checkDisks({ processes }: Machine, { chain }: ClusterFile): Finding[] {
         'create it for the user that runs Drover, and run drover doctor as that user; or change datadir'
       return { topic, status: 'failed', text: `cannot write to ${where}: ${first.error}`, remedy }
     }
-    const { bavail, bsize } = statfsSync(first.existing)
-    const text = `${where} is writable, with ${inGb(bavail * bsize)} free`
-    const remedy = 'free up space, or change datadir'
-    if (bavail * bsize < DISK_BYTES_MIN) return { topic, status: 'failed', text, remedy }
-    const replica = group.find(({ owner }) => owner.role === 'replica')
-    if (replica === undefined) return { topic, status: 'ok', text }
-    const { flag, default: usual } = PROCESS_OPTIONS.replica.freeDiskBytesMin
-    const willCopy =
-      /^(mainnet|1)$/i.test(chain) &&
-      textOf(replica.owner, 'state-sync') === 'true' &&
-      !existsSync(replica.path)
-    const needed =
-      (parseBytes(textOf(replica.owner, flag) ?? usual) ?? 0) + (willCopy ? MAINNET_STATE_BYTES : 0)
-    return bavail * bsize >= needed
-      ? { topic, status: 'ok', text }
-      : {
-          topic,
-          status: 'limited',
-          text: `${text}, but the replica needs ${inGb(needed)} to copy the state`,
-          remedy,
-        }
+    const free = freeDiskBytes(first.existing)
+    const text = `${where} is writable, with ${inGb(free)} free`
+    if (free < DISK_BYTES_MIN)
+      return { topic, status: 'failed', text, remedy: 'free up space, or change datadir' }
+    const { flag, default: usual } = floorOptions.freeDiskBytesMin
+    const floors = group.flatMap(({ owner }) =>
+      owner.role === 'gateway' ? [] : (parseBytes(textOf(owner, flag) ?? usual) ?? 0),
+    )
+    if (floors.length === 0) return { topic, status: 'ok', text }
+    const replica = group.find(
+      ({ owner }) => owner.role === 'replica' && textOf(owner, 'state-sync') === 'true',
+    )
+    const { bytes, stateBytes } = estimateStore(chain === '1' ? 'mainnet' : chain.toLowerCase())
+    const copies = replica && !existsSync(replica.path) ? 1 : 0
+    return checkDiskSpace(
+      { path: (replica ?? first).path, freeDiskBytesMin: Math.max(...floors), copies },
+      replica && textOf(replica.owner, 'trie') === 'true' ? bytes : stateBytes,
+    )
   })
 }
 
@@ -144,8 +141,4 @@ function checkOpenFiles(): Finding {
         text,
         remedy: 'ulimit -n 65536, or LimitNOFILE=65536 in the unit',
       }
-}
-
-function inGb(bytes: number): string {
-  return `${(bytes / GB).toFixed(1)} GB`
 }

@@ -12,6 +12,7 @@ import { prepareJoin } from '#cli/gossip/join.ts'
 import { secretOptions, resolveTrimSecret, trimSecretOptions } from '#cli/shared/secret.ts'
 import { tlsOptions } from '#cli/shared/tls.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
 import { urlOf } from '#lib/url-format.ts'
 import { checksum } from '#io/node/checksum/crc32c.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
@@ -77,13 +78,13 @@ export const feedServeCommand = defineCommand({
         '--trim-secret must differ from --secret, or every process of the cluster could trim the feed',
       )
     await runService(runtime, async () => {
-      const disk = createDisk(values.dataPath)
+      const disk = createDisk(values.dataPath, floorOf('feed', values))
       scope.defer(lockDirectory(values.dataPath, { code: 'feed/locked', what: 'feed' }))
       const segments = await openSegmentedLog(values, { disk, random, checksum, clock, log })
       scope.defer(() => segments.close())
       scope.spawn('write the log', (signal) => segments.untilBroken(signal))
       const port = await openPort()
-      await serveReports(port, { name: 'feed', role: 'feed', cluster }, runtime)
+      await serveReports(port, { name: 'feed', role: 'feed', cluster, disk: values }, runtime)
       const host = await startFeedHost(
         { listen: port, secret, trimSecret },
         { log: segments, transport, clock, random, logger: log, meter },

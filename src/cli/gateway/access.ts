@@ -10,6 +10,7 @@ import { declareUsageMetrics, type Usage } from '#gateway/rate-limit/usage.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { parseCosts } from '#gateway/rate-limit/costs.ts'
 import { createProblemLog } from '#io/logger.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
 import type { ServerCertificate } from '#io/net/http.ts'
 import { messageOf } from '#lib/fault.ts'
 import { openLineFile } from '#telemetry/node/line-file.ts'
@@ -66,7 +67,7 @@ export async function openAccess(
 }
 
 async function openAuditLog(
-  { auditPath, auditBytesMax }: GatewayValues,
+  { auditPath, auditBytesMax, freeDiskBytesMin }: GatewayValues,
   metrics: GatewayMetrics,
   { log, scope }: Runtime,
 ): Promise<Access['appendAudit']> {
@@ -77,6 +78,7 @@ async function openAuditLog(
   })
   const file = await openLineFile(auditPath, {
     bytesMax: auditBytesMax,
+    floorBytes: floorOf('auditLog', { freeDiskBytesMin }),
     queuedBytesMax: accessLimits.auditQueueBytesMax.value,
     onWritten: problemLog.resolved,
     onLost(lines, cause) {

@@ -10,6 +10,7 @@ import { gatewayOptions } from '#gateway/options.ts'
 import { listenOptions } from '#net/options.ts'
 import { gossipOptions } from '#gossip/options.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
+import { floorOptions } from '#io/storage/disk-floor.ts'
 import { corsOptions } from '#rpc/cors.ts'
 
 /** Options of the public and admin ports: API keys, HTTPS, the audit log and health checks. */
@@ -104,6 +105,7 @@ export const commandOptions = {
   ...gatewayOptions,
   ...routeOptions,
   ...edgeOptions,
+  ...floorOptions,
   ...corsOptions,
   ...traceOptions,
   ...secretOptions,

@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import * as v from 'valibot'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { utf8 } from '#lib/bytes.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
 import { messageOf } from '#lib/fault.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
 import { addressSchema, chainIdSchema, MEMBERS_MAX, parseGossip, text } from '#gossip/codec/facts.ts'
@@ -63,7 +64,7 @@ export function openMemberCache(directory: string | undefined, { log, scope }: R
   const write = async (): Promise<void> => {
     isQueued = false
     try {
-      await createDisk(directory).replace(FILE, utf8(JSON.stringify(contents)))
+      await createDisk(directory, floorOf('metadata')).replace(FILE, utf8(JSON.stringify(contents)))
       hasFailed = false
     } catch (error) {
       if (!hasFailed) warn(error)

@@ -9,6 +9,7 @@ import type { Runtime } from '#cli/shared/runtime.ts'
 import { hasImported } from '#cli/replica/synced-state.ts'
 import { openLocalChunks } from '#cli/snapshot/support/locations.ts'
 import { utf8 } from '#lib/bytes.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
 import { createProblemLog } from '#io/logger.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
@@ -223,7 +224,7 @@ async function downloadGenesis(
   const text = await waitFor('a member that serves the genesis (or pass --genesis)', runtime, () =>
     fetchGenesis(discoverChain(member.membership)?.genesis ?? hash, member.taskDeps),
   )
-  await createDisk(dataPath).replace(GENESIS_FILE, utf8(text))
+  await createDisk(dataPath, floorOf('metadata')).replace(GENESIS_FILE, utf8(text))
   return path
 }
 

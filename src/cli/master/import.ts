@@ -15,6 +15,7 @@ import { startSenderPool } from './sender-pool.ts'
 import { runTask } from '#cli/shared/task.ts'
 import { startThread } from '#cli/shared/worker.ts'
 import { Fault } from '#lib/fault.ts'
+import { floorOptions } from '#io/storage/disk-floor.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { openReadable } from '#io/node/disk/readable-file.ts'
 import { kafkaLimits } from '#feed/kafka/limits.ts'
@@ -81,7 +82,7 @@ export const importCommand = defineCommand({
     'Reads RLP-encoded blocks, as `geth export` writes them. Each block is executed and checked against its header, including the state root.',
   operands: '<file>',
   examples: ['drover import chain.rlp --genesis genesis.json --feed 127.0.0.1:8650'],
-  options: { ...importOptions, ...feedOptions, ...logOptions },
+  options: { ...importOptions, ...floorOptions, ...feedOptions, ...logOptions },
   limits: { ...kafkaLimits, ...masterLimits, ...storeLimits, ...genesisLimits },
   async run({ values, operands }) {
     const [path, ...extra] = operands

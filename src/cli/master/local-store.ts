@@ -2,7 +2,7 @@
  * Hosts an attached master's local store. Its directory is a replica's data directory, and a replica's applier and
  * state sync threads write it, so it is filled, proven, repaired and kept in sync by the same code.
  */
-import { existsSync, globSync, lstatSync, renameSync, statfsSync } from 'node:fs'
+import { existsSync, globSync, lstatSync, renameSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createPeerBroadcaster } from '#cli/gossip/discovered-peers.ts'
@@ -16,13 +16,15 @@ import { resolveOptions } from '#cli/shared/options/parse.ts'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { lockLocalChunks, usesSnapshots } from '#cli/snapshot/support/locations.ts'
 import { Fault } from '#lib/fault.ts'
+import { claimedBytes, freeDiskBytes } from '#io/node/disk/free-space.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
 import type { OptionValues } from '#lib/options.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import { createProcessMemory } from '#io/node/memory/memory.ts'
 import { SHARED_MEMORY_BYTES, shareMemory } from '#io/node/memory/shared.ts'
 import type { MasterOptions } from '#master/options.ts'
 import type { LocalStoreHost, RunningStore } from '#master/source/local-store.ts'
-import { estimateStore } from '#master/source/store-estimate.ts'
+import { estimateStore } from '#store/size-estimate.ts'
 import { replicaOptions } from '#replica/rpc/options.ts'
 import { stateSyncOptions } from '#replica/state-sync/options.ts'
 import { backfillOptions } from '#replica/sync/backfill/options.ts'
@@ -57,7 +59,6 @@ export function createLocalStoreHost(
   { member, ownAddress }: { readonly member: MasterMember; readonly ownAddress: () => string },
   runtime: Runtime,
 ): LocalStoreHost | undefined {
-  const { dataPath } = settings
   const options = { ...threadOptions(settings), masters: [ownAddress()] }
   const path = localStorePath(settings)
   const hasNamedSource = isStateSyncEnabled(options) || options.snapshots.length > 0
@@ -68,11 +69,9 @@ export function createLocalStoreHost(
     exists: () => existsSync(path),
     hasSource: () => hasNamedSource || member.hasStateSource(),
     mayBeFilled: hasNamedSource || member.expectsMembers || existsSync(path),
-    spareBytes() {
-      const { bavail, bsize } = statfsSync(existsSync(path) ? path : dataPath)
-      return bavail * bsize - settings.freeDiskBytesMin
-    },
-    requiredBytes: ({ genesisHash }) => (1 + HEADROOM) * (estimateStore(genesisHash)?.bytes ?? 0),
+    spareBytes: (writer) => freeDiskBytes(path) - floorOf(writer, settings),
+    requiredBytes: ({ genesisHash }) =>
+      (1 + HEADROOM) * estimateStore(genesisHash).bytes + claimedBytes(path),
     start: ({ chainId }) =>
       startStore({ ...options, masters: [ownAddress()], chain: String(chainId) }, member, runtime),
     async remove() {

@@ -21,6 +21,7 @@ import {
 import { createRuntime, type Runtime } from '#cli/shared/runtime.ts'
 import { directoryKey, resolveId } from '#cli/shared/member-id.ts'
 import { lockDirectory } from '#io/node/disk/directory-lock.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
 import { limitHeapGrowth } from '#io/node/memory/memory.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
@@ -164,7 +165,7 @@ export const masterCommand = defineCommand({
         head: started?.statusSource.now()?.clientNumber,
         fenced: started?.statusSource.now()?.fenced,
       })
-      await serveReports(port, { name: values.id, role: 'master', describe, cluster }, runtime)
+      await serveReports(port, { name: values.id, role: 'master', describe, cluster, disk: values }, runtime)
       requireSecretUnlessLocal(`${values.host}:${values.port}`, secret, 'master')
       const adminHandler = createAdminHandler(secret, {
         random,
@@ -196,7 +197,7 @@ export const masterCommand = defineCommand({
       if (isRestored) await startExecutor()
       await restoreExecutionClient(values, runtime)
       scope.defer(() => channel.port1.close())
-      const folder = createDisk(values.dataPath)
+      const folder = createDisk(values.dataPath, floorOf('metadata'))
       scope.defer(lockDirectory(values.dataPath, { code: 'store/locked', what: "master's data" }))
       const follower = createFollower(followerOptions(values), {
         client,

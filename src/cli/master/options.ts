@@ -1,5 +1,6 @@
 /** Options of a master's local store, and of its execution client's backups. */
 import type { OptionTable } from '#lib/options.ts'
+import { floorOptions } from '#io/storage/disk-floor.ts'
 import { stateSyncOptions } from '#replica/state-sync/options.ts'
 import { repositoryOptions } from '#snapshot/options.ts'
 
@@ -26,9 +27,8 @@ export const localStoreOptions = {
     help: 'Duty cycle at which the local store is filled, in percent',
   },
   freeDiskBytesMin: {
-    ...stateSyncOptions.freeDiskBytesMin,
-    help: 'Disk space that the local store must leave free',
-    over: 'the store is deleted, and the master uses witnesses. If its client has none, the store is only stopped',
+    ...floorOptions.freeDiskBytesMin,
+    over: 'the local store is deleted, and the master uses witnesses. A store that the master cannot do without pauses at half of it',
   },
 } as const satisfies OptionTable
 

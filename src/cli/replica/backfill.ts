@@ -2,10 +2,11 @@
  * Starts the block backfill (`--block-history`). The applier thread coordinates it, because that is the only
  * writer of the store.
  */
-import { statfsSync } from 'node:fs'
 import type { FeedSettings } from '#cli/shared/feed.ts'
 import type { GenesisSettings } from '#cli/shared/genesis-file.ts'
 import type { Scope } from '#lib/scope.ts'
+import { freeDiskBytes } from '#io/node/disk/free-space.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { runBackfill, type BackfillDeps } from '#replica/sync/backfill/backfill.ts'
 import { parseBackfillBlocks, type BackfillOptions } from '#replica/sync/backfill/options.ts'
@@ -30,14 +31,12 @@ export function startBackfill(
   if (blocks === 0) return
   const workers = new BackfillThreads(options, deps, scope)
   const masters = (): readonly string[] => deps.found?.().masters ?? options.masters
-  const hasFreeSpace = (): boolean => {
-    const { bavail, bsize } = statfsSync(options.dataPath)
-    return bavail * bsize > options.freeDiskBytesMin
-  }
+  const hasFreeSpace = (): boolean => freeDiskBytes(options.dataPath) > floorOf('backfill', options)
+  const commit: BackfillDeps['commit'] = (change) => hasFreeSpace() && deps.commit(change)
   scope.spawn('backfill blocks', (signal) =>
     runBackfill(
       { blocks, loadPercent: options.syncDutyCyclePercent },
-      { ...deps, masters, workers, hasFreeSpace },
+      { ...deps, masters, workers, hasFreeSpace, commit },
       signal,
     ),
   )

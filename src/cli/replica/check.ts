@@ -11,6 +11,7 @@ import { openLocalChunks } from '#cli/snapshot/support/locations.ts'
 import { createProgressCallback } from '#cli/snapshot/support/progress.ts'
 import { openSyncedStateReader } from './synced-state.ts'
 import { toHex } from '#lib/bytes.ts'
+import { floorOf, floorOptions } from '#io/storage/disk-floor.ts'
 import { Fault } from '#lib/fault.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
@@ -31,6 +32,7 @@ import { datadirOption } from '#cli/shared/options/datadir.ts'
 
 const options = {
   dataPath: datadirOption('Data directory of a stopped master, replica or import'),
+  ...floorOptions,
 } as const satisfies OptionTable
 
 export const checkCommand = defineCommand({
@@ -48,7 +50,7 @@ export const checkCommand = defineCommand({
         `no store in ${values.dataPath}: set --datadir to a replica's data directory (drover dev uses r1, r2, … inside its own)`,
       )
     await using scope = openScope('check')
-    const kv = openLmdb({ path, mode: 'writer', durable: true })
+    const kv = openLmdb({ path, mode: 'writer', durable: true, floorBytes: floorOf('blocks', values) })
     scope.defer(() => kv.close())
     const copy = openSyncedStateReader(values, scope)
     const store = openStore(kv, { compress: createZstd(), copy })
@@ -60,7 +62,7 @@ export const checkCommand = defineCommand({
     const progress = startProgress(process.stderr)
     const startedMs = performance.now()
     const deps: CheckDeps = {
-      scratch: () => openScratch(join(values.dataPath, 'check-scratch'), scope),
+      scratch: () => openScratch(join(values.dataPath, 'check-scratch'), scope, floorOf('scratch', values)),
       onProgress: (done, of) =>
         progress.show(
           () => `${progressBar(done, of)}  ${timeLeft(done, of, performance.now() - startedMs)} left`,

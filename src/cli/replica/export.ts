@@ -4,6 +4,7 @@ import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { progressBar, startProgress, timeLeft } from '#cli/shared/progress.ts'
 import { encodeBlock } from '#chain/block/block-rlp.ts'
 import { Fault } from '#lib/fault.ts'
+import { floorOf, floorOptions } from '#io/storage/disk-floor.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
@@ -21,6 +22,7 @@ const BATCH_BLOCKS = 64
 const options = {
   dataPath: datadirOption('Data directory of a master, replica or import, which may be running'),
   to: { flag: 'to', type: 'integer', value: 'block', help: 'Last block to export (default: the head)' },
+  ...floorOptions,
 } as const satisfies OptionTable
 
 export const exportCommand = defineCommand({
@@ -39,7 +41,7 @@ export const exportCommand = defineCommand({
       )
     installCommittedWasm()
     const kv = openLmdb({ path: join(values.dataPath, 'store'), mode: 'reader', durable: false })
-    const file = await createDisk(dirname(path)).open(basename(path))
+    const file = await createDisk(dirname(path), floorOf('export', values)).open(basename(path))
     try {
       const store = openStore(kv, { compress: createZstd() })
       if (store.identity()?.holds === 'state')

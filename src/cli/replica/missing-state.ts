@@ -7,6 +7,9 @@ import { join } from 'node:path'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { createBufferPool } from '#lib/buffer-pool.ts'
+import { freeDiskBytes } from '#io/node/disk/free-space.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { openRefillable } from '#store/lmdb/open-refillable.ts'
 import type { MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
@@ -34,13 +37,14 @@ export interface MissingStateFetcher {
  * @returns undefined without `--masters`. Gateways then forward every such call to a master.
  */
 export function startMissingStateFetcher(
-  replica: Pick<ReplicaOptions, 'id' | 'dataPath' | 'masters'>,
+  replica: Pick<ReplicaOptions, 'id' | 'dataPath' | 'masters' | 'freeDiskBytesMin'>,
   { clock, log, meter, random, scope, secret, transport, peers }: Runtime,
   currentMasters = (): readonly string[] => replica.masters,
 ): MissingStateFetcher | undefined {
   if (replica.masters.length === 0) return undefined
+  const [path, floorBytes] = [basePath(replica), floorOf('fetchedState', replica)]
   // Not durable: after a machine crash the store starts empty, and calls refill it.
-  const kv = openRefillable({ path: basePath(replica), mode: 'writer', durable: false, access: 'random' })
+  const kv = openRefillable({ path, mode: 'writer', durable: false, access: 'random', floorBytes })
   scope.defer(() => kv.close())
   const request = createMasterClient(
     {
@@ -65,7 +69,13 @@ export function startMissingStateFetcher(
     'drover_replica_state_keys_fetched_total',
     'State keys fetched on demand: accounts and storage slots that predate the feed.',
   )
-  const fetcher = createStateFetcher({ base: openBaseStore(kv), request, log, kept })
+  const fetcher = createStateFetcher({
+    base: openBaseStore(kv, replicaRpcLimits.fetchedStateBytesMax.value),
+    // State that cannot be stored is not worth a request to the node.
+    request: async (...call) => (freeDiskBytes(path) < floorBytes ? undefined : request(...call)),
+    log,
+    kept,
+  })
   return {
     supply: createStateSupplierFactory({ request, fetcher, clock }),
     connect() {

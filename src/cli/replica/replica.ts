@@ -136,7 +136,7 @@ export const replicaCommand = defineCommand({
         conditions: [...status.conditions(), ...(status.isReady() ? [] : ['replica/catching-up'])],
         head: runtime.meter.threadTotal('drover_replica_head_block'),
       })
-      await serveReports(port, { name: values.id, role: 'replica', describe, cluster }, runtime)
+      await serveReports(port, { name: values.id, role: 'replica', describe, cluster, disk: values }, runtime)
       if (!claim.canShare)
         log.warn('this platform cannot share a port between threads: using a single RPC thread', {
           port: claim.port,

@@ -25,6 +25,9 @@ import { progressBar, startProgress, timeLeft } from '#cli/shared/progress.ts'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { printLine } from '#cli/snapshot/support/progress.ts'
 import { toHex } from '#lib/bytes.ts'
+import { createSpaceClaim } from '#io/node/disk/free-space.ts'
+import { floorOf, floorOptions } from '#io/storage/disk-floor.ts'
+import { estimateStore } from '#store/size-estimate.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
@@ -36,14 +39,13 @@ import type { DumpFile } from '#replica/state-sync/import/dump-file.ts'
 import { type Dump, DUMP_TABLES, type DumpTable } from '#replica/state-sync/import/dump-tables.ts'
 import { markVerified } from '#replica/state-sync/import/import-source.ts'
 import { resetStaging, stageDump } from '#replica/state-sync/import/stage-dump.ts'
-import { stateSyncOptions } from '#replica/state-sync/options.ts'
 import { settledNumber } from '#replica/state-sync/source.ts'
 import type { StateRoot } from '#store/trie/compute-root.ts'
 import { fractionBelow } from '#store/base-state/entries.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { openStore } from '#store/open-store.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
-import { importPaths, openSyncedStateReader, requireFreeSpace, syncedStatePath } from './synced-state.ts'
+import { importPaths, openSyncedStateReader, syncedStatePath } from './synced-state.ts'
 
 const POLL_INTERVAL_MS = 250
 /** Longer than loading the largest contract takes, during which the loaded share does not grow. */
@@ -66,13 +68,7 @@ const options = {
     default: '1h',
     help: "How long to wait for the dump's block to be finalized",
   },
-  freeDiskBytesMin: {
-    flag: 'min-free-disk',
-    type: 'bytes',
-    default: stateSyncOptions.freeDiskBytesMin.default,
-    min: 0,
-    help: 'Disk space that the import must leave free',
-  },
+  ...floorOptions,
 } as const satisfies OptionTable
 
 type Values = OptionValues<typeof options>
@@ -176,22 +172,24 @@ async function verify(
   { values, store, origin }: { readonly values: Values; readonly store: Store; readonly origin: string },
 ): Promise<void> {
   const paths = importPaths(values)
-  const staging = openLmdb({ path: paths.staging, mode: 'writer', durable: true })
+  const staging = openLmdb({
+    path: paths.staging,
+    mode: 'writer',
+    durable: true,
+    floorBytes: floorOf('stateCopy', values),
+  })
   const show = createPhaseDisplay()
   try {
     if (originOf(paths.staging) === origin) printLine('resuming an earlier import of this dump')
     else {
       rmSync(join(paths.staging, ORIGIN_FILE), { force: true })
       resetStaging(staging)
+      // The replica copies the staged state, so for a while it is stored twice.
+      const { stateBytes } = estimateStore(store.identity()?.genesisHash ?? '')
+      createSpaceClaim(paths.staging, floorOf('stateCopy', values)).check(2 * stateBytes)
       writeFileSync(join(paths.staging, ORIGIN_FILE), origin, { flush: true })
     }
-    const state = await stageDump(dump, {
-      staging,
-      onProgress(phase, share) {
-        if (phase === 'reading') requireFreeSpace(paths.staging, values)
-        show(phase, share)
-      },
-    })
+    const state = await stageDump(dump, { staging, onProgress: show })
     const header = await waitUntilFinalized(store, state, values)
     markVerified(staging, header)
     printLine(

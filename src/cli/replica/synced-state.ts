@@ -2,9 +2,10 @@
  * The `synced-state` directory of a replica, with the full state from before its feed, and the `state-import`
  * directory, through which a dump reaches it.
  */
-import { existsSync, rmSync, statfsSync } from 'node:fs'
+import { existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { Fault, messageOf } from '#lib/fault.ts'
+import { floorOf, type FloorOptions } from '#io/storage/disk-floor.ts'
 import { dataFile } from '#store/lmdb/data-file.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import type { Scope } from '#lib/scope.ts'
@@ -59,19 +60,6 @@ export function verifiedDump(options: DataDirOptions): VerifiedDump {
   }
 }
 
-/** @throws Fault state-sync/disk-low if the disk of `path` has less free space than the option requires */
-export function requireFreeSpace(
-  path: string,
-  { freeDiskBytesMin }: Pick<StateSyncOptions, 'freeDiskBytesMin'>,
-): void {
-  const { bavail, bsize } = statfsSync(path)
-  if (bavail * bsize >= freeDiskBytesMin) return
-  throw new Fault(
-    'state-sync/disk-low',
-    `low disk space: only ${Math.floor((bavail * bsize) / 2 ** 20)} MiB free for ${path}; free some space, or lower --min-free-disk`,
-  )
-}
-
 /**
  * Validates the state sync options, and returns whether they enable state sync.
  *
@@ -101,11 +89,18 @@ export function isStateSyncEnabled({
  * @throws Fault state-sync/format, and the faults of `openLmdb`
  */
 export function openSyncedState(
-  options: DataDirOptions,
+  options: DataDirOptions & Partial<FloorOptions>,
   mode: 'writer' | 'reader',
   scope: Pick<Scope, 'defer'>,
 ): KeyValue {
-  const kv = openLmdb({ path: syncedStatePath(options), mode, durable: true, access: 'random' })
+  const path = syncedStatePath(options)
+  const kv = openLmdb({
+    path,
+    mode,
+    durable: true,
+    access: 'random',
+    floorBytes: floorOf('stateCopy', options),
+  })
   scope.defer(() => kv.close())
   reading(kv, readSyncMarker)
   return kv

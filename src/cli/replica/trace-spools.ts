@@ -5,6 +5,7 @@
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { createSpools } from '#io/node/disk/spools.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
 import type { Spools } from '#io/storage/spools.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
@@ -12,11 +13,11 @@ import type { ReplicaOptions } from '#replica/rpc/options.ts'
 const DIRECTORY = 'spool'
 
 /** Opens the spool directory with the replica's size and age limits. */
-export function openTraceSpools({ dataPath }: Pick<ReplicaOptions, 'dataPath'>): Spools {
-  return createSpools(join(dataPath, DIRECTORY), {
+export function openTraceSpools(options: Pick<ReplicaOptions, 'dataPath' | 'freeDiskBytesMin'>): Spools {
+  return createSpools(join(options.dataPath, DIRECTORY), {
     bytesMax: replicaRpcLimits.spoolsBytesMax.value,
     clientBytesMax: replicaRpcLimits.callerSpoolsBytesMax.value,
-    freeBytesMin: replicaRpcLimits.spoolFreeBytesMin.value,
+    freeBytesMin: floorOf('spool', options),
     ageMaxMs: replicaRpcLimits.spoolTtlMs.value,
   })
 }

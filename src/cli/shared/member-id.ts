@@ -6,6 +6,7 @@ import { createHash, randomBytes } from 'node:crypto'
 import { existsSync, readFileSync, statSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { createDisk } from '#io/node/disk/disk.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
 
@@ -41,7 +42,7 @@ export async function resolveId(
   { id, dataPath }: { readonly id: string | undefined; readonly dataPath: string },
 ): Promise<string> {
   if (id !== undefined) return id
-  const disk = createDisk(dataPath)
+  const disk = createDisk(dataPath, floorOf('metadata'))
   const stored = decodeUtf8Lossy((await disk.readAll(ID_FILE)) ?? new Uint8Array()).trim()
   if (stored !== '') return stored
   const isFormer = role === 'master' && (await disk.list()).includes(CHECKPOINT_FILE)

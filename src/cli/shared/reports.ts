@@ -1,4 +1,5 @@
 /** Serves this process's report for the cluster's status at its internal port (dashboard/reports/). */
+import { resolve } from 'node:path'
 import type { ClusterContext } from '#cli/cluster-file/machine.ts'
 import { describeSelf } from './about.ts'
 import type { Runtime } from './runtime.ts'
@@ -15,6 +16,8 @@ import {
 } from '#dashboard/reports/member-report.ts'
 import { createReportRequester, createReportServer } from '#dashboard/reports/service.ts'
 import { splitThread } from '#io/net/transport.ts'
+import { freeDiskBytes } from '#io/node/disk/free-space.ts'
+import { floorOf, type FloorOptions } from '#io/storage/disk-floor.ts'
 import { listenForServices } from '#net/listen.ts'
 import type { PeerStatus } from '#net/peers.ts'
 import { STATUS_VERSIONS } from '#net/versions.ts'
@@ -25,8 +28,10 @@ const FAILURE_MAX_AGE_MS = 8_000
 /** Pause between two collections for HTTP callers, each of which costs a handshake with every member. */
 const COLLECT_PAUSE_MS = 250
 
+type DataDirectory = FloorOptions & { readonly dataPath: string }
+
 /**
- * Serves the report, and keeps the metric of unreachable peers current, until the runtime's scope closes.
+ * Serves the report, and keeps the metrics of unreachable peers and of the disk current, until the runtime's scope closes.
  *
  * @returns a function that collects the reports of the whole cluster as JSON. Concurrent calls share one collection
  */
@@ -37,7 +42,9 @@ export async function serveReports(
     role,
     describe,
     cluster,
+    disk,
   }: Pick<MemberReport, 'name' | 'role'> & {
+    readonly disk?: DataDirectory
     readonly describe?: ReportPart
     readonly cluster?: ClusterContext | undefined
   },
@@ -56,6 +63,7 @@ export async function serveReports(
       address: port.address,
       conditions: parts.flatMap(({ conditions = [] }) => conditions),
       members,
+      lowDisk: disk && findLowDisk(disk),
       peers: describePeers(rows.map(identifyIn(members)), clock.wallMs()),
     }
   }
@@ -75,8 +83,15 @@ export async function serveReports(
     'Peers that this process cannot reach, by their role. Kafka brokers count as feed, and members of etcd as control.',
     { role: ['master', 'replica', 'gateway', 'feed', 'control'] },
   )
+  const spare =
+    disk &&
+    meter.gauge(
+      'drover_datadir_spare_bytes',
+      'Free disk space above the floor: negative while less than --min-free-disk is free.',
+    )
   scope.spawn('count unreachable peers', async (signal) => {
     for (; ; await clock.sleep(MEASURE_EVERY_MS, signal)) {
+      if (disk) spare?.set(freeDiskBytes(disk.dataPath) - disk.freeDiskBytesMin)
       const failed = report().peers.filter(
         ({ address, service, isConnected }) =>
           address !== undefined && !isConnected && !OCCASIONAL_SERVICES.includes(service),
@@ -100,6 +115,12 @@ export async function serveReports(
     return JSON.stringify(reports)
   }
   return () => (collecting ??= collect())
+}
+
+function findLowDisk(disk: DataDirectory): MemberReport['lowDisk'] {
+  const freeBytes = freeDiskBytes(disk.dataPath)
+  if (freeBytes >= disk.freeDiskBytesMin) return undefined
+  return { path: resolve(disk.dataPath), freeBytes, isFull: freeBytes < floorOf('blocks', disk) }
 }
 
 /** Gossip names a peer by its address. Its connection shows that a member is up, even if nobody can dial that. */

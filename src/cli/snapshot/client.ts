@@ -7,6 +7,7 @@ import { backUpClient, isPrivate, listPaths, runShell } from '#cli/snapshot/supp
 import { clientOptions } from '#cli/master/options.ts'
 import { printLine, formatSize, formatDuration } from '#cli/snapshot/support/progress.ts'
 import { Fault } from '#lib/fault.ts'
+import { floorOptions } from '#io/storage/disk-floor.ts'
 import { createHttpClient } from '#io/node/http/client.ts'
 import { silent } from '#io/logger.ts'
 import { openScope } from '#lib/scope.ts'
@@ -50,6 +51,7 @@ export const clientCommand = defineCommand({
       help: 'Shell command that stops the client cleanly and waits for it to exit',
     },
     ...commonOptions,
+    ...floorOptions,
   },
   run: ({ values }) =>
     runOnce(values, async (task) => {

@@ -9,6 +9,7 @@ import { defineCommand } from '#cli/shared/command.ts'
 import { SHORTEST_WINDOW } from '#replica/sync/follow/state-history.ts'
 import { datadirOption } from '#cli/shared/options/datadir.ts'
 import { lowerOwnPriority } from '#io/node/thread/priority.ts'
+import { floorOf, floorOptions } from '#io/storage/disk-floor.ts'
 import { reservePort } from '#io/node/net/reserve-port.ts'
 import { toEnvironment, startRole, waitUntilSynced } from '#cli/snapshot/support/children.ts'
 import { holdReplica } from '#cli/snapshot/support/hold.ts'
@@ -76,6 +77,7 @@ const options = {
     help: 'Run a replica on --datadir for the duration of each snapshot. Its options follow --',
   },
   ...commonOptions,
+  ...floorOptions,
 } as const satisfies OptionTable
 
 type Values = OptionValues<typeof options>
@@ -148,7 +150,7 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
     copy,
     store,
     base: openLocalChunks(values).withFallback(repository),
-    scratch: openScratch(join(values.dataPath, 'snapshot-scratch'), scope),
+    scratch: openScratch(join(values.dataPath, 'snapshot-scratch'), scope, floorOf('scratch', values)),
     holdHistory: holdReplica(values.dataPath, scope),
     feed,
     checkpointAt: feed && (await prepareCheckpoint(values, store, { ...task, feed })),
@@ -233,7 +235,7 @@ async function syncReplica(values: Values, extraArgs: readonly string[], task: S
   const variables = {
     // It serves no callers. As a variable, this gives way to a flag in `extraArgs`.
     DROVER_STATE_HISTORY: process.env['DROVER_STATE_HISTORY'] ?? String(SHORTEST_WINDOW.blocks),
-    ...toEnvironment({ ...commonOptions, feed: feedAndScheduleOptions.feed }, values),
+    ...toEnvironment({ ...commonOptions, ...floorOptions, feed: feedAndScheduleOptions.feed }, values),
   }
   const child = startRole('snapshotter', ['replica', ...baseArgs, '--rpc-threads', '1', ...extraArgs], {
     ...task,

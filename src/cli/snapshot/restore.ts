@@ -5,14 +5,10 @@
 import { join } from 'node:path'
 import { defineCommand } from '#cli/shared/command.ts'
 import { datadirOption } from '#cli/shared/options/datadir.ts'
-import {
-  locationKind,
-  lockLocalChunks,
-  FREE_BYTES_MIN,
-  openLocalChunks,
-} from '#cli/snapshot/support/locations.ts'
+import { locationKind, lockLocalChunks, openLocalChunks } from '#cli/snapshot/support/locations.ts'
 import { printLine } from '#cli/snapshot/support/progress.ts'
 import { Fault } from '#lib/fault.ts'
+import { floorOf, floorOptions } from '#io/storage/disk-floor.ts'
 import { openRefillable } from '#store/lmdb/open-refillable.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import type { Repository } from '#snapshot/repository/repository.ts'
@@ -39,14 +35,16 @@ export const restoreCommand = defineCommand({
       help: 'Restore or build the state trie now, for a replica with --trie in a cluster that started at genesis',
     },
     ...commonOptions,
+    ...floorOptions,
   },
   run: ({ values, operands: [id] }) =>
     runOnce(values, async (task) => {
       const snapshot = await chooseSnapshot(task.repository, id)
-      const kv = openRefillable({ path: join(values.dataPath, 'store'), mode: 'writer', durable: false })
+      const [path, floorBytes] = [join(values.dataPath, 'store'), floorOf('snapshot', values)]
+      const kv = openRefillable({ path, mode: 'writer', durable: false, floorBytes })
       task.scope.defer(() => kv.close())
       if (!snapshot.hasPlainKeys) lockLocalChunks(values, task.scope)
-      const base = openLocalChunks(values, FREE_BYTES_MIN)
+      const base = openLocalChunks(values)
       const store = await restoreFully(snapshot, values, { ...task, kv, base })
       if (snapshot.history && locationKind(task.repository.first.address) === 'peer')
         printLine('a peer serves blocks from before the feed only to a running replica with --block-history')

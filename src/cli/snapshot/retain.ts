@@ -9,10 +9,11 @@ import { datadirOption } from '#cli/shared/options/datadir.ts'
 import { requireTrimSecret } from '#cli/shared/feed.ts'
 import { trimSecretOptions } from '#cli/shared/secret.ts'
 import { replayAsMaster } from '#cli/snapshot/support/master.ts'
-import { FREE_BYTES_MIN, openLocalChunks } from '#cli/snapshot/support/locations.ts'
+import { openLocalChunks } from '#cli/snapshot/support/locations.ts'
 import { printLine, formatDuration } from '#cli/snapshot/support/progress.ts'
 import { utf8 } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
+import { floorOf, floorOptions } from '#io/storage/disk-floor.ts'
+import { Fault, faultCode } from '#lib/fault.ts'
 import { openScratch } from '#store/lmdb/scratch.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
@@ -58,6 +59,7 @@ const options = {
   keep: { ...keepOption, default: '2', help: 'Keep the records that this many of the newest snapshots need' },
   ...trimSecretOptions,
   ...commonOptions,
+  ...floorOptions,
 } as const satisfies OptionTable
 
 type Values = OptionValues<typeof options>
@@ -87,12 +89,23 @@ export async function retain(values: Values, task: SnapshotTask): Promise<void> 
   const feed = await openWithReadRetries(() => openFeed(values, { chainId, trimSecret }, scope), retry)
   const usable = await usableSnapshots((await repository.list('manifests')).found, feed)
   const [newest] = usable
-  const restoreMs = await testRestore(newest, values, { ...task, feed })
-  const result: TestRestore = { id: newest.id, atMs: Date.now(), restoreMs }
-  await retry(() => repository.first.put(TEST_RESTORE_KEY, utf8(JSON.stringify(result))))
-  printLine(
-    `restored and verified snapshot ${shortId(newest)} of block ${newest.block.number} (restored in ${formatDuration(restoreMs)})`,
-  )
+  const restoreMs = await testRestore(newest, values, { ...task, feed }).catch(async (error: Error) => {
+    if (![error, error.cause].map(faultCode).includes('store/disk-low')) throw error
+    // Trimming frees space, so it must not depend on room for a copy.
+    task.log.warn('no room for a test restore: verifying the snapshot in its repository', {
+      reason: error.message,
+    })
+    await verifySnapshot(newest, task)
+    return undefined
+  })
+  await testCheckpoint(newest, { ...task, feed })
+  if (restoreMs !== undefined) {
+    const result: TestRestore = { id: newest.id, atMs: Date.now(), restoreMs }
+    await retry(() => repository.first.put(TEST_RESTORE_KEY, utf8(JSON.stringify(result))))
+    printLine(
+      `restored and verified snapshot ${shortId(newest)} of block ${newest.block.number} (restored in ${formatDuration(restoreMs)})`,
+    )
+  }
   await usableSnapshots([newest], feed)
   const [reason, before] = (
     await retentionConstraints(usable.slice(0, values.keep), values, { ...task, feed })
@@ -127,8 +140,7 @@ async function usableSnapshots(
 }
 
 /**
- * Restores and verifies a snapshot in a scratch directory, and checks that a replica and a master can follow
- * the feed from it.
+ * Restores and verifies a snapshot in a scratch directory, and checks that a replica can follow the feed from it.
  *
  * @returns the duration of the restore alone, in milliseconds
  */
@@ -137,17 +149,25 @@ async function testRestore(
   values: Values,
   task: SnapshotTask & { readonly feed: RecordLog },
 ): Promise<number> {
-  const { repository, scope, step, clock, feed } = task
+  const { repository, scope, clock, feed } = task
   const dataPath = join(values.dataPath, 'retain-scratch')
   const [kv, base, startedMs] = [
-    openScratch(dataPath, scope),
-    openLocalChunks({ dataPath }, FREE_BYTES_MIN),
+    openScratch(dataPath, scope, floorOf('scratch', values)),
+    openLocalChunks({ ...values, dataPath }),
     clock.nowMs(),
   ]
   const store = await restoreFully(snapshot, { trie: false }, { ...task, kv, base })
   const restoreMs = Math.ceil(clock.nowMs() - startedMs)
   await verifySnapshot(snapshot, { ...task, repository: base.withFallback(repository) }, snapshot.blocks)
   await applyTestRecords(store, feed, task)
+  return restoreMs
+}
+
+/** Checks that a master can follow the feed from a snapshot. */
+async function testCheckpoint(
+  snapshot: Manifest,
+  { repository, step, feed }: SnapshotTask & { readonly feed: RecordLog },
+): Promise<void> {
   const from = decodeCheckpoint(await repository.get(snapshot.checkpoint as Blob))
   if (from === undefined)
     throw new Fault(
@@ -155,7 +175,6 @@ async function testRestore(
       "the snapshot's master checkpoint was written by another release: create a new snapshot",
     )
   await replayAsMaster({ from, end: (await feed.bounds()).next }, { feed, step })
-  return restoreMs
 }
 
 async function applyTestRecords(store: Store, feed: RecordLog, task: SnapshotTask): Promise<void> {

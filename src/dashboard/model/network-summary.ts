@@ -58,6 +58,9 @@ export function summarizeNetwork(reachability: Reachability): NetworkFacts & { r
     cuts: [...cuts, ...clients],
     clients,
     services,
+    lowDisks: peers.flatMap(({ role, id, report }) =>
+      report?.lowDisk ? { ...report.lowDisk, role, owner: role === 'feed' ? 'the feed' : id } : [],
+    ),
     summary: more > 1 ? [...all.slice(0, SENTENCES_MAX), `${more} more failures are listed by --json`] : all,
   }
 }

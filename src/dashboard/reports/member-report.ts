@@ -33,6 +33,10 @@ export interface MemberReport extends Omit<MemberAddress, 'role'> {
   readonly aliases?: readonly string[] | undefined
   /** Codes of its active conditions (telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
+  /** Present while its data directory has less than `--min-free-disk` free. It is full below half of that. */
+  readonly lowDisk?:
+    | { readonly path: string; readonly freeBytes: number; readonly isFull: boolean }
+    | undefined
   readonly head?: number | undefined
   /** The ids that are fenced on a master's feed. A fenced master exits before it could report that itself. */
   readonly fenced?: readonly string[] | undefined
@@ -90,6 +94,7 @@ const memberReport: Schema<MemberReport> = v.object({
   role: v.picklist([...REPORTING_ROLES, 'dashboard']),
   aliases: v.optional(list(text)),
   conditions: list(text),
+  lowDisk: v.optional(v.object({ path: text, freeBytes: v.number(), isFull: v.boolean() })),
   head: v.optional(integer()),
   fenced: v.optional(list(text)),
   peers: list(

@@ -1,5 +1,6 @@
 /** Options of `drover feed serve`. */
 import type { OptionTable, OptionValues } from '#lib/options.ts'
+import { floorOptions } from '#io/storage/disk-floor.ts'
 import { metricsOptions } from '#telemetry/metrics/options.ts'
 
 export const feedHostOptions = {
@@ -10,6 +11,7 @@ export const feedHostOptions = {
     value: 'dir',
     help: 'Data directory for the log segments',
   },
+  ...floorOptions,
   ...metricsOptions,
   segmentBytesMax: {
     flag: 'segment-size',

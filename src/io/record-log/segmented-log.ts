@@ -116,6 +116,8 @@ class Log implements SegmentedLog {
   /** True if a failed write may have left bytes past the end. */
   #dirty = false
   #closed = false
+  /** Writers retry several times a second, so a lasting failure is logged once: the log may be on the same full disk. */
+  #failure: string | undefined
   readonly #broken = Promise.withResolvers<unknown>()
   #trimming: Promise<unknown> = Promise.resolve()
   readonly #indexing = new Map<Segment, Promise<number[]>>()
@@ -287,9 +289,13 @@ class Log implements SegmentedLog {
       const group = this.#takeGroup()
       try {
         await this.#writeGroup(group)
+        this.#failure = undefined
       } catch (error) {
         this.#dirty = true
-        this.#deps.log.error('cannot append to record log', { error: messageOf(error) })
+        const failure = faultCode(error) ?? messageOf(error)
+        if (failure !== this.#failure)
+          this.#deps.log.error('cannot append to record log', { error: messageOf(error) })
+        this.#failure = failure
         for (const each of group) each.fail(error)
       }
     }

@@ -10,11 +10,18 @@ export const VALUE_BYTES_MAX = 3_000
 /** A longer value takes a whole page of its own in LMDB, so it should be rare. */
 export const INLINE_VALUE_BYTES_MAX = 1_900
 
+/** `reserve` marks pruning and other upkeep, which may grow a store a little while its disk is below the floor. */
+export type WriteSpace = 'reserve'
+
 export interface KeyValue {
   /** Opens a stable snapshot of the last committed transaction. Release it within a second. */
   read(): ReadTx
-  /** Runs `change` in one transaction. If `change` throws, nothing is written. */
-  write<T>(change: (tx: WriteTx) => T): T
+  /**
+   * Runs `change` in one transaction. If `change` throws, nothing is written.
+   *
+   * @throws Fault store/disk-low
+   */
+  write<T>(change: (tx: WriteTx) => T, space?: WriteSpace): T
   /** Removes all rows of a table in a transaction of its own. It takes no longer for a large table than for a small one. */
   clear(table: Table): void
   /** Returns the approximate disk space of a table. */

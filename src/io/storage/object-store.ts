@@ -2,9 +2,13 @@
  * An object store in the style of S3: whole files addressed by a `folder/file` name. All methods throw Fault
  * snapshot/storage on failure.
  */
+import type { SpaceClaim } from './disk-floor.ts'
+
 export interface ObjectStore {
   /** The store's address without credentials, for messages. */
   readonly address: string
+  /** Present if the objects are on a local disk. */
+  readonly space?: SpaceClaim
   list(folder: string): Promise<readonly ObjectInfo[]>
   /** Reads an object, or returns undefined if it does not exist. The caller owns the bytes. */
   get(name: string): Promise<Uint8Array | undefined>

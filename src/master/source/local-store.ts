@@ -8,6 +8,7 @@
  * the disk, which the execution client may share, is nearly full.
  */
 import { Backoff } from '#lib/backoff.ts'
+import type { DiskWriter } from '#io/storage/disk-floor.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
@@ -43,9 +44,9 @@ export interface LocalStoreHost {
   hasSource(): boolean
   /** True if there is a store or a named source, or if the master has joined others that may have one. */
   readonly mayBeFilled: boolean
-  /** Returns the free disk space in bytes that the store may still use. Negative if it must give some back. */
-  spareBytes(): number
-  /** Returns the free disk space that a new store is expected to need, or 0 if that is not known. */
+  /** Returns the free disk space in bytes above a writer's floor, which is negative below it. */
+  spareBytes(writer: DiskWriter): number
+  /** Returns the free disk space that a new store and the copies that are running are known to need. */
   requiredBytes(identity: StoreIdentity): number
   /** Creates the store if needed, and starts to follow the feed. */
   start(identity: StoreIdentity): RunningStore
@@ -217,7 +218,7 @@ export class LocalStore {
     const exists = this.#host.exists()
     if (!exists && !this.#host.hasSource()) return false
     const required = exists ? 0 : Math.max(this.#requiredBytes, this.#host.requiredBytes(identity))
-    const lacking = required - this.#host.spareBytes()
+    const lacking = required - this.#host.spareBytes(exists && !hasFallback() ? 'blocks' : 'stateCopy')
     if (lacking <= 0) return true
     const reason = `the store needs ${Math.ceil(lacking / 2 ** 20)} MiB more free disk space (--min-free-disk)`
     if (exists) this.#turnOff(reason)
@@ -234,7 +235,7 @@ export class LocalStore {
     for (; ; await this.#clock.sleep(POLL_INTERVAL_MS, signal)) {
       const { isOpen, isCaughtUp, isHalted, problem, filled, progress } = running.poll()
       if (progress !== last.progress) last = { progress, atMs: this.#clock.nowMs() }
-      if (this.#host.spareBytes() < 0)
+      if (this.#host.spareBytes(deps.hasFallback() ? 'stateCopy' : 'blocks') < 0)
         throw new Fault('store/disk-low', 'free disk space is below --min-free-disk')
       deps.metrics.localStoreFilled.set(filled)
       if (!isOpen) continue

@@ -96,11 +96,11 @@ export const replicaRpcLimits = {
     what: "total size of one caller's spool files",
     over: 'its next large trace is rejected with -32005',
   },
-  spoolFreeBytesMin: {
-    value: 1024 * 1024 * 1024,
+  fetchedStateBytesMax: {
+    value: 2 * 1024 * 1024 * 1024,
     unit: 'bytes',
-    what: 'disk space that spool files must leave free',
-    over: 'a large trace is rejected with -32005',
+    what: 'size of the state that a replica has fetched on demand',
+    over: 'random entries are evicted, and fetched again when a call needs them',
   },
   spoolTtlMs: {
     value: 600_000,

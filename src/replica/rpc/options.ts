@@ -1,6 +1,7 @@
 /** Options of `drover replica`. */
 import { PARTS } from '#chain/part.ts'
 import { memoryOptions } from '#io/memory-guard.ts'
+import { floorOptions } from '#io/storage/disk-floor.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { corsOptions } from '#rpc/cors.ts'
 import { gateOptions } from '#rpc/gate.ts'
@@ -103,6 +104,7 @@ export const replicaOptions = {
     group: 'Verification',
     help: 'Keep a state trie: verify every state root before serving a block, and serve eth_getProof and eth_simulateV1. It is built in the background once the store has the full state. Removing the option drops it',
   },
+  ...floorOptions,
   horizon: {
     flag: 'state-history',
     type: 'horizon',

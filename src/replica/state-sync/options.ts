@@ -41,15 +41,6 @@ export const stateSyncOptions = {
     group: 'State sync',
     help: 'Duty cycle of state sync and block backfill, in percent',
   },
-  freeDiskBytesMin: {
-    flag: 'min-free-disk',
-    type: 'bytes',
-    default: '8GiB',
-    min: 0,
-    group: 'State sync',
-    help: 'Disk space that state sync, block backfill and a state history with a size limit must leave free',
-    over: 'they pause, and the history stops growing, until space is available',
-  },
 } as const satisfies OptionTable
 
 export type StateSyncOptions = OptionValues<typeof stateSyncOptions>

@@ -343,7 +343,26 @@ test('a replica that starts later does not write its overlay to a full disk', as
   world.hasFreeSpace = false
   const r2 = new Replica(world).start(r1)
   await world.blocks(40)
-  assert.deepEqual([r2.problem?.reason, r2.copy.bytes(OVERLAY)], ['a member: disk is full', 0])
+  assert.deepEqual([r2.problem?.reason, r2.copy.bytes(OVERLAY)], ['disk is full', 0])
+})
+
+test("a copy of mainnet's state starts only if it fits, and claims what remains", async () => {
+  const world = new World(0)
+  const genesisHash = '0xd4e56740f876aef8c010b86a40d5f56745a118d0906a34e69aec8c0db1cb8fa3'
+  for (const one of [world.builder.identity, world.node]) Object.assign(one, { genesisHash })
+  let spareBytes = 131e9
+  const claims: number[] = []
+  world.space.hold = (bytes) => void claims.push(bytes)
+  world.space.check = (bytes) => {
+    if (bytes > spareBytes) throw new Fault('store/disk-low', 'it does not fit')
+  }
+  const r1 = new Replica(world).start()
+  await world.clock.advance(200_000)
+  assert.deepEqual([r1.problem, claims], [{ kind: 'stalled', reason: 'it does not fit' }, []])
+  spareBytes = 132e9
+  await world.clock.advance(200_000)
+  assert.deepEqual([r1.isWhole(), r1.problem, claims.at(-1)], [true, undefined, 0])
+  assert.ok(claims.some((bytes) => bytes > 0 && bytes < spareBytes))
 })
 
 test('the store check detects corrupt synced state and rejects an incomplete sync', async () => {

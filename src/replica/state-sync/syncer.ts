@@ -11,6 +11,8 @@
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { type Hex, toHex } from '#lib/bytes.ts'
+import type { SpaceClaim } from '#io/storage/disk-floor.ts'
+import { estimateStore } from '#store/size-estimate.ts'
 import { Fault } from '#lib/fault.ts'
 import { anySignal } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
@@ -19,7 +21,7 @@ import type { Meter } from '#io/meter.ts'
 import { type KeyValue, reading } from '#io/storage/key-value.ts'
 import { addCodes, addRange, resetSyncedState, hasCode } from '#store/base-state/synced-state.ts'
 import { type StateSyncMarker, readSyncMarker } from '#store/base-state/sync-marker.ts'
-import { FIRST_KEY, isEnd, type Range } from '#store/base-state/entries.ts'
+import { FIRST_KEY, fractionBelow, isEnd, type Range } from '#store/base-state/entries.ts'
 import { clearOverlay } from '#store/base-state/local-layer.ts'
 import { codeHashIn } from '#store/rows/rows.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
@@ -44,8 +46,7 @@ export interface StateSyncerDeps {
   readonly sources: () => readonly SourceCandidate[]
   /** Download progress of a snapshot's chunks. A store that is based on a snapshot needs no state sync. */
   readonly fetched?: SharedStatus['baseProgress']
-  /** @throws Fault if the disk of the synced state has too little free space for a range */
-  readonly requireFreeSpace: () => void
+  readonly space: SpaceClaim
   /** Called with a problem while no source works, and with undefined when one works again. */
   readonly onProblem: (problem: SyncProblem | undefined) => void
   /** Called periodically while the replica needs no more state from any source. It may throw a Fault. */
@@ -88,7 +89,10 @@ export async function runStateSyncer(
         deps.onComplete?.()
         failover.succeeded()
         pauseMs = COMPLETE_POLL_INTERVAL_MS
-      } else candidate = failover.next()
+      } else {
+        deps.space.check(bytesFrom(mark.next, deps))
+        candidate = failover.next()
+      }
       if (candidate !== undefined) {
         pauseMs = 0
         const source = await candidate.open(anySignal(signal, attempt.signal))
@@ -153,7 +157,7 @@ async function syncFrom(
 ): Promise<void> {
   const { store, copy, progress, failover, candidate } = deps
   const preparing = (): void => {
-    deps.requireFreeSpace()
+    deps.space.check(0)
     failover.succeeded(candidate)
     progress.preparing()
   }
@@ -162,7 +166,8 @@ async function syncFrom(
     const from = next
     await progress.sampleSizes(source, from)
     for await (const { readAt, ...range } of source.ranges(from, preparing)) {
-      deps.requireFreeSpace()
+      // Not before the first range: a replica that waits for another on the same volume must leave it the space.
+      deps.space.hold(bytesFrom(range.to, deps))
       await fetchCodes(range, source, copy)
       requireApplied(store, readAt)
       const secondsLeft = progress.estimate(range)
@@ -173,6 +178,12 @@ async function syncFrom(
     }
     if (next === from) return failover.hadNothingNew(candidate)
   }
+}
+
+/** Estimates the disk space of the state from the key `next` on. Returns 0 if it is not known. */
+function bytesFrom(next: Uint8Array, { store }: StateSyncerDeps): number {
+  const { genesisHash } = inSnapshot(store, (snapshot) => snapshot.identity())
+  return (1 - fractionBelow(next)) * estimateStore(genesisHash).stateBytes
 }
 
 async function fetchCodes({ entries }: Range, source: Source, copy: KeyValue): Promise<void> {

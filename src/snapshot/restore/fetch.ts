@@ -20,7 +20,7 @@ export interface FetchDeps {
 /**
  * Downloads the snapshot's chunks that `base` lacks, several at a time. A damaged chunk does not block the
  * others: its Fault is thrown at the end.
- * @throws Fault snapshot/damaged, snapshot/storage
+ * @throws Fault snapshot/damaged, snapshot/storage, and store/disk-low if they do not fit
  */
 export async function fetchChunks(
   manifest: Manifest,
@@ -42,6 +42,7 @@ export async function fetchChunks(
   }
   await inParallel(queue(), async (blob) => {
     await step('fetching chunks', 1 - leftBytes / allBytes)
+    base.first.space?.hold(leftBytes)
     const content = await repository.get(blob).catch((error: Fault) => {
       if (error.code !== 'snapshot/damaged') throw error
       damage = error
@@ -51,7 +52,7 @@ export async function fetchChunks(
     releaseIfLong(content)
     wanted.delete(chunkName(blob.hash))
     leftBytes -= blob.bytes
-  })
+  }).finally(() => base.first.space?.hold(0))
   if (damage !== undefined) throw damage
 }
 

@@ -26,6 +26,8 @@ export interface BlockDeps {
   readonly store: Pick<Store, 'snapshot'>
   /** Commits a change. Returns false if the store cannot be written now. */
   readonly commit: (change: (writer: StoreWriter) => void) => boolean
+  /** Returns false while older blocks must not be stored. */
+  readonly hasFreeSpace?: () => boolean
   readonly base: Repository
   readonly compress: Compressor
   readonly clock: Pick<Clock, 'nowMs' | 'sleep'>
@@ -122,6 +124,7 @@ export async function storeBlocks(
     const number = inSnapshot(deps.store, ({ chainFrom }) => chainFrom - 1)
     const chunk = blocks.find(({ last }) => Number(last) >= number)
     if (chunk === undefined || Number(chunk.first) > number) return undefined
+    if (deps.hasFreeSpace?.() === false) return undefined
     const rows = await collectFault([], framesOf(chunk, deps.base))
     if (rows === undefined) return chunkName(chunk.hash)
     do await deps.clock.sleep(0, signal)

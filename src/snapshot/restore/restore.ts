@@ -9,13 +9,13 @@ import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Compressor } from '#io/compress.ts'
 import type { Logger } from '#io/logger.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
-import type { KeyValue } from '#io/storage/key-value.ts'
+import { type KeyValue, TABLES } from '#io/storage/key-value.ts'
 import { hasGapAfter, joinCheckFromBounds } from '#snapshot/repository/feed-coverage.ts'
 import type { Repository } from '#snapshot/repository/repository.ts'
 import { type ProgressCallback, withProgress } from '#snapshot/repository/verify.ts'
 import { decodeJoinPoint } from '#store/base-state/join-point.ts'
 import { initialiseOnSnapshot, fillFromSnapshot } from '#store/chunks/fill-store.ts'
-import { blobsOf, type Manifest, type Run } from '#store/chunks/manifest.ts'
+import { blobsOf, bytesOf, type Manifest, type Run } from '#store/chunks/manifest.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 import { rowsOfTrie } from './import-trie.ts'
@@ -48,6 +48,9 @@ export async function restoreStore(
   const whole = decodeJoinPoint(await repository.get(manifest.joinPoint))
   const point = holds === 'all' ? whole : { ...whole, identity: { ...whole.identity, holds } }
   if (manifest.hasPlainKeys) {
+    // A lower bound, because rows take more space in a store than in chunks.
+    const replacedBytes = TABLES.reduce((sum, table) => sum + kv.bytes(table), 0)
+    deps.base.first.space?.check(bytesOf(manifest.layers[0] ?? []) - replacedBytes)
     const state = withProgress('restoring the state', repository.state(manifest.layers), step)
     const trieRows = trie && manifest.trie ? rowsOfTrie(manifest.trie, repository) : undefined
     return fillFromSnapshot(

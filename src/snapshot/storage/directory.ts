@@ -1,9 +1,11 @@
 /** Object storage in a local directory, with one file per object. */
 import { randomUUID } from 'node:crypto'
 import { closeSync, existsSync, openSync, readFileSync, readSync } from 'node:fs'
-import { open, readdir, rename, rm, stat, statfs, writeFile } from 'node:fs/promises'
+import { open, readdir, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { Fault, messageOf } from '#lib/fault.ts'
+import { createSpaceClaim, requireFreeSpace } from '#io/node/disk/free-space.ts'
+import { SMALL_FILE_BYTES_MAX } from '#io/storage/disk-floor.ts'
 import { readFully } from '#io/node/disk/read-fully.ts'
 import type { ObjectInfo, ObjectFiles, ObjectStore } from '#io/storage/object-store.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
@@ -12,15 +14,11 @@ import { makeDirectory } from '#io/node/disk/make-directory.ts'
 const OPEN_FILE_TTL_MS = 2_000
 /** Chunk files that one thread keeps open. */
 const OPEN_FILES_MAX = 256
-/**
- * Objects up to this size are written even if the disk is nearly full, because a prune must write its lock.
- */
-const SMALL_BYTES_MAX = 4_096
 
 /**
  * Opens the directory `root` as object storage. Writes are atomic and flushed to disk. The methods throw
  * Fault snapshot/storage.
- * @param freeBytesMin disk space that writes must leave free, for a store on the same disk
+ * @param freeBytesMin disk space that writes must leave free
  */
 export function openDirectoryStorage(root: string, freeBytesMin = 0): ObjectStore {
   const failed = (cause: unknown): never => {
@@ -30,6 +28,7 @@ export function openDirectoryStorage(root: string, freeBytesMin = 0): ObjectStor
     (cause as NodeJS.ErrnoException).code === 'ENOENT' ? undefined : failed(cause)
   return {
     address: root,
+    space: createSpaceClaim(root, freeBytesMin),
     async list(folder) {
       const listed: ObjectInfo[] = []
       for (const file of (await readdir(join(root, folder)).catch(absent)) ?? []) {
@@ -51,9 +50,7 @@ async function readWhole(path: string): Promise<Uint8Array> {
 
 async function replace(path: string, bytes: Uint8Array, freeBytesMin: number): Promise<void> {
   const made = makeDirectory(dirname(path))
-  const { bavail, bsize } = await statfs(dirname(path))
-  if (bytes.length > SMALL_BYTES_MAX && bavail * bsize < freeBytesMin + bytes.length)
-    throw new Error(`disk has only ${Math.floor((bavail * bsize) / 2 ** 20)} MiB free: free up space`)
+  if (bytes.length > SMALL_FILE_BYTES_MAX) requireFreeSpace(dirname(path), freeBytesMin, bytes.length)
   const unfinished = `${path}.${randomUUID()}`
   try {
     await writeFile(unfinished, bytes, { flush: true })

@@ -6,12 +6,15 @@
  * Every row was proven against a header of the chain and never changes. One row serves all blocks, because a
  * key that no block has changed has the same value in each of them. Any other key has a row in the main
  * store, or is hidden there by a marker of cleared storage.
+ *
+ * Callers decide what is fetched, so the store has a size limit. It evicts in key order, which is random eviction
+ * because keys are hashes, frees whole pages, and needs no write for a read.
  */
 import type { Address, BlockHash, Hash32 } from '#chain/block/block-ref.ts'
 import { ACCOUNT_BYTES } from '#chain/state-view.ts'
 import { assert } from '#lib/assert.ts'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
-import { type KeyValue, reading, type ReadTx, type WriteTx } from '#io/storage/key-value.ts'
+import { type KeyValue, reading, type ReadTx, type Table, type WriteTx } from '#io/storage/key-value.ts'
 import { getParts, insertParts } from '#store/parts.ts'
 import { encodeAccount, encodeSlot } from '#store/rows/rows.ts'
 import { emptyTables } from './empty-tables.ts'
@@ -22,6 +25,9 @@ import { transientAccountKey, transientSlotKey } from './hashed-keys.ts'
 const FORMAT = 1
 const NAME_KEY = utf8('name')
 const ABSENT = new Uint8Array(0)
+const CACHED_TABLES = ['accounts', 'storage', 'code'] as const
+/** Rows evicted in one transaction. */
+const EVICTED_ROWS = 256
 
 export interface BaseStore extends ReadonlyBaseStore {
   /**
@@ -56,9 +62,13 @@ export type FetchedValue =
   | { readonly kind: 'slot'; readonly address: Address; readonly slot: Hash32; readonly value: Uint8Array }
   | { readonly kind: 'code'; readonly hash: Hash32; readonly code: Uint8Array }
 
-/** Opens the base store in `kv` for reading and writing. */
-export function openBaseStore(kv: KeyValue): BaseStore {
+/** Opens the base store in `kv` for reading and writing. Its rows take at most `bytesMax` after each insertion. */
+export function openBaseStore(kv: KeyValue, bytesMax = Number.POSITIVE_INFINITY): BaseStore {
   let named: string | undefined
+  const cursors = new Map<Table, Uint8Array | undefined>()
+  const bytes = (): number => CACHED_TABLES.reduce((sum, table) => sum + kv.bytes(table), 0)
+  // Evicting a large excess row by row would block the thread.
+  if (bytes() > bytesMax) emptyTables(kv)
   return {
     ...openReadonlyBaseStore(kv),
     insert(first, found) {
@@ -71,6 +81,11 @@ export function openBaseStore(kv: KeyValue): BaseStore {
       kv.write((tx) => {
         for (const one of found) insertValue(tx, one)
       })
+      while (bytes() > bytesMax) {
+        const table = CACHED_TABLES.reduce((a, b) => (kv.bytes(a) >= kv.bytes(b) ? a : b))
+        const next = kv.write((tx) => evict(tx, table, cursors.get(table)), 'reserve')
+        cursors.set(table, next)
+      }
     },
   }
 }
@@ -83,6 +98,20 @@ export function openReadonlyBaseStore(kv: Pick<KeyValue, 'read'>): ReadonlyBaseS
       return nameIn(tx) === nameOf(first) ? bind(tx) : bindEmpty(tx)
     },
   }
+}
+
+/** Removes some rows from the key `from` on. Returns the next key, or undefined at the end of the table. */
+function evict(tx: WriteTx, table: Table, from: Uint8Array = new Uint8Array(1)): Uint8Array | undefined {
+  const keys: Uint8Array[] = []
+  // The parts of one bytecode share its hash as their prefix, and must go together.
+  const isSameCode = (key: Uint8Array): boolean =>
+    table === 'code' && key.subarray(0, HASH_BYTES).every((byte, i) => byte === keys.at(-1)?.[i])
+  let row = tx.seek(table, from)
+  for (; row && (keys.length < EVICTED_ROWS || isSameCode(row.key)); row = tx.next(table))
+    keys.push(row.key.slice())
+  const next = row?.key.slice()
+  for (const key of keys) tx.remove(table, key)
+  return next
 }
 
 function nameOf(first: BlockHash): string {

@@ -24,5 +24,5 @@ function emptyMeta(kv: KeyValue, keep: Uint8Array): void {
     const keys: Uint8Array[] = []
     for (let row = tx.seek('meta', new Uint8Array(1)); row; row = tx.next('meta')) keys.push(row.key.slice())
     for (const key of keys) if (!equalBytes(key, keep)) tx.remove('meta', key)
-  })
+  }, 'reserve')
 }

@@ -37,10 +37,10 @@ const packKey = new Uint8Array(4)
 /** Drops all rows and writes the initial sync marker for a store whose start block is `since`. */
 export function resetSyncedState(kv: KeyValue, since: BlockRef, copyNumber = 0): StateSyncMarker {
   // Remove the marker first. Otherwise the emptied tables would report every key as absent.
-  kv.write((tx) => tx.remove('meta', SYNC_MARKER_KEY))
+  kv.write((tx) => tx.remove('meta', SYNC_MARKER_KEY), 'reserve')
   emptyTables(kv)
   const marker = { since, readAt: since, next: FIRST_KEY, packs: 0, secondsLeft: 0, joinFrom: 0, copyNumber }
-  kv.write((tx) => putSyncMarker(tx, marker))
+  kv.write((tx) => putSyncMarker(tx, marker), 'reserve')
   return marker
 }
 

@@ -12,7 +12,7 @@ import { lockDirectory } from '#io/node/disk/directory-lock.ts'
 import { checkDirtyMarker, markClean, markDirty, syncIfDirty } from './dirty-marker.ts'
 import { checkDataFile, dataFile, PAGE_BYTES } from './data-file.ts'
 import { Buffers, Instructions, type NativeTable } from './native.ts'
-import { diskLow, openReserve, type Reserve } from './reserve.ts'
+import { createFloorCheck, diskLow, openReserve, type Reserve } from './reserve.ts'
 import { Transaction, type Tables } from './transaction.ts'
 import { lmdb } from './load.ts'
 import { storeLimits } from './limits.ts'
@@ -32,6 +32,8 @@ export interface LmdbOptions {
    * Omit it only to scan a whole file. All threads of a process share the setting of the first that opens the file.
    */
   readonly access?: 'random'
+  /** Disk space that a writer must leave free (io/storage/disk-floor.ts). */
+  readonly floorBytes?: number
   /** Overrides the size of the memory map, which follows from the size of the disk. */
   readonly mapBytes?: number
   /** Called if `close` could not sync the store in time. */
@@ -139,8 +141,20 @@ function openTables(options: LmdbOptions, unlock: () => void): LmdbKeyValue {
   root.readerCheck()
   const reserve = isWriter && !durable ? openReserve(dataFile(path)) : undefined
   const usedBytesMax = (1 - MAP_MARGIN_SHARE) * mapSize
-  const { onUnsynced } = options
-  return keyValue({ root, tables, path, isWriter, durable, reserve, usedBytesMax, unlock, onUnsynced })
+  const { onUnsynced, floorBytes = 0 } = options
+  const checkFloor = createFloorCheck(path, floorBytes)
+  return keyValue({
+    root,
+    tables,
+    path,
+    isWriter,
+    durable,
+    reserve,
+    checkFloor,
+    usedBytesMax,
+    unlock,
+    onUnsynced,
+  })
 }
 
 function openTable(root: RootDatabase, name: Table, path: string): NativeTable {
@@ -166,6 +180,7 @@ interface Opened {
   readonly isWriter: boolean
   readonly durable: boolean
   readonly reserve: Reserve | undefined
+  readonly checkFloor: ReturnType<typeof createFloorCheck>
   readonly usedBytesMax: number
   readonly unlock: () => void
   readonly onUnsynced: LmdbOptions['onUnsynced']
@@ -178,6 +193,7 @@ function keyValue({
   isWriter,
   durable,
   reserve,
+  checkFloor,
   usedBytesMax,
   unlock,
   onUnsynced,
@@ -200,10 +216,11 @@ function keyValue({
   }
   return {
     read: () => bindReader(root, tables, buffers),
-    write(change) {
+    write(change, space) {
       const { lastPageNumber, lastTxnId } = environment.info()
       const usedBytes = (lastPageNumber + 1) * PAGE_BYTES
       if (usedBytes > usedBytesMax) throw mapFull(path)
+      checkFloor(usedBytes, space)
       reserve?.ensure(usedBytes)
       return commit(lastTxnId, change)
     },

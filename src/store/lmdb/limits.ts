@@ -8,6 +8,12 @@ export const storeLimits = {
     what: 'free disk space reserved for a non-durable store',
     over: 'writes stop (`store/disk-low`) until space is freed; stored data is still served',
   },
+  pruningReserveBytes: {
+    value: 128 << 20, // several steps of compaction, after which LMDB reuses the pages that they have freed
+    unit: 'bytes',
+    what: 'growth of a store through pruning and compaction while its disk is below the floor',
+    over: 'they pause too, until space is freed',
+  },
   mapBytesMax: {
     // A file on ext4 must be smaller than 16 TiB, and a replica maps up to three stores into 128 TiB.
     value: 15 * 2 ** 40,

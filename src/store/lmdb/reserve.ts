@@ -6,9 +6,11 @@
  * disk is an ordinary ENOSPC. A transaction that may outgrow the reserve checks the free space as it grows,
  * and aborts if the disk is nearly full.
  */
-import { closeSync, openSync, statfsSync, writeSync } from 'node:fs'
+import { closeSync, openSync, writeSync } from 'node:fs'
 import { constants } from 'node:os'
 import { Fault } from '#lib/fault.ts'
+import { findShortage, freeDiskBytes } from '#io/node/disk/free-space.ts'
+import type { WriteSpace } from '#io/storage/key-value.ts'
 import { PAGE_BYTES } from './data-file.ts'
 import { storeLimits } from './limits.ts'
 
@@ -47,7 +49,7 @@ export interface Reserve {
  *
  * @param freeBytes returns the disk space that is available to unprivileged users
  */
-export function openReserve(path: string, freeBytes = () => freeBytesOf(path)): Reserve {
+export function openReserve(path: string, freeBytes = () => freeDiskBytes(path)): Reserve {
   const file = openSync(path, 'r+')
   const zeros = new Uint8Array(STEP_BYTES)
   let reservedBytes = 0
@@ -76,9 +78,21 @@ export function openReserve(path: string, freeBytes = () => freeBytesOf(path)): 
   }
 }
 
-function freeBytesOf(path: string): number {
-  const { bavail, bsize } = statfsSync(path)
-  return bavail * bsize
+/**
+ * Creates the check that precedes each transaction. Below the floor it admits only those from the reserve, until they
+ * have grown the store by its size: LMDB copies each page that it changes, so even a deletion needs space.
+ *
+ * The check throws Fault store/disk-low.
+ */
+export function createFloorCheck(path: string, floorBytes: number) {
+  let usedAtFloorBytes: number | undefined
+  return (usedBytes: number, space?: WriteSpace): void => {
+    const shortage = findShortage(path, floorBytes)
+    if (shortage === undefined) return void (usedAtFloorBytes = undefined)
+    usedAtFloorBytes ??= usedBytes
+    if (space !== 'reserve' || usedBytes - usedAtFloorBytes > storeLimits.pruningReserveBytes.value)
+      throw new Fault('store/disk-low', shortage, { path })
+  }
 }
 
 /** Node reports error codes as names, and LMDB as numbers. */
@@ -96,7 +110,7 @@ const NO_SPACE_CODES: readonly unknown[] = [
  */
 export function diskLow(path: string, cause: unknown): unknown {
   const { code } = cause as NodeJS.ErrnoException
-  const isShort = (code as unknown) === constants.errno.EIO && freeBytesOf(path) < RESERVE_BYTES
+  const isShort = (code as unknown) === constants.errno.EIO && freeDiskBytes(path) < RESERVE_BYTES
   return isShort || NO_SPACE_CODES.includes(code) ? noSpace(path, cause) : cause
 }
 

@@ -17,7 +17,7 @@ import { makeDirectory } from '#io/node/disk/make-directory.ts'
  *
  * @throws Fault store/*
  */
-export function openScratch(path: string, scope: Pick<Scope, 'defer'>): KeyValue {
+export function openScratch(path: string, scope: Pick<Scope, 'defer'>, floorBytes = 0): KeyValue {
   const lock = `${path}.lock`
   const remove = (): void => rmSync(path, { recursive: true, force: true })
   try {
@@ -27,7 +27,7 @@ export function openScratch(path: string, scope: Pick<Scope, 'defer'>): KeyValue
   }
   scope.defer(lockDirectory(lock, { code: 'store/locked', what: 'scratch store' }))
   remove()
-  const scratch = openLmdb({ path: join(path, 'store'), mode: 'writer', durable: false })
+  const scratch = openLmdb({ path: join(path, 'store'), mode: 'writer', durable: false, floorBytes })
   scope.defer(() => scratch.close().finally(remove))
   return scratch
 }

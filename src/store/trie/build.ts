@@ -162,7 +162,7 @@ export class TrieBuilder {
     if (this.#stored().kind === 'none') return
     this.restart() // so that a kill leaves no usable trie with missing rows
     this.#clear(newBuild())
-    this.#kv.write(removeTrie)
+    this.#kv.write(removeTrie, 'reserve')
   }
 
   finishImport(): void {

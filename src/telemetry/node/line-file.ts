@@ -5,6 +5,7 @@
 import { appendFile, rename, stat } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault, messageOf } from '#lib/fault.ts'
+import { requireFreeSpace } from '#io/node/disk/free-space.ts'
 
 const BATCH_MS = 50
 const OWNER_ONLY = { mode: 0o600 }
@@ -12,6 +13,8 @@ const OWNER_ONLY = { mode: 0o600 }
 export interface LineFileOptions {
   /** A larger file is rotated to PATH.1. */
   readonly bytesMax: number
+  /** Disk space that a regular file must leave free. */
+  readonly floorBytes?: number
   readonly queuedBytesMax: number
   readonly onWritten: () => void
   readonly onLost: (lines: number, cause: unknown) => void
@@ -24,7 +27,7 @@ export interface LineFileOptions {
  */
 export async function openLineFile(
   path: string,
-  { bytesMax, queuedBytesMax, onWritten, onLost }: LineFileOptions,
+  { bytesMax, floorBytes = 0, queuedBytesMax, onWritten, onLost }: LineFileOptions,
 ) {
   await appendFile(path, '', OWNER_ONLY).catch((cause: unknown) => {
     throw new Fault('disk/failed', `${path} cannot be written: ${messageOf(cause)}`, { path }, { cause })
@@ -35,6 +38,7 @@ export async function openLineFile(
   const write = async (lines: readonly string[]): Promise<void> => {
     const before = await stat(path).catch(() => undefined) // another program may have moved it
     if (before?.isFile() && before.size >= bytesMax) await rename(path, `${path}.1`)
+    if (before?.isFile() !== false) requireFreeSpace(path, floorBytes)
     await appendFile(path, lines.join(''), OWNER_ONLY)
   }
   const drain = async (): Promise<void> => {

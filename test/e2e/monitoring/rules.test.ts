@@ -23,6 +23,7 @@ const HEALTHY: Readonly<Record<string, string>> = {
   ...gauge('drover_gateway_head_block{instance="g"', '1000+1x200'),
   ...gauge('drover_gateway_condition{code="gateway/head-behind",instance="g"', '0'),
   ...gauge('drover_peers_unreachable{role="replica",instance="g"', '0'),
+  ...gauge('drover_datadir_spare_bytes{instance="r1"', '1000'),
   ...gauge('drover_gateway_routable_replicas{instance="g"', '3'),
   ...gauge('drover_gateway_requests_total{outcome="unavailable",instance="g"', '0'),
   ...each(['m1', 'm2'], (id) => ({
@@ -118,6 +119,7 @@ const CASES: readonly (readonly [what: string, changes: readonly Change[], firin
   ['the masters catch up', [withValues('drover_master_head_block', '0+1')], 'MastersBehind'],
   ['a replica catches up', [withValues('replica/behind",instance="r1"', '1')], 'ReplicaBehind'],
   ['two masters differ', [withValues('feed/disputed', '1')], 'MastersDisagree'],
+  ['a disk is below the floor', [withValues('drover_datadir_spare_bytes', '-1')], 'DiskLow'],
   ['a disk is full', [withValues('store/disk-low",instance="r1"', '1')], 'StoreDiskLow'],
   [
     'one machine is unaware of the recent snapshots',

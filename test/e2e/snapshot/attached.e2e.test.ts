@@ -131,8 +131,11 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
     ]
     corruptLastByte(baseChunk('snapshots'))
     assert.match((await DroverProcess.run(...retain)).output, /^drover: .*snapshot\/damaged/m)
+    const belowFloor = [...retain, '--min-free-disk', '900000GiB']
+    assert.match((await DroverProcess.run(...belowFloor)).output, /no room[^]*^drover: .*snapshot\/damaged/m)
     corruptLastByte(baseChunk('snapshots'))
     assert.match(await drover(...retain), /^trimmed ([1-9]\d*) records: the feed now starts at \1,/m)
+    assert.match(await drover(...belowFloor), /^trimmed \d+ records/m)
   })
   await t.test('a new master and a new replica start on the trimmed feed', async () => {
     await pool.master.process.kill('SIGKILL')

@@ -40,7 +40,10 @@ function folderFor(t: TestContext) {
     return started.at(-1) as DroverProcess
   }
   const open = (location: string) =>
-    openRepository({ ...NO_SECURITY, snapshots: [location], s3Endpoint: undefined }, t.signal)
+    openRepository(
+      { ...NO_SECURITY, snapshots: [location], s3Endpoint: undefined, freeDiskBytesMin: 0 },
+      t.signal,
+    )
   /** Starts a feed host with the records of this feed. */
   const host = async ({ log, chain }: Feed) => {
     const address = `unix:${path('feed.link')}`

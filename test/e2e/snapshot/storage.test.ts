@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
 import { openRepository, type LocationSettings } from '#cli/snapshot/support/locations.ts'
+import { fetchChunks } from '#snapshot/restore/fetch.ts'
 import { openDirectoryStorage } from '#snapshot/storage/directory.ts'
 import { NO_SECURITY } from '#test/support/cluster.ts'
 import { needs } from '#test/support/prerequisites.ts'
@@ -23,7 +24,7 @@ async function assertStoresObjects(
   more: Partial<LocationSettings> = {},
 ): Promise<void> {
   const repository = await openRepository(
-    { ...NO_SECURITY, snapshots: [location], s3Endpoint: undefined, ...more },
+    { ...NO_SECURITY, snapshots: [location], s3Endpoint: undefined, freeDiskBytesMin: 0, ...more },
     t.signal,
   )
   const { first } = repository
@@ -45,10 +46,22 @@ test('a directory on a full disk rejects a chunk, but still accepts the lock of 
   const folder = openDirectoryStorage(folderFor(t), Number.MAX_SAFE_INTEGER)
   await assert.rejects(folder.put('chunks/a', new Uint8Array(1 << 20)), {
     code: 'snapshot/storage',
-    message: /free up space/,
+    message: /free some space/,
   })
   await folder.put('locks/a', Uint8Array.of(1))
   assert.deepEqual(await folder.list('chunks'), [])
+})
+
+test('the download of a snapshot that cannot fit does not start', async (t) => {
+  const settings = { ...NO_SECURITY, s3Endpoint: undefined, freeDiskBytesMin: 0 }
+  const open = () => openRepository({ ...settings, snapshots: [folderFor(t)] }, t.signal)
+  const [repository, base] = [await open(), await open()]
+  const joinPoint = await repository.put(Uint8Array.of(1))
+  const manifest = { joinPoint, layers: [[{ hash: 'large', bytes: 1e15 }]], blocks: [], hot: [] }
+  await assert.rejects(fetchChunks(manifest as never, { repository, base, async step() {} }), {
+    code: 'store/disk-low',
+  })
+  assert.deepEqual(await base.first.list('chunks'), [])
 })
 
 test('a peer is read-only', async (t) => {

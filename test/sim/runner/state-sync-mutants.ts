@@ -38,7 +38,7 @@ export const stateSyncMutants: readonly TestedMutant[] = [
   {
     name: 'state-sync: the synced state is cleared before its marker is removed',
     file: 'src/store/base-state/synced-state.ts',
-    find: "  kv.write((tx) => tx.remove('meta', SYNC_MARKER_KEY))\n",
+    find: "  kv.write((tx) => tx.remove('meta', SYNC_MARKER_KEY), 'reserve')\n",
     replace: '',
     test: ['src/store/base-state/synced-state.test.ts', 'never lets a stored key appear absent'],
   },

@@ -9,6 +9,7 @@ import { type GenesisSettings, genesisSource } from '#cli/shared/genesis-file.ts
 import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
 import { PrefetchPool } from '#cli/shared/prefetch-pool.ts'
 import type { Logger } from '#io/logger.ts'
+import { floorOf, type FloorOptions } from '#io/storage/disk-floor.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
@@ -30,6 +31,7 @@ import { runThread } from '#cli/shared/worker-entry.ts'
 export interface ExecutorThreadData {
   readonly options: Pick<MasterOptions, 'id' | 'dataPath' | 'trie'> &
     Partial<RepositoryOptions> &
+    FloorOptions &
     GenesisSettings &
     LogSettings
   readonly follower: MessagePort
@@ -62,7 +64,14 @@ await runThread('executor', async ({ scope }) => {
     createStatelessExecutor(mailbox, { ...deps, openStore: localStoreOpener(deps.log, scope) })
     return
   }
-  const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'writer', durable, access: 'random' })
+  const path = join(options.dataPath, 'store')
+  const kv = openLmdb({
+    path,
+    mode: 'writer',
+    durable,
+    access: 'random',
+    floorBytes: floorOf('blocks', options),
+  })
   scope.defer(() => kv.close())
   const maintenance = setInterval(() => kv.maintain(), MAINTAIN_EVERY_MS)
   scope.defer(() => clearInterval(maintenance))

@@ -1,5 +1,4 @@
 /** Entry file of a replica's applier thread. It applies the feed, and is the only writer of the store. */
-import { statfsSync } from 'node:fs'
 import { join } from 'node:path'
 import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
@@ -13,6 +12,8 @@ import { subscribeToPeers } from '#cli/gossip/discovered-peers.ts'
 import { resolveSecret } from '#cli/shared/secret.ts'
 import { transportFor } from '#cli/shared/tls.ts'
 import { createClock } from '#io/node/clock/clock.ts'
+import { freeDiskBytes } from '#io/node/disk/free-space.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import type { LmdbKeyValue } from '#store/lmdb/key-value.ts'
 import { openRefillable } from '#store/lmdb/open-refillable.ts'
@@ -158,10 +159,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
         sharedStatus: progress,
         onApplier: (next) => (applier = next),
         restore,
-        isDiskLow() {
-          const { bavail, bsize } = statfsSync(options.dataPath)
-          return bavail * bsize < options.freeDiskBytesMin
-        },
+        isDiskLow: () => freeDiskBytes(options.dataPath) < floorOf('stateHistory', options),
         hasNoStateSource:
           options.masters.length === 0 && stateSyncPort === undefined && restore === undefined,
         compress,
@@ -207,13 +205,22 @@ function openWriter(path: string, log: Logger): LmdbKeyValue {
       'timed out flushing the store to disk: start and stop the replica again before rebooting, or the store will be rebuilt',
       { path },
     )
-  return openRefillable({ path, mode: 'writer', durable: false, access: 'random', onUnsynced }, () =>
-    log.warn(
-      'unclean shutdown: the machine crashed while the store was being written; rebuilding it from the feed',
-      {
-        code: 'store/unclean',
-        path,
-      },
-    ),
+  return openRefillable(
+    {
+      path,
+      mode: 'writer',
+      durable: false,
+      access: 'random',
+      onUnsynced,
+      floorBytes: floorOf('blocks', options),
+    },
+    () =>
+      log.warn(
+        'unclean shutdown: the machine crashed while the store was being written; rebuilding it from the feed',
+        {
+          code: 'store/unclean',
+          path,
+        },
+      ),
   )
 }

@@ -11,16 +11,13 @@ import { resolveSecret } from '#cli/shared/secret.ts'
 import { openChunkReader } from '#cli/snapshot/support/locations.ts'
 import { startChunkService } from '#cli/snapshot/support/replica.ts'
 import { acceptRpcThreads } from '#cli/replica/rpc-ports.ts'
-import {
-  openSyncedState,
-  requireFreeSpace,
-  syncedStatePath,
-  verifiedDump,
-} from '#cli/replica/synced-state.ts'
+import { openSyncedState, syncedStatePath, verifiedDump } from '#cli/replica/synced-state.ts'
 import { downloadsState } from '#cli/replica/writer-threads.ts'
 import { transportFor } from '#cli/shared/tls.ts'
 import { KeccakStream } from '#wasm/keccak-stream.ts'
 import { createClock } from '#io/node/clock/clock.ts'
+import { createSpaceClaim } from '#io/node/disk/free-space.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { createRandom } from '#io/node/random/random.ts'
@@ -49,7 +46,7 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
   let store: Store | undefined
   const deps = {
     dump: verifiedDump(options),
-    requireFreeSpace: () => requireFreeSpace(syncedStatePath(options), options),
+    space: createSpaceClaim(syncedStatePath(options), floorOf('stateCopy', options)),
     sharedStatus: createSharedStatus(sharedStatus),
     clock: createClock(),
     random: createRandom(),

@@ -3,13 +3,15 @@
  * writer of the store.
  */
 import { join } from 'node:path'
-import { openSyncedStateReader, requireFreeSpace } from '#cli/replica/synced-state.ts'
+import { openSyncedStateReader } from '#cli/replica/synced-state.ts'
 import { resolveSecret } from '#cli/shared/secret.ts'
 import { transportFor } from '#cli/shared/tls.ts'
 import { type LocationSettings, openChunkReader, usesSnapshots } from '#cli/snapshot/support/locations.ts'
 import { importSnapshotTrie } from '#cli/snapshot/support/replica.ts'
 import { KeccakStream } from '#wasm/keccak-stream.ts'
 import type { Scope } from '#lib/scope.ts'
+import { createSpaceClaim } from '#io/node/disk/free-space.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
@@ -49,7 +51,7 @@ export async function openBaseSources(
 /** Builds the trie in the background once the store is open. Without `--trie`, it only reports earlier findings. */
 export function startTrieBuilder(
   options: Settings,
-  deps: Omit<TrieBuilderDeps, 'sources' | 'requireFreeSpace' | 'importTrie'> & {
+  deps: Omit<TrieBuilderDeps, 'sources' | 'space' | 'importTrie'> & {
     readonly store: Store
     readonly sharedStatus: SharedStatus
     readonly found: (() => DiscoveredPeers) | undefined
@@ -80,7 +82,7 @@ export function startTrieBuilder(
         ...deps,
         sources,
         importTrie: (pace, until) => importSnapshotTrie(options, { ...deps, pace }, until),
-        requireFreeSpace: () => requireFreeSpace(options.dataPath, options),
+        space: createSpaceClaim(options.dataPath, floorOf('trieBuild', options)),
       },
       signal,
     )

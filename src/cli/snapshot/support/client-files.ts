@@ -9,6 +9,9 @@ import { existsSync, lstatSync, readdirSync, readFileSync } from 'node:fs'
 import { constants, open, rename, rm } from 'node:fs/promises'
 import { basename, dirname, join, relative, sep } from 'node:path'
 import { utf8 } from '#lib/bytes.ts'
+import { createSpaceClaim, requireFreeSpace } from '#io/node/disk/free-space.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
+import { directoryBytes } from '#io/node/process/usage.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
 import { readFully } from '#io/node/disk/read-fully.ts'
@@ -33,6 +36,8 @@ const PRIVATE = /jwt|secret|nodekey|keystore|passw|(^|\/)\.|(^|[/.])(key|pem|tom
 const [UNFINISHED, UNSTARTED] = ['.drover-is-restoring', '.drover-has-restored']
 
 interface Deps {
+  /** Disk space that a restore must leave free. */
+  readonly floorBytes?: number
   readonly repository: Repository
   readonly step: ProgressCallback
 }
@@ -101,10 +106,12 @@ export function restoreClient(
   })
 }
 
-async function restoreBackup(dir: string, backup: ClientBackup, { repository, step }: Deps): Promise<void> {
+async function restoreBackup(dir: string, backup: ClientBackup, deps: Deps): Promise<void> {
+  const { repository, step, floorBytes = 0 } = deps
   const paths = new Set(backup.files.map(({ path }) => path))
   await prepareRestore(dir, paths)
   const totalBytes = bytesOf(blobsOfClient(backup))
+  createSpaceClaim(dir, floorBytes).check(totalBytes - (await directoryBytes(dir)))
   let doneBytes = 0
   await inParallel(backup.files, async ({ path, mode, blobs }) => {
     makeDirectory(dirname(join(dir, path)))
@@ -121,6 +128,7 @@ async function restoreBackup(dir: string, backup: ClientBackup, { repository, st
     }
     await file.truncate(bytesOf(blobs.slice(0, kept)))
     for (const [i, blob] of blobs.entries()) {
+      requireFreeSpace(dir, floorBytes)
       if (i >= kept) await file.writeFile(await repository.get(blob))
       await step("restoring the client's data directory", (doneBytes += blob.bytes) / totalBytes)
     }
@@ -145,7 +153,7 @@ async function prepareRestore(dir: string, paths: ReadonlySet<string>): Promise<
     )
   rejectIfLocked(dir)
   for (const path of existing) if (!paths.has(path)) await rm(join(dir, path))
-  await createDisk(dir).replace(UNFINISHED, utf8([...paths].join('\0')))
+  await createDisk(dir, floorOf('metadata')).replace(UNFINISHED, utf8([...paths].join('\0')))
 }
 
 export const isPrivate = (path: string): boolean => PRIVATE.test(path)

@@ -11,6 +11,7 @@ import { resolveSecret, type SecretSettings } from '#cli/shared/secret.ts'
 import { type TlsSettings, transportFor } from '#cli/shared/tls.ts'
 import { openExchange } from '#net/exchange.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
+import { type DiskWriter, floorOf, type FloorOptions } from '#io/storage/disk-floor.ts'
 import { checksum } from '#io/node/checksum/crc32c.ts'
 import { sha256 } from '#io/node/checksum/sha256.ts'
 import { createClock } from '#io/node/clock/clock.ts'
@@ -31,10 +32,9 @@ import { makeDirectory } from '#io/node/disk/make-directory.ts'
 const OWNER_MARKER = 'owned-by-replica'
 const MISSING_CHUNKS_CHANNEL = 'missing chunks'
 const REPORT_INTERVAL_MS = 1_000
-/** Free space to leave, because a snapshot directory may share its disk with a store. */
-export const FREE_BYTES_MIN = 64 << 20
 
 export type LocationSettings = RepositoryOptions &
+  Partial<FloorOptions> &
   SecretSettings &
   TlsSettings & {
     /** Lets a long job outlast an outage of S3, if it has no other location to fall back on. */
@@ -85,7 +85,7 @@ export async function openLocation(
   signal: AbortSignal,
 ): Promise<ObjectStore> {
   const kind = locationKind(location)
-  if (kind === 'folder') return openDirectoryStorage(location, FREE_BYTES_MIN)
+  if (kind === 'folder') return openDirectoryStorage(location, floorOf('snapshot', settings))
   if (kind === 'peer') return openPeer(location, settings, signal)
   const { retry, snapshots, s3Endpoint } = settings
   const bucket = (await import('#snapshot/storage/s3.ts')).openS3(location, s3Endpoint, signal)
@@ -135,8 +135,12 @@ export const localChunksPath = ({ dataPath }: Owner): string => join(dataPath, '
 export const usesSnapshots = (owner: Owner): boolean => existsSync(localChunksPath(owner))
 
 /** Opens the replica's local chunk directory as a repository. */
-export function openLocalChunks(owner: Owner, freeBytesMin = 0): Repository {
-  return new Repository([openDirectoryStorage(localChunksPath(owner), freeBytesMin)], { sha256, checksum })
+export function openLocalChunks(
+  owner: Owner & Partial<FloorOptions>,
+  writer: DiskWriter = 'snapshot',
+): Repository {
+  const storage = openDirectoryStorage(localChunksPath(owner), floorOf(writer, owner))
+  return new Repository([storage], { sha256, checksum })
 }
 
 /**

@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import type { clientOptions } from '#cli/master/options.ts'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { Fault } from '#lib/fault.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
@@ -69,7 +70,11 @@ export async function restoreExecutionClient(options: Settings, { log, scope }: 
   await restoreClient(
     clientPath,
     { find, start },
-    { repository, step: createProgressCallback(scope.signal, { log }) },
+    {
+      repository,
+      step: createProgressCallback(scope.signal, { log }),
+      floorBytes: floorOf('snapshot', options),
+    },
   )
 }
 
@@ -87,12 +92,14 @@ export async function restoreMaster(
   await using feedScope = openScope('feed')
   const feed = await openFeed()
   feedScope.defer(() => feed.close())
-  const [disk, repository] = [createDisk(options.dataPath), await openRepository(options, scope.signal)]
+  const disk = createDisk(options.dataPath, floorOf('metadata'))
+  const repository = await openRepository(options, scope.signal)
   const saved = await disk.readAll(CHECKPOINT_FILE).then((bytes) => bytes && decodeCheckpoint(bytes))
   const restore = async (snapshot: Manifest): Promise<void> => {
     const checkpoint = await repository.get(snapshot.checkpoint as Blob)
     if (options.genesisPath !== undefined && snapshot.hasPlainKeys) {
-      const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'writer', durable: true })
+      const path = join(options.dataPath, 'store')
+      const kv = openLmdb({ path, mode: 'writer', durable: true, floorBytes: floorOf('snapshot', options) })
       await using storeScope = openScope('restore')
       storeScope.defer(() => kv.close())
       const blocks = snapshot.blocks.filter(

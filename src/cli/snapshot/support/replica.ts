@@ -3,6 +3,8 @@
  * snapshots. The state sync thread downloads the chunks and serves them to peers.
  */
 import { createZstd } from '#io/node/compress/zstd.ts'
+import { freeDiskBytes } from '#io/node/disk/free-space.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
 import { openDirectoryFiles } from '#snapshot/storage/directory.ts'
 import { anySignal } from '#lib/abort.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
@@ -59,7 +61,8 @@ export function startSnapshotSync(
   const { store, sharedStatus, clock, log } = deps
   const held = watchHolds(options.dataPath, deps, scope)
   if (!usesSnapshots(options)) return undefined
-  const all = { ...deps, held, base: openLocalChunks(options), compress: createZstd() }
+  const hasFreeSpace = (): boolean => freeDiskBytes(options.dataPath) > floorOf('backfill', options)
+  const all = { ...deps, held, hasFreeSpace, base: openLocalChunks(options), compress: createZstd() }
   const reads = { chunks: openChunkReader(options, scope), wanted: createMissingChunkReporter(scope) }
   scope.spawn('rebase onto snapshots', async (signal) => {
     while (!sharedStatus.isReady()) await clock.sleep(POLL_INTERVAL_MS, signal)
@@ -81,9 +84,20 @@ export function startSnapshotSync(
       feed: identity.feed,
       position: inSnapshot(store, ({ position }) => position),
     }
-    const step = createProgressCallback(scope.signal, { log })
-    const restore = (snapshot: Manifest) =>
-      restoreStore(snapshot, { ...options, holds: options.serve as Part }, { ...all, repository, step })
+    const report = createProgressCallback(scope.signal, { log })
+    const step: typeof report = (...progress) => {
+      all.base.first.space?.check(0)
+      return report(...progress)
+    }
+    const restore = (snapshot: Manifest) => {
+      // A base layer needs only its manifest to start. The replica fetches state on demand until the chunks fit.
+      const base = snapshot.hasPlainKeys ? all.base : openLocalChunks(options, 'blocks')
+      return restoreStore(
+        snapshot,
+        { ...options, holds: options.serve as Part },
+        { ...all, base, repository, step },
+      )
+    }
     const isOptional = defaultsToGossip(options, deps.found)
     await restoreIfNeeded({ cursor, restore, isOptional, needs: 'state' }, { feed, repository, log }).finally(
       () => done.abort(),
@@ -118,10 +132,7 @@ export function startChunkService(
   deps: Deps & Pick<ChunkFetcherDeps, 'onStalled'> & { readonly openStore: () => Store },
   scope: Scope,
 ): StateHandlers {
-  const [base, files] = [
-    openLocalChunks(options, options.freeDiskBytesMin),
-    openDirectoryFiles(localChunksPath(options), 'briefly'),
-  ]
+  const [base, files] = [openLocalChunks(options), openDirectoryFiles(localChunksPath(options), 'briefly')]
   scope.defer(files.close)
   if (usesSnapshots(options))
     scope.spawn('fetch snapshot chunks', async (signal) => {

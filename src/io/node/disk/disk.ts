@@ -2,6 +2,8 @@
 import { type FileHandle, open, readdir, readFile, rename, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Fault, messageOf } from '#lib/fault.ts'
+import { findShortage } from './free-space.ts'
+import { SMALL_FILE_BYTES_MAX } from '#io/storage/disk-floor.ts'
 import type { Disk, DiskFile } from '#io/storage/disk.ts'
 import { readFully } from './read-fully.ts'
 import { makeDirectory } from './make-directory.ts'
@@ -9,9 +11,10 @@ import { makeDirectory } from './make-directory.ts'
 /**
  * Creates a Disk on `dir`, and creates the directory if it is missing.
  *
+ * @param floorBytes disk space that appends must leave free
  * @throws Fault disk/not-writable
  */
-export function createDisk(dir: string): Disk {
+export function createDisk(dir: string, floorBytes = 0): Disk {
   try {
     makeDirectory(dir)
   } catch (error) {
@@ -29,7 +32,9 @@ export function createDisk(dir: string): Disk {
   return {
     list: () => guard(dir, async () => (await readdir(dir)).sort()),
     open: (name) =>
-      guard(join(dir, name), async () => createFile(await openOrCreate(join(dir, name)), join(dir, name))),
+      guard(join(dir, name), async () =>
+        createFile(await openOrCreate(join(dir, name)), join(dir, name), floorBytes),
+      ),
     read: (name, offset, length) =>
       guard(join(dir, name), async () => {
         await using handle = await open(join(dir, name), 'r')
@@ -71,12 +76,16 @@ async function openOrCreate(path: string): Promise<FileHandle> {
   }
 }
 
-function createFile(handle: FileHandle, path: string): DiskFile {
+function createFile(handle: FileHandle, path: string, floorBytes: number): DiskFile {
   return {
     size: () => guard(path, async () => (await handle.stat()).size),
     read: (offset, length) => guard(path, () => readFully(handle, offset, length)),
     write: (offset, parts) =>
       guard(path, async () => {
+        const bytes = parts.reduce((sum, { length }) => sum + length, 0)
+        const hasFloor = floorBytes > 0 && offset + bytes > SMALL_FILE_BYTES_MAX
+        const shortage = hasFloor ? findShortage(path, floorBytes) : undefined
+        if (shortage !== undefined) throw new Fault('disk/full', shortage, { path })
         // Continue after a short write, so that a full disk surfaces as an error.
         let rest = parts.map((part) => part).filter(({ length }) => length > 0)
         for (let at = offset; rest.length > 0; ) {
@@ -113,6 +122,7 @@ function codeOf(error: unknown): string | undefined {
 }
 
 function toDiskFault(error: unknown, path: string): Fault {
+  if (error instanceof Fault) return error
   const code = codeOf(error)
   if (code === 'ENOSPC' || code === 'EDQUOT')
     return new Fault(

@@ -5,9 +5,10 @@
  * thread leaves only a file behind, which is deleted when it expires.
  */
 import { randomUUID } from 'node:crypto'
-import { appendFileSync, readdirSync, rmSync, statfsSync, statSync } from 'node:fs'
+import { appendFileSync, readdirSync, rmSync, statSync } from 'node:fs'
 import { extname, join } from 'node:path'
 import type { ByteStream } from '#lib/byte-stream.ts'
+import { freeDiskBytes } from './free-space.ts'
 import { release } from '#lib/bytes.ts'
 import type { Spools } from '#io/storage/spools.ts'
 import { openReadable } from './readable-file.ts'
@@ -20,7 +21,7 @@ export interface SpoolLimits {
   readonly bytesMax: number
   /** The limit for the spools of one caller. */
   readonly clientBytesMax: number
-  /** Disk space to keep free, because the store uses the same disk. */
+  /** Disk space that spools must leave free. */
   readonly freeBytesMin: number
   readonly ageMaxMs: number
 }
@@ -53,8 +54,7 @@ export function createSpools(
     },
     append(name, bytes) {
       if (bytes.length > sweep(name)) return false
-      const { bavail, bsize } = statfsSync(dir)
-      if (bavail * bsize - bytes.length < freeBytesMin) return false
+      if (freeDiskBytes(dir) - bytes.length < freeBytesMin) return false
       appendFileSync(join(dir, name), bytes)
       return true
     },

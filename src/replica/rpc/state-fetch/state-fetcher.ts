@@ -74,6 +74,7 @@ export function createStateFetcher({
 
   const failed = (error: unknown, address?: Hex): false => {
     if (faultCode(error) === undefined) throw error
+    if (faultCode(error) === 'store/disk-low') return false // callers could fill the log, and the status reports it
     log.warn('cannot verify or store fetched state', { address, reason: messageOf(error) })
     return false
   }

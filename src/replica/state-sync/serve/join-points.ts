@@ -49,7 +49,7 @@ export function createJoinPointUpdater(
       copy.write((tx) => {
         replaceParts(tx, 'side', OFFERED, encodeJoinPoint(point))
         putSyncMarker(tx, { ...mark, joinFrom: point.joined.position })
-      })
+      }, 'reserve')
       candidate = undefined
       dueMs = clock.nowMs() + backoff.nextMs()
     })

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { refOf } from '#chain/block/frame.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import { toHex } from '#lib/bytes.ts'
+import type { SpaceClaim } from '#io/storage/disk-floor.ts'
 import { Fault } from '#lib/fault.ts'
 import { createPrng } from '#lib/prng.ts'
 import { type Fields, silent } from '#io/logger.ts'
@@ -79,8 +80,11 @@ export class World {
     }
   }
 
-  requireFreeSpace(): void {
-    if (!this.hasFreeSpace) throw new Fault('state-sync/disk-low', 'disk is full')
+  readonly space: SpaceClaim = {
+    check: () => {
+      if (!this.hasFreeSpace) throw new Fault('store/disk-low', 'disk is full')
+    },
+    hold() {},
   }
 
   finalized(head = this.chain.length - 1): number {
@@ -178,7 +182,7 @@ export class Replica {
       copy: { ...copy, clear: (table) => (copy.clear(table), this.#world.compareAll()) } satisfies KeyValue,
       log: this.#log,
       onProblem: (problem: SyncProblem | undefined) => (this.problem = problem),
-      requireFreeSpace: () => this.#world.requireFreeSpace(),
+      space: this.#world.space,
     }
     void runStateSyncer({ minMs: BLOCK_MS, maxMs: BLOCK_MS }, deps, signal).catch((error: unknown) => {
       if (!signal.aborted) throw error
@@ -206,7 +210,7 @@ export class Replica {
           name,
           open: (until) => this.#world.clock.sleep(100, until).then(() => open(until)),
         })),
-      requireFreeSpace: () => this.#world.requireFreeSpace(),
+      space: this.#world.space,
       sharedStatus: { setTrieConditions: (codes) => (this.conditions = codes), setTrieSecondsLeft() {} },
       condition: { set() {} },
       clock: this.#world.clock,

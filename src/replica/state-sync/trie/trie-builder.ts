@@ -6,6 +6,8 @@
  * skip the copy until it has been repaired (repair.ts) and the roots match.
  */
 import { Fault } from '#lib/fault.ts'
+import type { SpaceClaim } from '#io/storage/disk-floor.ts'
+import { estimateStore } from '#store/size-estimate.ts'
 import type { LabelledGauge, Meter } from '#io/meter.ts'
 import { type Conditions, createConditions } from '#telemetry/conditions.ts'
 import { isEnd } from '#store/base-state/entries.ts'
@@ -45,8 +47,7 @@ export interface TrieBuilderDeps extends RepairDeps {
   readonly canWrite: () => boolean
   /** Imports the trie of the store's base snapshot, if it has one. It awaits `pace` before each write. */
   readonly importTrie?: ((pace: () => Promise<void>, signal: AbortSignal) => Promise<void>) | undefined
-  /** @throws Fault if the store's disk has too little free space */
-  readonly requireFreeSpace: () => void
+  readonly space: SpaceClaim
   readonly sharedStatus: Pick<SharedStatus, 'setTrieConditions' | 'setTrieSecondsLeft'>
   readonly condition: LabelledGauge<{ code: TrieCondition[] }>
   readonly meter: Meter
@@ -112,7 +113,7 @@ class TrieBuilder {
     if (store.trieStatus().kind === 'none') return POLL_INTERVAL_MS
     this.#followBase()
     const status = store.trieStatus()
-    if (status.kind === 'building') this.#deps.requireFreeSpace()
+    this.#claimSpace(status)
     if (
       !this.#hasTriedImport &&
       status.kind === 'building' &&
@@ -149,11 +150,23 @@ class TrieBuilder {
   }
 
   async #paceImport(signal: AbortSignal): Promise<void> {
-    const { store, clock, canWrite, requireFreeSpace } = this.#deps
+    const { store, clock, canWrite } = this.#deps
     this.#showProgress(store.trieStatus())
     await clock.sleep(0, signal)
     while (!canWrite()) await clock.sleep(POLL_INTERVAL_MS, signal)
-    requireFreeSpace()
+    this.#claimSpace(store.trieStatus())
+  }
+
+  /** A build that still waits for its state claims nothing, and neither does a repair, which replaces rows. */
+  #claimSpace(status: TrieStatus): void {
+    const { store, space } = this.#deps
+    if (status.kind !== 'building') return space.hold(0)
+    space.check(0)
+    if (status.leaves === 0 && status.stage !== 'import') return
+    const bytes = inSnapshot(store, (view) =>
+      view.repairMarker().verdict === 'trusted' ? estimateStore(view.identity().genesisHash).trieBytes : 0,
+    )
+    space.hold((1 - status.fraction) * bytes)
   }
 
   #build() {

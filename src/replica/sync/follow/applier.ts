@@ -214,7 +214,7 @@ export class Applier {
    */
   compact(): boolean {
     assert(!this.#writer.hasPlan(), 'compaction does not run during a multi-transaction commit')
-    return this.#compactor.step((change) => this.#writer.commit(change))
+    return this.#compactor.step((change) => this.#writer.commit(change, 'reserve'))
   }
 
   /** Reports whether other tasks may write the store now. */
@@ -222,10 +222,13 @@ export class Applier {
     return this.#reset === undefined && !this.#writer.hasPlan()
   }
 
-  /** Commits a change that moves no head. Returns false if the store cannot be written now. */
+  /**
+   * Commits a change that moves no head. Returns false if the store cannot be written now. It may use the disk's
+   * reserve, so a task that adds data must check its own floor.
+   */
   tryCommit(change: (writer: StoreWriter) => void): boolean {
     if (!this.canCommit()) return false
-    this.#writer.commit(change)
+    this.#writer.commit(change, 'reserve')
     return true
   }
 

@@ -10,6 +10,7 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import { type Frame, isProven, type Level } from '#chain/block/frame.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { assert } from '#lib/assert.ts'
+import type { WriteSpace } from '#io/storage/key-value.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Compressor } from '#io/compress.ts'
 import type { Logger } from '#io/logger.ts'
@@ -143,12 +144,12 @@ export class CommitWriter {
     return undefined
   }
 
-  commit(change: (writer: StoreWriter) => void): void {
+  commit(change: (writer: StoreWriter) => void, space?: WriteSpace): void {
     const startedMs = this.#deps.clock.nowMs()
     // Raise the sequence before the commit, so that a reader whose snapshot has an older one can detect that
     // a newer one may exist.
     this.#deps.sharedStatus.setSequence(this.#sequence + 1)
-    this.#sequence = this.#deps.store.commit(change)
+    this.#sequence = this.#deps.store.commit(change, space)
     this.#deps.metrics.commitDuration.observe((this.#deps.clock.nowMs() - startedMs) / 1_000)
   }
 

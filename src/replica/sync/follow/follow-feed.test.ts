@@ -331,6 +331,33 @@ test('a replica pauses without exiting while the disk is full, and resumes when 
   await close()
 })
 
+test('below the floor, a new store waits, and compaction continues while blocks are paused', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const kv = memoryKeyValue()
+  let [isLow, fromReserve] = [true, 0]
+  const { clock, look, close, ready } = follow(feed, {
+    ...kv,
+    write(change, space) {
+      if (isLow && space !== 'reserve') throw new Fault('store/disk-low', 'low')
+      if (isLow) fromReserve++
+      return kv.write(change)
+    },
+  })
+  await clock.advance(2_000)
+  assert.match(ready(), /store\/disk-low/)
+  isLow = false
+  await clock.advance(2_000)
+  const frames = feed.branch(undefined, '', 3)
+  await publish(feed, frames.slice(0, 2))
+  await clock.advance(1) // less than compaction waits after a block
+  ;[isLow, fromReserve] = [true, 0]
+  await publish(feed, frames.slice(2))
+  await clock.advance(5_000)
+  assert.deepEqual([look().head.number, fromReserve > 0], [2, true])
+  await close()
+})
+
 test('an unreachable feed is logged once, with the duration of the silence, and once when it recovers', async () => {
   const feed = new Feed()
   await feed.begin()

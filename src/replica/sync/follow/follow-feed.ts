@@ -113,7 +113,7 @@ export async function followFeed(
       current = await deps.openLog()
       if (applier === undefined) {
         const feed = current
-        await open(deps, feed, signal)
+        await retryWhileDiskFull(() => open(deps, feed, signal), deps, signal)
         forks = createForkTracker(genesis?.config, deps)
         const start = await retryWhileDiskFull(
           () => catchUp(options, { ...deps, feed, forks }, signal),
@@ -202,7 +202,7 @@ async function consume(
       const isEndFar = !sharedStatus.isReady() && applier.position() + records.length < sharedStatus.feedEnd()
       await retryWhileDiskFull(
         () => (isEndFar ? applier.buffer(records) : applier.apply(records)),
-        deps,
+        { ...deps, applier },
         signal,
       )
       if (applier.wasReset()) return
@@ -268,15 +268,16 @@ async function settlesWithin(clock: Clock, nextBatch: Promise<unknown>, ms: numb
 
 /**
  * Runs `work`, retrying while the disk is full. Meanwhile nothing is applied, and the stored blocks are still
- * served.
+ * served. If an `applier` is given, it keeps pruning.
  */
 async function retryWhileDiskFull<T>(
   work: () => T | Promise<T>,
-  { clock, conditions }: FollowContext,
+  { clock, conditions, applier }: FollowContext & { readonly applier?: Applier },
   signal: AbortSignal,
 ): Promise<T> {
-  for (;;) {
+  for (let isRetry = false; ; isRetry = true) {
     try {
+      if (isRetry && applier?.canCommit()) applier.compact()
       const done = await work()
       conditions.set('store/disk-low', false)
       return done

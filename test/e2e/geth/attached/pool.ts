@@ -79,19 +79,12 @@ export async function startPool(
     const trimmed = ['--segment-size', '64KiB', '--trim-secret', TRIM_SECRET]
     await start('feed', 'serve', '--datadir', join(dir, 'feed'), '--listen', feed, ...trimmed)
     const addMaster: Pool['addMaster'] = (id, ...options) => {
-      const disk = options.includes('--min-free-disk') ? [] : ['--min-free-disk', '0']
-      return member('master', id, ['--feed', feed, ...finding(), ...disk, ...options])
+      return member('master', id, ['--feed', feed, ...finding(), ...options])
     }
     const extra = masterOptions(linkOf)
     const local = extra.includes('--local-proving') ? [] : ['--local-proving', 'off']
     const master = await addMaster('m1', '--client', `ipc:${socket}`, ...local, ...extra)
-    const common = [
-      ...finding('--feed', feed, '--masters', master.link),
-      '--rpc-threads',
-      '1',
-      '--min-free-disk',
-      '0',
-    ]
+    const common = [...finding('--feed', feed, '--masters', master.link), '--rpc-threads', '1']
     return {
       feed,
       master,

@@ -1,0 +1,23 @@
+/** Estimates the size of a copy of the state. No client reports the size of its state, so it goes by the chain. */
+import { presetNameOf } from '#chain/fork/presets.ts'
+import { TRIE_BYTES_PER_LEAF } from './trie/limits.ts'
+
+/** Disk space of synced state and code for each account or slot (docs/reference/benchmarks.md#scale). */
+const STATE_BYTES_PER_LEAF = 66
+/** The same with the trie. */
+export const STORE_BYTES_PER_LEAF = STATE_BYTES_PER_LEAF + TRIE_BYTES_PER_LEAF
+
+/** Accounts and slots. */
+const LEAVES = new Map([['mainnet', 2e9]])
+
+/**
+ * Returns the number of accounts and slots, and the bytes of the state, of its trie and of both. All are 0 if they are
+ * not known.
+ *
+ * @param chain a genesis hash, or the name of a public network
+ */
+export function estimateStore(chain: string) {
+  const leaves = LEAVES.get(presetNameOf(chain) ?? chain) ?? 0
+  const [stateBytes, trieBytes] = [leaves * STATE_BYTES_PER_LEAF, leaves * TRIE_BYTES_PER_LEAF]
+  return { leaves, stateBytes, trieBytes, bytes: stateBytes + trieBytes }
+}

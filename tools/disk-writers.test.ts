@@ -1,0 +1,81 @@
+/** Finds every writer in the sources, so that a new one cannot skip the disk floor (src/io/storage/disk-floor.ts). */
+import assert from 'node:assert/strict'
+import { globSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import test from 'node:test'
+
+const SRC = join(import.meta.dirname, '..', 'src')
+const sources = globSync('**/*.ts', { cwd: SRC })
+  .filter((path) => !/\.(test|contract|bench)\.ts$|\/testing\/|^sim\//.test(path))
+  .map((path) => ({ path, text: readFileSync(join(SRC, path), 'utf8') }))
+
+/** The files that use the file system directly in a way that could write, by the reason why they may. */
+const DIRECT = {
+  'they enforce the floor of their caller': [
+    'cli/snapshot/support/client-files.ts',
+    'io/node/disk/disk.ts',
+    'io/node/disk/spools.ts',
+    'snapshot/storage/directory.ts',
+    'store/lmdb/reserve.ts',
+    'telemetry/node/line-file.ts',
+  ],
+  'they replace a small file': [
+    'cli/cluster-file/init.ts',
+    'cli/control/open.ts',
+    'cli/dev/anvil.ts',
+    'cli/dev/dev.ts',
+    'cli/replica/drain-request.ts',
+    'cli/replica/state-import.ts',
+    'cli/snapshot/support/hold.ts',
+    'cli/snapshot/support/locations.ts',
+    'devp2p/rlpx/node-key.ts',
+    'io/node/disk/directory-lock.ts',
+    'store/lmdb/dirty-marker.ts',
+  ],
+  "it writes the files of the demo's own anvil": ['cli/dev/watchdog.ts'],
+  'they write to a socket, to stderr or to /proc': [
+    'cli/shared/process-title.ts',
+    'io/node/net/direct/direct-write.ts',
+    'io/node/net/preamble.ts',
+    'telemetry/node/logger.ts',
+  ],
+  'they only read or sync what they open': [
+    'io/node/disk/liveness-socket.ts',
+    'io/node/disk/readable-file.ts',
+    'store/lmdb/data-file.ts',
+  ],
+}
+const HARMLESS =
+  /^(FileHandle|type|constants|createReadStream|(access|close|exists|glob|l?stat|statfs|mkdir|mkdtemp|read\w*|rename|rm|rmdir|unlink)(Sync)?)$/
+const OPENERS =
+  /(?<!function )\b(openLmdb|openRefillable|openScratch|createDisk|openDirectoryStorage|createSpools|openLineFile|restoreClient|createSpaceClaim)\(/g
+
+test('every file that can write to a disk is classified', () => {
+  const writing = sources.filter(({ text }) =>
+    [...text.matchAll(/import ([^']*) from 'node:fs(?:\/promises)?'/g)].some(([, names = '']) =>
+      names.match(/\w+/g)?.some((name) => !HARMLESS.test(name)),
+    ),
+  )
+  assert.deepEqual(writing.map(({ path }) => path).sort(), Object.values(DIRECT).flat().sort())
+})
+
+test('every store, log, spool and directory that is opened for writing has a floor', () => {
+  const calls = sources
+    .filter(({ path }) => path !== 'store/lmdb/open-refillable.ts') // it passes its options on
+    .flatMap(({ path, text }) =>
+      [...text.matchAll(OPENERS)].map(({ index }) => `${path}: ${callAt(text, index)}`),
+    )
+  assert.ok(calls.length > 30)
+  const isCovered = /floorOf\(|floorBytes|freeBytesMin|mode: 'reader'|\.syncDirectory$/
+  assert.deepEqual(
+    calls.filter((call) => !isCovered.test(call)),
+    [],
+  )
+})
+
+/** Returns the call that begins at `from`, and the name of a method that is called on its result. */
+function callAt(text: string, from: number): string {
+  let end = text.indexOf('(', from) + 1
+  for (let depth = 1; depth > 0; end++) depth += Number(text[end] === '(') - Number(text[end] === ')')
+  return text.slice(from, end) + (/^\.\w+/.exec(text.slice(end))?.[0] ?? '')
+}
