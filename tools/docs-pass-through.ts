@@ -52,7 +52,9 @@ export function renderEffects(): string {
   const list = (some: readonly string[]) => some.map((name) => `\`${name}\``).join(', ')
   const rows = names.flatMap((principal) => {
     const others = names.filter((name) => name !== principal && effectsOf(name).includes(principal))
-    const { same = [], more = [] } = Object.groupBy(others, (name) => (principalOf(name) === principal ? 'same' : 'more'))
+    const { same = [], more = [] } = Object.groupBy(others, (name) =>
+      principalOf(name) === principal ? 'same' : 'more',
+    )
     return others.length === 0 ? [] : `| \`${principal}\` | ${list(same)} | ${list(more)} |`
   })
   return `## Methods with the same effect

@@ -17,7 +17,7 @@ import { CONDITIONS } from '#telemetry/condition-table.ts'
 import { type Method, METHODS } from '#rpc/method-table.ts'
 import { type Signature, signatureOf, TYPES } from '#rpc/signature.ts'
 import { renderKeys, renderListeners } from './docs-cluster-file.ts'
-import { renderForwardedMethods } from './docs-pass-through.ts'
+import { renderEffects, renderForwardedMethods } from './docs-pass-through.ts'
 import { alerts, runbookOf, SEVERITIES } from './monitoring/alerts.ts'
 import { declaredMetrics, type Metric, rolesWith } from './monitoring/metrics.ts'
 import { SOURCES } from '#gateway/forward/origin.ts'
@@ -253,7 +253,8 @@ ${rows.join('\n')}
 | type | description |
 |---|---|
 ${types.join('\n')}
-`
+
+${renderEffects()}`
 }
 
 function typeText({ type, isList, mayBeNull }: Signature['result']): string {

@@ -99,7 +99,13 @@ async function rig(
     metrics,
   })
   // It reads only from replicas.
-  const reader = new InternalReader({ head, router, loop, metrics, settings: () => DEFAULT_SETTINGS } as unknown as CallRouteDeps)
+  const reader = new InternalReader({
+    head,
+    router,
+    loop,
+    metrics,
+    settings: () => DEFAULT_SETTINGS,
+  } as unknown as CallRouteDeps)
   await clock.advance(50)
   /** Routes a call, advances time, and returns the outcome. */
   const request = async ({ minBlock = 0, ms = 1, needs = BLOCK_READS } = {}): Promise<RouteResult> => {

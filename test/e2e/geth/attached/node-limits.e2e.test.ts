@@ -48,13 +48,23 @@ function readsBalances(first: number, count: number) {
   return { data: `0x${reads.join('')}fe` }
 }
 
-test('callers cannot make geth exceed the limits', { ...needs('geth'), timeout: scaled(600_000) }, async (t) => {
+test('callers cannot make geth exceed the limits', {
+  ...needs('geth'),
+  timeout: scaled(600_000),
+}, async (t) => {
   await using stack = new AsyncDisposableStack()
-  const rig = await startAttachedRig({ accounts: 20, slots: 20, seed: 'limits', history: HISTORY, finalityLag: 2 })
+  const rig = await startAttachedRig({
+    accounts: 20,
+    slots: 20,
+    seed: 'limits',
+    history: HISTORY,
+    finalityLag: 2,
+  })
   stack.defer(rig.stop)
   const received: ReceivedCall[] = []
   const client: string[] = []
-  for (const name of ['a', 'b']) client.push(stack.use(await startProxy(`${rig.socket}.${name}`, rig.socket, received)).url)
+  for (const name of ['a', 'b'])
+    client.push(stack.use(await startProxy(`${rig.socket}.${name}`, rig.socket, received)).url)
   const keys = {
     anonymous: {},
     trusted: { key: TRUSTED, forwardMethods: ['unboundedCalls'] },
@@ -67,28 +77,48 @@ test('callers cannot make geth exceed the limits', { ...needs('geth'), timeout: 
     gatewayOptions: ['--keys', `${rig.socket}.keys.json`],
     replicaOptions: [
       ...['--state', 'on-demand', '--rpc-gas-cap', `${LIMITS.gas}`, '--rpc-evm-timeout', '4s'],
-      ...['blocks-per-filter', 'trace-filter-blocks', 'fee-history-blocks'].flatMap((name) => [`--max-${name}`, '3']),
+      ...['blocks-per-filter', 'trace-filter-blocks', 'fee-history-blocks'].flatMap((name) => [
+        `--max-${name}`,
+        '3',
+      ]),
     ],
   })
   stack.defer(() => cluster.stop())
   const { url } = cluster.gateway
   await rig.network.block()
-  await waitFor('the head', 120_000, async () => (await result(url, 'eth_blockNumber')) === toHex(HISTORY + 1) || undefined)
+  await waitFor(
+    'the head',
+    120_000,
+    async () => (await result(url, 'eth_blockNumber')) === toHex(HISTORY + 1) || undefined,
+  )
   await waitFor('a master', 120_000, () => result(url, 'txpool_status'))
   const blockAt = async (number: number) => {
-    const { hash, transactions } = (await socketResult(rig.socket, 'eth_getBlockByNumber', [toHex(number), false])) as { hash: string; transactions: [string] }
-    return { number, hash, transaction: transactions[0], rlp: String(await socketResult(rig.socket, 'debug_getRawBlock', [hash])) }
+    const { hash, transactions } = (await socketResult(rig.socket, 'eth_getBlockByNumber', [
+      toHex(number),
+      false,
+    ])) as { hash: string; transactions: [string] }
+    return {
+      number,
+      hash,
+      transaction: transactions[0],
+      rlp: String(await socketResult(rig.socket, 'debug_getRawBlock', [hash])),
+    }
   }
   const [old, head] = [await blockAt(2), await blockAt(HISTORY + 1)]
   const drawAll = async (seed: string): Promise<void> => {
     const random = createPrng(seed)
     let traces = 0
     for (const method of [...Object.keys(METHODS), ...PASS_THROUGH.keys()])
-      for (let draws = methodOf(method)?.workload === 'read' || PASS_THROUGH.has(method) ? 1 : 16; draws > 0; draws--) {
+      for (
+        let draws = methodOf(method)?.workload === 'read' || PASS_THROUGH.has(method) ? 1 : 16;
+        draws > 0;
+        draws--
+      ) {
         const params = drawParams(method, random.pick([old, head]), random)
         received.length = 0
         if (methodOf(method)?.forwarded) await rpcCall(url, method, params)
-        for (const call of received) assert.equal(violationOf(call, LIMITS), undefined, JSON.stringify({ method, params, call }))
+        for (const call of received)
+          assert.equal(violationOf(call, LIMITS), undefined, JSON.stringify({ method, params, call }))
         traces += received.filter((call) => call.method.startsWith('debug_trace')).length
       }
     assert.ok(traces > 20, `only ${traces} traces have reached geth`)
@@ -99,35 +129,54 @@ test('callers cannot make geth exceed the limits', { ...needs('geth'), timeout: 
   await t.test("indexers get geth's traces, and only a trusted key gets unbounded ones", async () => {
     for (const options of [CALL_TRACER, { tracer: 'prestateTracer' }, {}]) {
       const params = [old.hash, options]
-      assert.deepEqual(await result(url, 'debug_traceBlockByHash', params), await socketResult(rig.socket, 'debug_traceBlockByHash', params))
+      assert.deepEqual(
+        await result(url, 'debug_traceBlockByHash', params),
+        await socketResult(rig.socket, 'debug_traceBlockByHash', params),
+      )
     }
     for (const [method, ...params] of [
       ['debug_traceCall', { data: '0x00', gas: '0x80000' }, toHex(old.number), CALL_TRACER],
       ['debug_traceBlock', old.rlp, CALL_TRACER],
     ] as const) {
       assert.match((await rpcCall(url, method, params)).error?.message ?? '', /unboundedCalls/)
-      assert.deepEqual(await result(`${url}/${TRUSTED}`, method, params), await socketResult(rig.socket, method, params))
+      assert.deepEqual(
+        await result(`${url}/${TRUSTED}`, method, params),
+        await socketResult(rig.socket, method, params),
+      )
     }
   })
 
-  await t.test('the fetches of a cold call are charged, and one that needs too many is forwarded once', async () => {
-    const count = (name: string) => received.filter(({ method }) => method === name).length
-    received.length = 0
-    assert.match((await rpcCall(url, 'eth_call', [readsBalances(0x100000, 280)])).error?.message ?? '', /invalid opcode/)
-    assert.equal(count('eth_call'), 1)
-    assert.ok(count('eth_getProof') < 10, `${count('eth_getProof')} proofs`)
-    await rpcCall(`${url}/${METERED}`, 'eth_call', [readsBalances(0x200000, 100)])
-    assert.ok(count('eth_getProof') >= 100)
-    assert.equal((await rpcCall(`${url}/${METERED}`, 'eth_chainId', [])).error?.code, -32005)
-  })
-
-  await t.test('a trace during which a node dies reaches no other, whether forwarded or fetched for', async () => {
-    for (const at of [toHex(old.number), 'latest']) {
+  await t.test(
+    'the fetches of a cold call are charged, and one that needs too many is forwarded once',
+    async () => {
+      const count = (name: string) => received.filter(({ method }) => method === name).length
       received.length = 0
-      const { error } = await rpcCall(url, 'debug_traceCall', [{ to: `0x${FATAL}` }, at])
-      assert.deepEqual([error?.code, /went away/.test(error?.message ?? '')], [-32000, true])
-      assert.equal(received.filter((call) => JSON.stringify(call).includes(FATAL)).length, 1)
-      await waitFor('the reconnect', 60_000, () => received.some(({ method }) => method === 'eth_subscribe') || undefined)
-    }
-  })
+      assert.match(
+        (await rpcCall(url, 'eth_call', [readsBalances(0x100000, 280)])).error?.message ?? '',
+        /invalid opcode/,
+      )
+      assert.equal(count('eth_call'), 1)
+      assert.ok(count('eth_getProof') < 10, `${count('eth_getProof')} proofs`)
+      await rpcCall(`${url}/${METERED}`, 'eth_call', [readsBalances(0x200000, 100)])
+      assert.ok(count('eth_getProof') >= 100)
+      assert.equal((await rpcCall(`${url}/${METERED}`, 'eth_chainId', [])).error?.code, -32005)
+    },
+  )
+
+  await t.test(
+    'a trace during which a node dies reaches no other, whether forwarded or fetched for',
+    async () => {
+      for (const at of [toHex(old.number), 'latest']) {
+        received.length = 0
+        const { error } = await rpcCall(url, 'debug_traceCall', [{ to: `0x${FATAL}` }, at])
+        assert.deepEqual([error?.code, /went away/.test(error?.message ?? '')], [-32000, true])
+        assert.equal(received.filter((call) => JSON.stringify(call).includes(FATAL)).length, 1)
+        await waitFor(
+          'the reconnect',
+          60_000,
+          () => received.some(({ method }) => method === 'eth_subscribe') || undefined,
+        )
+      }
+    },
+  )
 })
