@@ -116,7 +116,8 @@ export function checkParams(method: string, params: unknown): void {
 /** Returns the error with which {@link checkParams} rejects a call, or undefined if it is valid. */
 export function paramsErrorOf(method: string, params: unknown): RpcError | undefined {
   try {
-    return void checkParams(method, params)
+    checkParams(method, params)
+    return undefined
   } catch (error) {
     if (error instanceof RpcFailure) return error.error
     throw error

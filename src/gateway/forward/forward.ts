@@ -205,10 +205,7 @@ export class Forwarder {
     const history = historyOf(call)
     const body = encodeCall(method, params, { ...call, finalized: history && finalizedFor(link, history) })
     const { kind, value: response } = await requestMaster(link, body, { ...limits, clock: this.#deps.clock })
-    if (kind === 'lost' && methodOf(method)?.repeatable && isHeavy(call)) {
-      const isLate = this.#deps.clock.nowMs() >= limits.untilMs
-      return { kind: 'answer', value: isLate ? gatewayError(TIMED_OUT) : HEAVY_CALL_LOST }
-    }
+    if (kind === 'lost') return this.#afterLoss(call, limits)
     if (response?.isShared) explain?.("from the master's history cache")
     const { number = Infinity } = clientOf(link) ?? {}
     // No reorg goes below the finalized block. Such a client is syncing, which takes longer than a request.
@@ -224,6 +221,14 @@ export class Forwarder {
     return call.leftIf?.includes(value.errorKind)
       ? left(retryError('client_left_block'))
       : { kind: outcomeOf(method, value), value }
+  }
+
+  #afterLoss(call: ForwardRequest, { untilMs }: CallLimits): Reply<ForwardResponse> {
+    if (!methodOf(call.method)?.repeatable || !isHeavy(call)) return { kind: 'lost' }
+    return {
+      kind: 'answer',
+      value: this.#deps.clock.nowMs() < untilMs ? HEAVY_CALL_LOST : gatewayError(TIMED_OUT),
+    }
   }
 }
 

@@ -107,7 +107,7 @@ for (const scheme of ['ipc', 'ws', 'http'] as const) {
     assert.equal(sockets.length, 2)
     node.kill()
     await assert.rejects(lost, { code: scheme === 'http' ? 'net/unreachable' : 'master/client-lost' })
-    await assert.rejects(pool.request('debug_traceCall', []), { code: 'master/client-unreachable' })
+    await assert.rejects(pool.request('debug_traceCall', []), { code: 'master/call-unsent' })
   })
 
   test(`over ${scheme}, a response that is paused for too long fails its call`, async () => {

@@ -37,6 +37,7 @@ interface Connection {
 
 type Deps = Pick<ExecutionClientDeps, 'clock' | 'http' | 'webSocket'>
 
+/** Sends calls to one execution client, each on a connection of its own. */
 export class ConnectionPool {
   readonly #options: ClientOptions
   readonly #deps: Deps
@@ -53,7 +54,7 @@ export class ConnectionPool {
   /**
    * Makes a call on an idle or a new connection.
    *
-   * @throws Fault master/client-unreachable if the call was not sent, master/client-busy if its response was paused
+   * @throws Fault master/call-unsent if the call was not sent, master/client-busy if its response was paused
    *   for too long, net/response-too-large, and as `ExecutionClient.request` does
    */
   async request(method: string, params: readonly unknown[], call: PooledCall = {}): Promise<RpcOutcome> {
@@ -69,7 +70,7 @@ export class ConnectionPool {
     connection.idleTimer?.cancel()
     connection.throttle = (bytes) => {
       // Once a response arrives, the client's work on it is done.
-      if ((received += bytes) > DRAINED_BYTES_MAX && signal?.aborted) return void cancel()
+      if ((received += bytes) > DRAINED_BYTES_MAX && signal?.aborted) cancel()
       const resumed = throttle?.(bytes)
       if (resumed !== undefined) paused ??= clock.after(PAUSED_MS_MAX, giveUp)
       return resumed
@@ -154,5 +155,5 @@ export class ConnectionPool {
 }
 
 function notSent(cause: unknown): Fault {
-  return new Fault('master/client-unreachable', messageOf(cause), {}, { cause })
+  return new Fault('master/call-unsent', messageOf(cause), {}, { cause })
 }

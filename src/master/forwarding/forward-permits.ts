@@ -46,7 +46,8 @@ export class ForwardPermits {
       releaseOne?.()
       this.#heavy.release(caller, weight)
     }
-    return releaseOne === undefined ? void release() : release
+    if (releaseOne === undefined) release()
+    return releaseOne && release
   }
 
   async #acquireOne(

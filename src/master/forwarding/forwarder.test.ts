@@ -225,7 +225,7 @@ test('bulk calls use a quarter of the permits, and none that another call is wai
 
 test("only a light call uses the master's own connection if the client accepts no further one", async () => {
   const forward = forwarderTo(echo, 'connected', () =>
-    Promise.reject(new Fault('master/client-unreachable', 'full')),
+    Promise.reject(new Fault('master/call-unsent', 'full')),
   )
   assert.deepEqual((await forward(call('eth_getBalance'))).result, ['eth_getBalance'])
   assert.equal((await forward(call('txpool_content'))).kind, 'retry')

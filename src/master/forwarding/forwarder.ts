@@ -265,7 +265,7 @@ function responseToFailure(error: unknown, { weight, isSent }: Call): RpcRespons
 }
 
 function isUnsent(error: unknown): boolean {
-  return faultCode(error) === 'master/client-unreachable'
+  return faultCode(error) === 'master/call-unsent'
 }
 
 /** Returns a function that sends each distinct call to the client only once. */

@@ -33,7 +33,7 @@ async function startProxy(path: string, socket: string, received: ReceivedCall[]
     createInterface(caller)
       .on('error', () => {}) // `close` follows
       .on('line', (line) => {
-        received.push(JSON.parse(line))
+        if (line.startsWith('{')) received.push(JSON.parse(line)) // a master first checks what kind of port this is
         if (line.includes(FATAL)) for (const each of open) each.destroy()
         else node.write(line)
       })
@@ -76,7 +76,7 @@ test('callers cannot make geth exceed the limits', {
     masterOptions: () => ['--local-proving', 'off'],
     gatewayOptions: ['--keys', `${rig.socket}.keys.json`],
     replicaOptions: [
-      ...['--state', 'on-demand', '--rpc-gas-cap', `${LIMITS.gas}`, '--rpc-evm-timeout', '4s'],
+      ...['--rpc-gas-cap', `${LIMITS.gas}`, '--rpc-evm-timeout', '4s'],
       ...['blocks-per-filter', 'trace-filter-blocks', 'fee-history-blocks'].flatMap((name) => [
         `--max-${name}`,
         '3',
