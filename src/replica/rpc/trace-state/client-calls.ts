@@ -6,16 +6,19 @@
 import { type ClientCall, type Subject, callKey } from '#replica/rpc/state-fetch/state-need.ts'
 import { ForwardRequired, notSynced, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+import { withEndpointLimits } from '#rpc/node-load/endpoint-limits.ts'
 
 /** A run that wants so many calls is over its budget, so the rest need not be listed. */
 const CALLS_MAX = replicaRpcLimits.stateFetchesMax.value + 1
 
 export class ClientCalls {
   readonly #of: Subject
+  readonly #settings: RpcContext['settings']
   readonly #responses: ReadonlyMap<string, unknown>
   readonly #wanted = new Map<string, ClientCall>()
 
-  constructor({ supplied }: Pick<RpcContext, 'supplied'>, of: Subject) {
+  constructor({ supplied, settings }: Pick<RpcContext, 'supplied' | 'settings'>, of: Subject) {
+    this.#settings = settings
     this.#of = of
     this.#responses = supplied?.kind === 'responses' && supplied.of === of ? supplied.responses : new Map()
   }
@@ -35,7 +38,8 @@ export class ClientCalls {
   }
 
   /** Returns the outcome of a call, or undefined if it has not been made yet. Use it within `speculate`. */
-  peek(call: ClientCall): { readonly result: unknown } | undefined {
+  peek([method, params]: ClientCall): { readonly result: unknown } | undefined {
+    const call: ClientCall = [method, withEndpointLimits({ method, params }, this.#settings) as unknown[]]
     const key = callKey(call)
     if (this.#responses.has(key)) return { result: this.#responses.get(key) }
     if (this.#wanted.size < CALLS_MAX) this.#wanted.set(key, call)
