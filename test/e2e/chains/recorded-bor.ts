@@ -207,7 +207,10 @@ function indexAnswers({ blocks, answers, exchanges }: Recording): (call: Call) =
     blocks.map(({ block, number }) => [block.hash, quantityText(number)]),
   )
   const keyOf = ({ method, params }: Call): string =>
-    JSON.stringify([method, params], (_, value) => numbers.get(value?.blockHash ?? value) ?? value)
+    // A master states bor's default timeout, which the recording leaves out.
+    JSON.stringify([method, params], (name, value) =>
+      name === 'timeout' && value === '5s' ? undefined : (numbers.get(value?.blockHash ?? value) ?? value),
+    )
   const byCall = new Map([...exchanges, ...answers].map((exchange) => [keyOf(exchange), exchange]))
   return (call) => byCall.get(keyOf(call))
 }
