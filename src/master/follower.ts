@@ -36,7 +36,7 @@ import { FeedLink } from './feed/feed-link.ts'
 import { controlFlushes } from './client-care/flush-control.ts'
 import { joinFeed } from './publish/join.ts'
 import { sendHeartbeats, buildHeartbeat, followHeads, pollClient } from './loops.ts'
-import { retryOnDiskFull } from './execute/disk-full-retry.ts'
+import { retryOnDiskFull, retryRestore } from './execute/disk-full-retry.ts'
 import { Maintenance, type MaintenanceFeed } from './maintenance/maintenance.ts'
 import { peerClients } from './client-care/peering.ts'
 import { crossGaps } from './publish/cross-gap.ts'
@@ -176,7 +176,8 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   const { readBack, work, onRecord } = createFeedReader(session, given)
   const { folder } = deps
   const from = folder && resumeFromCheckpoint({ ...deps, folder, readBack })
-  const openLog = (): Promise<RecordLog> => deps.openLog(chain.chainId)
+  const openLog = (): Promise<RecordLog> =>
+    retryRestore(() => deps.openLog(chain.chainId), { ...deps, conditions: session.conditions }, signal)
   const link = await FeedLink.open(
     onRecord,
     { ...deps, openLog, conditions: session.conditions },

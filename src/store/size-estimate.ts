@@ -15,9 +15,10 @@ const LEAVES = new Map([['mainnet', 2e9]])
  * not known.
  *
  * @param chain a genesis hash, or the name of a public network
+ * @param sampledLeaves the number to use for a chain of unknown size
  */
-export function estimateStore(chain: string) {
-  const leaves = LEAVES.get(presetNameOf(chain) ?? chain) ?? 0
+export function estimateStore(chain: string, sampledLeaves = 0) {
+  const leaves = LEAVES.get(presetNameOf(chain) ?? chain) ?? sampledLeaves
   const [stateBytes, trieBytes] = [leaves * STATE_BYTES_PER_LEAF, leaves * TRIE_BYTES_PER_LEAF]
   return { leaves, stateBytes, trieBytes, bytes: stateBytes + trieBytes }
 }

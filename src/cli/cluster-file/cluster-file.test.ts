@@ -510,3 +510,9 @@ test("no command keeps fewer snapshots than the file's keep, however its reposit
     }
   }
 })
+
+test("commands that work beside the node take the master's disk floor", () => {
+  const text = FILE.replace('geth.ipc', 'geth.ipc, minFreeDisk: 20GiB')
+  for (const command of ['snapshot client', 'doctor'])
+    assert.equal(optionsOf(command, 'a', text)['min-free-disk'], '20GiB')
+})

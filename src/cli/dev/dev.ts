@@ -28,6 +28,7 @@ import { readExpectedChain } from '#cli/shared/expected-chain.ts'
 import { readGenesisBlock } from '#cli/shared/genesis-file.ts'
 import { loggerFor, logOptions } from '#cli/shared/logging.ts'
 import { runService, STOP_ALL_MS } from '#cli/shared/service.ts'
+import { defaultFloorBeside } from '#cli/doctor/disk-space.ts'
 import { isStyled } from '#cli/shared/terminal.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { floorOptions, LOW_FLOOR_BYTES } from '#io/storage/disk-floor.ts'
@@ -214,6 +215,12 @@ export const devCommand = defineCommand({
       gateways: given.gateways ?? redundancy,
       hasDefaultFloor: origins.freeDiskBytesMin === 'default',
     }
+    if (values.hasDefaultFloor && values.clientUrl !== undefined)
+      values.freeDiskBytesMin = defaultFloorBeside(
+        values.clientUrl,
+        values.dataPath ?? tmpdir(),
+        values.freeDiskBytesMin,
+      )
     checkForwardLists(values)
     parseCorsOrigins(values)
     const log = loggerFor('dev', values)

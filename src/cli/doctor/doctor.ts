@@ -15,7 +15,7 @@ import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { redactUrl } from '#lib/url-format.ts'
 import { masterOptions } from '#master/options.ts'
 import type { Finding } from '#master/profile/findings.ts'
-import type { DiskPlan } from './disk-space.ts'
+import { defaultFloorBeside, type DiskPlan } from './disk-space.ts'
 import { type Examination, examineClient } from './examine.ts'
 import { attempt, renderFindings } from './report.ts'
 
@@ -76,7 +76,12 @@ const command = defineCommand({
   async run({ values, origins, cluster }) {
     installCommittedWasm()
     if (cluster !== undefined && origins.clientUrl !== 'flag') return reportCluster(cluster, values)
-    if (values.clientUrl !== undefined) return reportClient(values.clientUrl, values)
+    if (values.clientUrl !== undefined) {
+      const { clientUrl: url, dataPath, freeDiskBytesMin: given } = values
+      const isDevDefault = cluster === undefined && origins.freeDiskBytesMin === 'default'
+      const freeDiskBytesMin = isDevDefault ? defaultFloorBeside(url, dataPath, given) : given
+      return reportClient(url, { ...values, freeDiskBytesMin })
+    }
     throw new Fault(
       'options/missing',
       '--client is required without a cluster file: name the node, or write the file with drover init',

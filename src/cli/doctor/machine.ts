@@ -9,7 +9,7 @@ import { isLoopback } from '#cli/cluster-file/topology.ts'
 import { environmentName } from '#cli/shared/options/parse.ts'
 import { parseBytes } from '#cli/shared/options/units.ts'
 import { httpLimits } from '#io/node/http/limits.ts'
-import { freeDiskBytes, nearestExisting } from '#io/node/disk/free-space.ts'
+import { bytesToReach, freeDiskBytes, nearestExisting } from '#io/node/disk/free-space.ts'
 import { floorOptions } from '#io/storage/disk-floor.ts'
 import { estimateStore } from '#store/size-estimate.ts'
 import { resolvesToLoopback } from '#io/node/net/own-address.ts'
@@ -36,7 +36,7 @@ export async function checkMachineResources(machine: Machine, file: ClusterFile)
   return [
     await describeMachine(machine),
     ...(await attempt('files', () => checkFiles(checkMachine({ file, machine })))),
-    ...checkDisks(machine, file),
+    ...(await checkDisks(machine, file)),
     checkMemory(machine),
     checkOpenFiles(),
   ]
@@ -82,7 +82,7 @@ function checkFiles({ processes }: Machine): Finding[] {
 }
 
 /** Returns one finding for each file system, and one for each place that is not writable. */
-function checkDisks({ processes }: Machine, { chain }: ClusterFile): Finding[] {
+async function checkDisks({ processes }: Machine, { chain }: ClusterFile): Promise<Finding[]> {
   const topic = 'disk'
   const directories = processes.flatMap((owner) =>
     (owner.role === 'gateway' ? ['control-datadir', 'control-cache-dir'] : ['datadir']).flatMap((flag) => {
@@ -91,7 +91,7 @@ function checkDisks({ processes }: Machine, { chain }: ClusterFile): Finding[] {
     }),
   )
   const groups = Map.groupBy(directories, (one) => ('error' in one ? one.error : statSync(one.existing).dev))
-  return [...groups.values()].flatMap((group): Finding | [] => {
+  const findings = [...groups.values()].map(async (group): Promise<Finding | []> => {
     const [first] = group
     if (first === undefined) return []
     const where = [...new Set(group.map(({ path }) => (group.length > 1 ? dirname(path) : path)))].join(', ')
@@ -113,12 +113,20 @@ function checkDisks({ processes }: Machine, { chain }: ClusterFile): Finding[] {
       ({ owner }) => owner.role === 'replica' && textOf(owner, 'state-sync') === 'true',
     )
     const { bytes, stateBytes } = estimateStore(chain === '1' ? 'mainnet' : chain.toLowerCase())
-    const copies = replica && !existsSync(replica.path) ? 1 : 0
+    const master = group.find(
+      ({ owner }) =>
+        owner.role === 'master' && textOf(owner, 'local-proving') !== 'off' && !textOf(owner, 'genesis'),
+    )
+    const copyBytes = replica && textOf(replica.owner, 'trie') === 'true' ? bytes : stateBytes
+    const leftBytes = replica ? await bytesToReach(replica.path, copyBytes) : 0
+    const copies = replica && (leftBytes > 0 || copyBytes === 0) ? 1 : 0
     return checkDiskSpace(
       { path: (replica ?? first).path, freeDiskBytesMin: Math.max(...floors), copies },
-      replica && textOf(replica.owner, 'trie') === 'true' ? bytes : stateBytes,
+      leftBytes,
+      master && (await bytesToReach(master.path, bytes)),
     )
   })
+  return (await Promise.all(findings)).flat()
 }
 
 function checkMemory({ processes }: Machine): Finding {

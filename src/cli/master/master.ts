@@ -57,7 +57,8 @@ import { startMasterLink } from '#master/forwarding/master-link.ts'
 import { watchClient } from '#master/forwarding/watched-client.ts'
 import { ACCESS_LIST_TIMEOUT_MS, ADMIN_BODY_BYTES_MAX, masterLimits } from '#master/limits.ts'
 import { type ExecutorReply, type ExecutorRequest, createExecutorClient } from '#master/execute/messages.ts'
-import { createMasterMetrics } from '#master/metrics.ts'
+import { retryRestore } from '#master/execute/disk-full-retry.ts'
+import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
 import { createAdminHandler } from '#master/admin-server.ts'
 import { createClientSubscriptions } from '#master/pending/client-subscriptions.ts'
 import { createPendingListener } from '#master/pending/listen.ts'
@@ -196,7 +197,8 @@ export const masterCommand = defineCommand({
       // the store must be restored first.
       let isRestored = values.snapshots.length === 0
       if (isRestored) await startExecutor()
-      await restoreExecutionClient(values, runtime)
+      const conditions = createMasterConditions({ log, metrics })
+      await retryRestore(() => restoreExecutionClient(values, runtime), { clock, conditions }, scope.signal)
       scope.defer(() => channel.port1.close())
       const folder = createDisk(values.dataPath, floorOf('metadata'))
       scope.defer(lockDirectory(values.dataPath, { code: 'store/locked', what: "master's data" }))

@@ -69,15 +69,16 @@ export function startMissingStateFetcher(
     'drover_replica_state_keys_fetched_total',
     'State keys fetched on demand: accounts and storage slots that predate the feed.',
   )
+  const isDiskLow = (): boolean => freeDiskBytes(path) < floorBytes
   const fetcher = createStateFetcher({
     base: openBaseStore(kv, replicaRpcLimits.fetchedStateBytesMax.value),
     // State that cannot be stored is not worth a request to the node.
-    request: async (...call) => (freeDiskBytes(path) < floorBytes ? undefined : request(...call)),
+    request: async (...call) => (isDiskLow() ? undefined : request(...call)),
     log,
     kept,
   })
   return {
-    supply: createStateSupplierFactory({ request, fetcher, clock }),
+    supply: createStateSupplierFactory({ request, fetcher, isDiskLow, clock }),
     connect() {
       const { port1, port2 } = new MessageChannel()
       port1.on('message', (keys: MissingKeys) => fetcher.enqueue(keys))

@@ -25,7 +25,7 @@ import { progressBar, startProgress, timeLeft } from '#cli/shared/progress.ts'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { printLine } from '#cli/snapshot/support/progress.ts'
 import { toHex } from '#lib/bytes.ts'
-import { createSpaceClaim } from '#io/node/disk/free-space.ts'
+import { bytesToReach, createSpaceClaim } from '#io/node/disk/free-space.ts'
 import { floorOf, floorOptions } from '#io/storage/disk-floor.ts'
 import { estimateStore } from '#store/size-estimate.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
@@ -184,9 +184,12 @@ async function verify(
     else {
       rmSync(join(paths.staging, ORIGIN_FILE), { force: true })
       resetStaging(staging)
-      // The replica copies the staged state, so for a while it is stored twice.
+      // The replica copies the staged state, so for a while it is stored twice. Both databases reuse their files.
       const { stateBytes } = estimateStore(store.identity()?.genesisHash ?? '')
-      createSpaceClaim(paths.staging, floorOf('stateCopy', values)).check(2 * stateBytes)
+      let bytes = 0
+      for (const path of [paths.staging, syncedStatePath(values)])
+        bytes += await bytesToReach(path, stateBytes)
+      createSpaceClaim(paths.staging, floorOf('stateCopy', values)).check(bytes)
       writeFileSync(join(paths.staging, ORIGIN_FILE), origin, { flush: true })
     }
     const state = await stageDump(dump, { staging, onProgress: show })

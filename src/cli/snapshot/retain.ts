@@ -12,12 +12,13 @@ import { replayAsMaster } from '#cli/snapshot/support/master.ts'
 import { openLocalChunks } from '#cli/snapshot/support/locations.ts'
 import { printLine, formatDuration } from '#cli/snapshot/support/progress.ts'
 import { utf8 } from '#lib/bytes.ts'
-import { floorOf, floorOptions } from '#io/storage/disk-floor.ts'
-import { Fault, faultCode } from '#lib/fault.ts'
+import { floorOf, floorOptions, isDiskShortage } from '#io/storage/disk-floor.ts'
+import { Fault } from '#lib/fault.ts'
 import { openScratch } from '#store/lmdb/scratch.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
+import { openScope } from '#lib/scope.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { Applier } from '#replica/sync/follow/applier.ts'
 import { prepareStore } from '#replica/sync/follow/starting-point.ts'
@@ -90,7 +91,7 @@ export async function retain(values: Values, task: SnapshotTask): Promise<void> 
   const usable = await usableSnapshots((await repository.list('manifests')).found, feed)
   const [newest] = usable
   const restoreMs = await testRestore(newest, values, { ...task, feed }).catch(async (error: Error) => {
-    if (![error, error.cause].map(faultCode).includes('store/disk-low')) throw error
+    if (!isDiskShortage(error)) throw error
     // Trimming frees space, so it must not depend on room for a copy.
     task.log.warn('no room for a test restore: verifying the snapshot in its repository', {
       reason: error.message,
@@ -149,7 +150,8 @@ async function testRestore(
   values: Values,
   task: SnapshotTask & { readonly feed: RecordLog },
 ): Promise<number> {
-  const { repository, scope, clock, feed } = task
+  const { repository, clock, feed } = task
+  await using scope = openScope('test restore')
   const dataPath = join(values.dataPath, 'retain-scratch')
   const [kv, base, startedMs] = [
     openScratch(dataPath, scope, floorOf('scratch', values)),

@@ -3,6 +3,7 @@
  * (docs/operations/disk-space.md). io/node/disk/free-space.ts enforces it, and tools/disk-writers.test.ts fails for a
  * writer that names no row of the table.
  */
+import { faultCode } from '#lib/fault.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
 /** The share of `--min-free-disk` at which each writer stops. */
@@ -16,6 +17,8 @@ const WRITERS = {
   snapshot: 1,
   scratch: 1,
   export: 1,
+  // A master deletes its store here, which the writers above must not be able to cause.
+  localStore: 0.75,
   // By default these stop at 4 GiB. geth shuts down at 2 GiB.
   feed: 0.5,
   blocks: 0.5,
@@ -51,6 +54,11 @@ export function floorOf(
   { freeDiskBytesMin = Infinity }: Partial<FloorOptions> = {},
 ): number {
   return WRITERS[writer] && WRITERS[writer] * freeDiskBytesMin
+}
+
+/** Reports whether an error, or its cause, is a write that met the floor or a full disk. */
+export function isDiskShortage(error: unknown): boolean {
+  return error instanceof Error && [error, error.cause].map(faultCode).includes('store/disk-low')
 }
 
 /** The disk space that a copy has yet to write. Other copies to the same volume count it as used. */

@@ -26,6 +26,8 @@ export interface KeyValue {
   clear(table: Table): void
   /** Returns the approximate disk space of a table. */
   bytes(table: Table): number
+  /** Returns the disk space that deleted rows have left in the file, which is filled before the file grows. */
+  reusableBytes?(): number
   /**
    * Closes the store. Afterwards all commits survive a power loss; until then they only survive `kill -9`.
    */

@@ -6,7 +6,7 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
 import type { ExecutorClient } from './messages.ts'
-import { retryOnDiskFull } from './disk-full-retry.ts'
+import { retryOnDiskFull, retryRestore } from './disk-full-retry.ts'
 
 function rig(outcomes: (Fault | string)[]) {
   const clock = createVirtualClock()
@@ -39,4 +39,20 @@ test('retryOnDiskFull rethrows any other error', async () => {
   const { executor, outcomes } = rig([new Fault('store/damaged', 'broken'), '0x1'])
   await assert.rejects(executor.request('hashAt', { number: 1 }), { code: 'store/damaged' })
   assert.equal(outcomes.length, 1)
+})
+
+test('retryRestore waits for disk space with the condition, and for nothing else', async () => {
+  const deps = rig([])
+  const faults = [
+    full,
+    new Fault('snapshot/storage', '', {}, { cause: full }),
+    new Fault('snapshot/none', ''),
+  ]
+  const restoring = retryRestore(() => Promise.reject(faults.shift()), deps, new AbortController().signal)
+  const ended = assert.rejects(restoring, { code: 'snapshot/none' })
+  await deps.clock.advance(500)
+  assert.deepEqual(deps.conditions.all(), ['store/disk-low'])
+  await deps.clock.advance(30_000)
+  await ended
+  assert.deepEqual(deps.conditions.all(), [])
 })

@@ -1,13 +1,16 @@
 /**
- * Wraps an executor client so that it retries requests while the disk is full. A failed write has no effect,
+ * Retries a master's executor requests and restores while the disk is full. A failed write has no effect,
  * so repeating it is safe. Meanwhile the master keeps sending heartbeats and forwarding calls.
  */
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
+import { isDiskShortage } from '#io/storage/disk-floor.ts'
 import type { MasterConditions } from '#master/metrics.ts'
 import type { ExecutorClient } from './messages.ts'
 
 const DISK_LOW_PAUSE_MS = 1_000
+/** Longer, because each attempt lists the snapshot storage. */
+const RESTORE_PAUSE_MS = 10_000
 
 export function retryOnDiskFull(
   inner: ExecutorClient,
@@ -35,5 +38,26 @@ export function retryOnDiskFull(
       }
     },
     close: () => inner.close(),
+  }
+}
+
+/** Runs a restore at startup, and repeats it for as long as it fails for lack of disk space. */
+export async function retryRestore<T>(
+  restore: () => Promise<T>,
+  { clock, conditions }: { readonly clock: Clock; readonly conditions: MasterConditions },
+  signal: AbortSignal,
+): Promise<T> {
+  let isWaiting = false
+  try {
+    for (; ; await clock.sleep(RESTORE_PAUSE_MS, signal))
+      try {
+        return await restore()
+      } catch (error) {
+        if (!isDiskShortage(error)) throw error
+        isWaiting = true
+        conditions.set('store/disk-low', true, { reason: messageOf(error) })
+      }
+  } finally {
+    if (isWaiting) conditions.set('store/disk-low', false)
   }
 }

@@ -8,12 +8,15 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { LocalStore, type LocalStoreDeps, type LocalStoreHost, STALLED_MS_MAX } from './local-store.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
 
 /** Runs a store for several times the limit, and counts how often it is started, stopped and deleted. */
 async function countsFor(behaviour: {
   readonly isBehind: boolean
   readonly isProgressing: boolean
   readonly isBlocked?: boolean
+  /** Free disk space, as a share of the floor. */
+  readonly free?: number
   readonly hasFallback?: boolean
 }) {
   await using scope = openScope('test')
@@ -23,7 +26,7 @@ async function countsFor(behaviour: {
     exists: () => true,
     hasSource: () => true,
     mayBeFilled: true,
-    spareBytes: () => 1,
+    spareBytes: (writer) => (behaviour.free ?? 2) - floorOf(writer, { freeDiskBytesMin: 1 }),
     requiredBytes: () => 0,
     remove: async () => counts.removals++,
     start() {
@@ -72,4 +75,10 @@ test('LocalStore never starts beside a blocked thread, and ends the master only 
   const blocked = { isBehind: true, isProgressing: false, isBlocked: true }
   assert.deepEqual(await countsFor(blocked), { starts: 1, stops: 0, removals: 0 })
   await assert.rejects(countsFor({ ...blocked, hasFallback: false }), { code: 'thread/failed' })
+})
+
+test('LocalStore deletes a store only well below the level at which spools stop', async () => {
+  const idle = { isBehind: false, isProgressing: false }
+  assert.deepEqual(await countsFor({ ...idle, free: 0.8 }), { starts: 1, stops: 0, removals: 0 })
+  assert.ok((await countsFor({ ...idle, free: 0.7 })).removals > 0)
 })

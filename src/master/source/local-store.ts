@@ -218,7 +218,8 @@ export class LocalStore {
     const exists = this.#host.exists()
     if (!exists && !this.#host.hasSource()) return false
     const required = exists ? 0 : Math.max(this.#requiredBytes, this.#host.requiredBytes(identity))
-    const lacking = required - this.#host.spareBytes(exists && !hasFallback() ? 'blocks' : 'stateCopy')
+    const writer = hasFallback() ? 'localStore' : 'blocks'
+    const lacking = required - this.#host.spareBytes(exists ? writer : 'stateCopy')
     if (lacking <= 0) return true
     const reason = `the store needs ${Math.ceil(lacking / 2 ** 20)} MiB more free disk space (--min-free-disk)`
     if (exists) this.#turnOff(reason)
@@ -235,7 +236,7 @@ export class LocalStore {
     for (; ; await this.#clock.sleep(POLL_INTERVAL_MS, signal)) {
       const { isOpen, isCaughtUp, isHalted, problem, filled, progress } = running.poll()
       if (progress !== last.progress) last = { progress, atMs: this.#clock.nowMs() }
-      if (this.#host.spareBytes(deps.hasFallback() ? 'stateCopy' : 'blocks') < 0)
+      if (this.#host.spareBytes(deps.hasFallback() ? 'localStore' : 'blocks') < 0)
         throw new Fault('store/disk-low', 'free disk space is below --min-free-disk')
       deps.metrics.localStoreFilled.set(filled)
       if (!isOpen) continue

@@ -51,6 +51,15 @@ export class EtaEstimator {
     return Math.max(1, Math.round(((spread + this.#slotsFrom(to)) * pace.ms) / pace.leaves / 1_000))
   }
 
+  /**
+   * Extrapolates the leaves of the whole state, or returns 0 while the sample is too small. It leaves out the contracts
+   * that are counted separately, because an estimate that is too high would stop a copy that fits.
+   */
+  totalLeaves(): number {
+    const { share, leaves, known, largest } = this.#done
+    return share < OWN_SHARE_MIN ? 0 : (leaves - known - largest) / share
+  }
+
   #count(account: Uint8Array, slot: Uint8Array): void {
     if (account !== this.#contract.account && !equalBytes(account, this.#contract.account))
       this.#contract = {

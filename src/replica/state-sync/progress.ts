@@ -63,6 +63,7 @@ export function createProgress({
       left.set(secondsLeft)
     },
     sampleSizes: createSizeSampler(store, estimate),
+    totalLeaves: (): number => estimate.totalLeaves(),
     resume(): void {
       if (isInterrupted) lastMs = clock.nowMs()
       isInterrupted = false

@@ -401,3 +401,41 @@ test('a download moves to a nearer source, unless that is about as near or has f
   for (const source of [near, nearest]) failover.failed(new Fault('net/lost', 'lost'), source)
   assert.equal(failover.hasBetterThan(far), false)
 })
+
+test("a copy of unknown size stops once its samples show that it cannot fit, and a master's counts the trie", async () => {
+  const refused: number[] = []
+  for (const needsTrie of [false, true]) {
+    const world = new World(0)
+    let spareBytes = 0
+    world.space.check = world.space.hold = (bytes) => {
+      if (bytes > spareBytes) throw new Fault('store/disk-low', `${bytes}`)
+    }
+    const r1 = Object.assign(new Replica(world), { needsTrie }).start()
+    await world.clock.advance(200_000)
+    assert.deepEqual([r1.isWhole(), r1.problem?.kind], [false, 'stalled'])
+    refused.push(Number(r1.problem?.reason))
+    spareBytes = 1e6
+    await world.clock.advance(200_000)
+    assert.ok(r1.isWhole())
+  }
+  assert.ok(Number(refused[1]) > 3 * Number(refused[0]))
+})
+
+test('the import of a trie waits while the disk is below the floor', async () => {
+  const world = new World(0)
+  const r1 = new Replica(world)
+  let hasResumed = false
+  r1.importTrie = async (pace) => {
+    world.hasFreeSpace = false
+    await pace()
+    hasResumed = true
+  }
+  r1.start()
+  await world.untilSynced()
+  r1.buildTrie()
+  await world.clock.advance(5_000)
+  assert.deepEqual([hasResumed, r1.conditions], [false, ['trie/stalled']])
+  world.hasFreeSpace = true
+  await world.clock.advance(5_000)
+  assert.deepEqual([hasResumed, r1.conditions], [true, []])
+})

@@ -47,6 +47,8 @@ export interface StateSyncerDeps {
   /** Download progress of a snapshot's chunks. A store that is based on a snapshot needs no state sync. */
   readonly fetched?: SharedStatus['baseProgress']
   readonly space: SpaceClaim
+  /** True if the state is of no use without its trie, so that both must fit. */
+  readonly needsTrie?: boolean
   /** Called with a problem while no source works, and with undefined when one works again. */
   readonly onProblem: (problem: SyncProblem | undefined) => void
   /** Called periodically while the replica needs no more state from any source. It may throw a Fault. */
@@ -90,7 +92,7 @@ export async function runStateSyncer(
         failover.succeeded()
         pauseMs = COMPLETE_POLL_INTERVAL_MS
       } else {
-        deps.space.check(bytesFrom(mark.next, deps))
+        deps.space.check(bytesFrom(mark.next, progress, deps))
         candidate = failover.next()
       }
       if (candidate !== undefined) {
@@ -167,7 +169,7 @@ async function syncFrom(
     await progress.sampleSizes(source, from)
     for await (const { readAt, ...range } of source.ranges(from, preparing)) {
       // Not before the first range: a replica that waits for another on the same volume must leave it the space.
-      deps.space.hold(bytesFrom(range.to, deps))
+      deps.space.hold(bytesFrom(range.to, progress, deps))
       await fetchCodes(range, source, copy)
       requireApplied(store, readAt)
       const secondsLeft = progress.estimate(range)
@@ -180,10 +182,11 @@ async function syncFrom(
   }
 }
 
-/** Estimates the disk space of the state from the key `next` on. Returns 0 if it is not known. */
-function bytesFrom(next: Uint8Array, { store }: StateSyncerDeps): number {
+/** Estimates the disk space that the copy needs from the key `next` on. Returns 0 if it is not known yet. */
+function bytesFrom(next: Uint8Array, progress: Progress, { store, needsTrie }: StateSyncerDeps): number {
   const { genesisHash } = inSnapshot(store, (snapshot) => snapshot.identity())
-  return (1 - fractionBelow(next)) * estimateStore(genesisHash).stateBytes
+  const { stateBytes, trieBytes } = estimateStore(genesisHash, progress.totalLeaves())
+  return isEnd(next) ? 0 : (1 - fractionBelow(next)) * stateBytes + (needsTrie ? trieBytes : 0)
 }
 
 async function fetchCodes({ entries }: Range, source: Source, copy: KeyValue): Promise<void> {

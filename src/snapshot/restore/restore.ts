@@ -16,6 +16,7 @@ import { type ProgressCallback, withProgress } from '#snapshot/repository/verify
 import { decodeJoinPoint } from '#store/base-state/join-point.ts'
 import { initialiseOnSnapshot, fillFromSnapshot } from '#store/chunks/fill-store.ts'
 import { blobsOf, bytesOf, type Manifest, type Run } from '#store/chunks/manifest.ts'
+import { TRIE_PARTS } from '#store/chunks/trie-rows.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 import { rowsOfTrie } from './import-trie.ts'
@@ -48,16 +49,25 @@ export async function restoreStore(
   const whole = decodeJoinPoint(await repository.get(manifest.joinPoint))
   const point = holds === 'all' ? whole : { ...whole, identity: { ...whole.identity, holds } }
   if (manifest.hasPlainKeys) {
-    // A lower bound, because rows take more space in a store than in chunks.
-    const replacedBytes = TABLES.reduce((sum, table) => sum + kv.bytes(table), 0)
-    deps.base.first.space?.check(bytesOf(manifest.layers[0] ?? []) - replacedBytes)
+    const { space } = deps.base.first
+    const trieLayers = trie ? TRIE_PARTS.flatMap((part) => manifest.trie?.[part] ?? []) : []
+    // A low estimate, because rows take more space in a store than in chunks.
+    const bytes = bytesOf([...manifest.layers, ...trieLayers, manifest.blocks].flat())
+    const claim = (): void =>
+      space?.hold(TABLES.reduce((left, table) => left - kv.bytes(table), bytes - (kv.reusableBytes?.() ?? 0)))
+    const write: KeyValue['write'] = (...args) => {
+      claim()
+      return kv.write(...args)
+    }
+    space?.check(0)
+    claim()
     const state = withProgress('restoring the state', repository.state(manifest.layers), step)
     const trieRows = trie && manifest.trie ? rowsOfTrie(manifest.trie, repository) : undefined
     return fillFromSnapshot(
-      kv,
+      { ...kv, write },
       { point, state, trieRows, blocks: framesIn(manifest.blocks, deps) },
       { compress, trie },
-    )
+    ).finally(() => space?.hold(0))
   }
   await deps.base.publish('manifests', manifest)
   initialiseOnSnapshot(kv, manifest.id, point)

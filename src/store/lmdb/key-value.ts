@@ -232,6 +232,13 @@ function keyValue({
       bound.done()
       return (treeBranchPageCount + treeLeafPageCount + overflowPages) * PAGE_BYTES
     },
+    reusableBytes() {
+      const usedBytes = (environment.info().lastPageNumber + 1) * PAGE_BYTES
+      return Math.max(
+        0,
+        TABLES.reduce((left, table) => left - this.bytes(table), usedBytes),
+      )
+    },
     async close() {
       const isClean = isWriter && !durable && (await isSynced(root, path))
       // Never close LMDB while it is syncing. Leave it open instead: exiting the process is as safe as a

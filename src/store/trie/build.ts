@@ -103,7 +103,7 @@ export class TrieBuilder {
         status,
         trie.kind !== 'none' && readHasPartialState(tx) ? rebuildOf(trie, wanted) : newBuild(),
       )
-    })
+    }, 'reserve')
   }
 
   /** Runs steps until the trie is built, or the build has to wait. */

@@ -450,3 +450,20 @@ test('prune drops a generation only when a later one has a complete snapshot', a
   await repository.put(late)
   assert.equal((await prune(repository, options, lock)).removed, 1)
 })
+
+test('a restore claims space for all layers and blocks until it ends', async () => {
+  const { take, grow, repository } = await liveStore(1)
+  await take({})
+  await grow()
+  const snapshot = await take({})
+  const claims: number[] = []
+  Object.assign(repository.first, { space: { check() {}, hold: (bytes: number) => claims.push(bytes) } })
+  await restoreStore(
+    snapshot,
+    { trie: false },
+    { kv: memoryKeyValue(), repository, base: repository, compress: stored, step },
+  )
+  const total = [...snapshot.layers.flat(), ...snapshot.blocks].reduce((sum, { bytes }) => sum + bytes, 0)
+  assert.deepEqual([snapshot.layers.length, claims[0], claims.at(-1)], [2, total, 0])
+  assert.ok(Number(claims.at(-2)) < total)
+})

@@ -4,14 +4,14 @@ import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
 import type { BlockHash } from '#chain/block/block-ref.ts'
-import { checkDiskSpace } from '#cli/doctor/disk-space.ts'
+import { checkDiskSpace, defaultFloorBeside } from '#cli/doctor/disk-space.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
-import { claimedBytes, createSpaceClaim, freeDiskBytes } from '#io/node/disk/free-space.ts'
+import { bytesToReach, claimedBytes, createSpaceClaim, freeDiskBytes } from '#io/node/disk/free-space.ts'
 import { directoryBytes } from '#io/node/process/usage.ts'
 import { reading } from '#io/storage/key-value.ts'
 import { type FetchedValue, openBaseStore } from '#store/base-state/base.ts'
@@ -20,6 +20,9 @@ import { storeLimits } from '#store/lmdb/limits.ts'
 import { createFloorCheck } from '#store/lmdb/reserve.ts'
 import { openLineFile } from '#telemetry/node/line-file.ts'
 import { mountSmallDisk, smallDisksMissing } from '#test/support/small-disk.ts'
+import { parseClusterFile } from '#cli/cluster-file/cluster-file.ts'
+import { checkMachineResources } from '#cli/doctor/machine.ts'
+import { Replica, World } from '#replica/state-sync/testing/world.ts'
 
 const MIB = 2 ** 20
 const LOW = { code: 'store/disk-low' }
@@ -115,6 +118,7 @@ test('doctor says what the free space is enough for', { skip }, (t) => {
   assert.match(finding(10, 2), /^limited .*2 replicas need.*on demand/)
   assert.match(finding(101, 0), /^limited .*pause/)
   assert.match(finding(201, 0), /^failed .*no blocks/)
+  assert.partialDeepStrictEqual(checkDiskSpace({ path, freeDiskBytesMin: Infinity, copies: 0 }, 0), LOW)
 })
 
 test('fetched state stays within its limit, and bytecode is evicted whole', async (t) => {
@@ -146,4 +150,61 @@ test('fetched state stays within its limit, and bytecode is evicted whole', asyn
   }
   await kv.close()
   assert.ok((await directoryBytes(path)) < 7 * MIB + storeLimits.diskReserveBytes.value)
+})
+
+test('a copy fits into the pages that an earlier one has left', { skip }, async (t) => {
+  const path = directory(t, 48)
+  const kv = openLmdb({ path, mode: 'writer', durable: true, floorBytes: 8 * MIB })
+  const claim = createSpaceClaim(path, 8 * MIB, () => kv.reusableBytes?.())
+  try {
+    for (let round = 0; round < 3; round++) {
+      claim.check(30 * MIB)
+      for (let left = 30; left > 0; left--) {
+        claim.hold(left * MIB)
+        kv.write((tx) => {
+          for (let i = 0; i < 256; i++) tx.put('code', Uint8Array.of(left, i), random(3_000))
+        })
+      }
+      claim.hold(0)
+      assert.throws(() => claim.check(30 * MIB), LOW)
+      kv.clear('code')
+    }
+  } finally {
+    await kv.close()
+  }
+})
+
+test('a trie can be turned on and off below the floor', async (t) => {
+  const kv = openLmdb({ path: directory(t), mode: 'writer', durable: false })
+  let check = createFloorCheck(tmpdir(), 0)
+  const write: typeof kv.write = (change, space) => (check(0, space), kv.write(change))
+  const { store } = new Replica(new World(0), { kv: { ...kv, write } })
+  check = createFloorCheck(tmpdir(), Infinity)
+  store.rebuildTrie()
+  store.dropTrie()
+  assert.equal(store.trieStatus().kind, 'none')
+  await kv.close()
+})
+
+test("doctor counts what a replica's and a master's directories still lack", { skip }, async (t) => {
+  const dir = directory(t, 300)
+  mkdirSync(join(dir, 'replica'))
+  writeFileSync(join(dir, 'replica/data'), random(MIB))
+  assert.equal(await bytesToReach(join(dir, 'replica'), 3 * MIB), 2 * MIB)
+  const file = parseClusterFile(
+    `{ cluster: eu, chain: mainnet, datadir: ${dir}, minFreeDisk: 0, secretFile: secret, master: { client: geth.ipc }, feed: { embedded: a },
+      machines: { a: { address: 127.0.0.1, roles: [replica, gateway] }, b: { address: 127.0.0.2, roles: [master] } } }`,
+    { path: join(dir, 'drover.yaml'), environment: {} },
+  )
+  const [a, b] = await Promise.all(file.machines.map((machine) => checkMachineResources(machine, file)))
+  assert.match(JSON.stringify(a), /a replica needs 132/)
+  assert.match(JSON.stringify(b), /for the master to have a local store/)
+})
+
+test("the default floor is low only where the node's data is known to be safe", { skip }, (t) => {
+  const [node, small] = [directory(t, 100), directory(t, 10)]
+  const isLow = (path: string): boolean => defaultFloorBeside(`ipc:${node}/geth.ipc`, path, MIB) !== MIB
+  assert.ok(!isLow(small), 'a socket alone does not show where the data is')
+  mkdirSync(join(node, 'geth/chaindata/ancient'), { recursive: true })
+  assert.deepEqual([small, join(node, 'cluster')].map(isLow), [true, false])
 })

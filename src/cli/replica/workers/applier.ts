@@ -143,7 +143,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
   const canWrite = (): boolean => progress.isReady() && applier?.canCommit() === true
   startTrieBuilder(
     trieOptions,
-    { ...backgroundDeps, found, meter, canWrite, condition: metrics.condition },
+    { ...backgroundDeps, kv, found, meter, canWrite, condition: metrics.condition },
     scope,
   )
   scope.spawn('follow the feed', (signal) =>

@@ -44,9 +44,13 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
   const copy = downloadsState(options) ? openSyncedState(options, 'writer', scope) : undefined
   const meter = createThreadMeter(meterPort, 'state_sync', scope)
   let store: Store | undefined
+  /** Returns the part of a local store's file that its next trie will fill. */
+  let trieSpace = (): number => 0
+  const reusableBytes = (): number => (copy?.reusableBytes?.() ?? 0) + trieSpace()
   const deps = {
     dump: verifiedDump(options),
-    space: createSpaceClaim(syncedStatePath(options), floorOf('stateCopy', options)),
+    space: createSpaceClaim(syncedStatePath(options), floorOf('stateCopy', options), reusableBytes),
+    needsTrie: options.isLocalStore === true,
     sharedStatus: createSharedStatus(sharedStatus),
     clock: createClock(),
     random: createRandom(),
@@ -54,6 +58,7 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
       if (store !== undefined) return store
       const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
       scope.defer(() => kv.close())
+      if (options.isLocalStore) trieSpace = () => kv.bytes('trie') + (kv.reusableBytes?.() ?? 0)
       return (store = openStore(kv, {
         compress: createZstd(),
         copy,

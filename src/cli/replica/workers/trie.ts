@@ -12,6 +12,7 @@ import { KeccakStream } from '#wasm/keccak-stream.ts'
 import type { Scope } from '#lib/scope.ts'
 import { createSpaceClaim } from '#io/node/disk/free-space.ts'
 import { floorOf } from '#io/storage/disk-floor.ts'
+import type { KeyValue } from '#io/storage/key-value.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
@@ -52,6 +53,7 @@ export async function openBaseSources(
 export function startTrieBuilder(
   options: Settings,
   deps: Omit<TrieBuilderDeps, 'sources' | 'space' | 'importTrie'> & {
+    readonly kv: KeyValue
     readonly store: Store
     readonly sharedStatus: SharedStatus
     readonly found: (() => DiscoveredPeers) | undefined
@@ -82,7 +84,9 @@ export function startTrieBuilder(
         ...deps,
         sources,
         importTrie: (pace, until) => importSnapshotTrie(options, { ...deps, pace }, until),
-        space: createSpaceClaim(options.dataPath, floorOf('trieBuild', options)),
+        space: createSpaceClaim(options.dataPath, floorOf('trieBuild', options), () =>
+          deps.kv.reusableBytes?.(),
+        ),
       },
       signal,
     )

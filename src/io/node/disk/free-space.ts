@@ -9,6 +9,7 @@ import { existsSync, statfsSync, statSync } from 'node:fs'
 import { createServer, type Server } from 'node:net'
 import { dirname } from 'node:path'
 import { tryReadText } from '#io/node/memory/cgroup.ts'
+import { directoryBytes } from '#io/node/process/usage.ts'
 import type { SpaceClaim } from '#io/storage/disk-floor.ts'
 import { Fault } from '#lib/fault.ts'
 
@@ -26,6 +27,11 @@ export function freeDiskBytes(path: string): number {
 /** Returns `path` or, if it does not exist, its nearest ancestor that does. */
 export function nearestExisting(path: string): string {
   return existsSync(path) || dirname(path) === path ? path : nearestExisting(dirname(path))
+}
+
+/** Returns by how much a directory, which need not exist yet, must grow to hold `totalBytes`. */
+export async function bytesToReach(path: string, totalBytes: number): Promise<number> {
+  return totalBytes && Math.max(0, totalBytes - (await directoryBytes(path)))
 }
 
 /** Says why `bytes` cannot be written to `path` above the floor. Returns undefined if they can. */
@@ -49,8 +55,16 @@ export function claimedBytes(path: string): number {
   return [...claims].reduce((sum, claim) => sum + Number.parseInt(claim), 0)
 }
 
-/** Creates the claim of one copy into `path`. It holds nothing yet. */
-export function createSpaceClaim(path: string, floorBytes: number): SpaceClaim {
+/**
+ * Creates the claim of one copy into `path`. It holds nothing yet.
+ *
+ * @param reusableBytes returns how much the copy can write without growing its files
+ */
+export function createSpaceClaim(
+  path: string,
+  floorBytes: number,
+  reusableBytes?: () => number | undefined,
+): SpaceClaim {
   let held: { readonly bytes: number; readonly socket: Server; readonly expiry: NodeJS.Timeout } | undefined
   const release = (): void => {
     held?.socket.close()
@@ -59,9 +73,11 @@ export function createSpaceClaim(path: string, floorBytes: number): SpaceClaim {
   }
   const check = (bytes: number): void =>
     requireFreeSpace(path, floorBytes, held || bytes <= 0 ? 0 : bytes + claimedBytes(path))
+  const growthBy = (bytes: number): number => bytes && bytes - (reusableBytes?.() ?? 0)
   return {
-    check,
-    hold(bytes) {
+    check: (bytes) => check(growthBy(bytes)),
+    hold(leftBytes) {
+      const bytes = growthBy(leftBytes)
       if (bytes <= 0) return release()
       check(bytes)
       if (held && Math.abs(held.bytes - bytes) < CLAIM_PRECISION * bytes) return void held.expiry.refresh()

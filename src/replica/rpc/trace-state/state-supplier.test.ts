@@ -22,7 +22,7 @@ const KEYS: StateNeed & { kind: 'keys' } = {
 }
 const { signal } = new AbortController()
 
-function rig(responses: Readonly<Record<string, unknown>> = {}) {
+function rig(responses: Readonly<Record<string, unknown>> = {}, isDiskLow = () => false) {
   const requested: string[] = []
   const clock = createVirtualClock()
   const request = async (method: string) => {
@@ -30,7 +30,7 @@ function rig(responses: Readonly<Record<string, unknown>> = {}) {
     return responses[method]
   }
   const fetcher = createStateFetcher({ request, log: silent, kept: { add() {} }, base: { insert() {} } })
-  const open = createStateSupplierFactory({ request, clock, fetcher })
+  const open = createStateSupplierFactory({ request, clock, fetcher, isDiskLow })
   return { requested, clock, begin: (account: FetchAccount = { client: 1, fetches: 0 }) => open(account) }
 }
 
@@ -131,4 +131,12 @@ test('fetches name their caller, and end when a node is lost during one', async 
     undefined,
   )
   assert.deepEqual([callers, account.hasLostNode], [[9], true])
+})
+
+test('below the disk floor, the supplier requests only what it need not store', async () => {
+  const { requested, begin } = rig({}, () => true)
+  const prestates: StateNeed = { of: 7, kind: 'prestates', calls: [[{}, { blockHash: block }]] }
+  for (const need of [WITNESS, KEYS, prestates]) assert.equal(await begin()(need, signal), undefined)
+  assert.ok(await begin()({ of: 7, kind: 'responses', calls: [['eth_getCode', []]] }, signal))
+  assert.deepEqual(requested, ['eth_getCode'])
 })

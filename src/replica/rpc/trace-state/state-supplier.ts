@@ -35,6 +35,8 @@ const NOTHING: SuppliedState = { kind: 'nothing' }
 export interface SupplierDeps {
   readonly request: ExecutionClientRpc
   readonly fetcher: Pick<StateFetcher, 'fetch' | 'store'>
+  /** Reports whether the disk is too low to store fetched state. */
+  readonly isDiskLow?: () => boolean
   readonly clock: Clock
 }
 
@@ -72,6 +74,7 @@ export function createStateSupplierFactory(deps: SupplierDeps): (account: FetchA
       try {
         // Always store proven state, so that the next attempt gets further.
         if (need.kind !== 'keep' && !isWanted()) return undefined
+        if (need.kind !== 'keep' && need.kind !== 'responses' && deps.isDiskLow?.()) return undefined
         const supplied = await handleNeed(need, {
           request,
           responses,

@@ -133,6 +133,8 @@ export class Replica {
   problem: SyncProblem | undefined
   /** Sources to try before the one that `start` chooses. */
   preferred: SourceCandidate[] = []
+  needsTrie = false
+  importTrie: TrieBuilderDeps['importTrie']
   readonly skipped: string[] = []
   readonly #log = {
     ...silent,
@@ -183,6 +185,7 @@ export class Replica {
       log: this.#log,
       onProblem: (problem: SyncProblem | undefined) => (this.problem = problem),
       space: this.#world.space,
+      needsTrie: this.needsTrie,
     }
     void runStateSyncer({ minMs: BLOCK_MS, maxMs: BLOCK_MS }, deps, signal).catch((error: unknown) => {
       if (!signal.aborted) throw error
@@ -204,6 +207,7 @@ export class Replica {
     const deps: TrieBuilderDeps = {
       store,
       commit: (change) => store.commit(change) > 0,
+      importTrie: this.importTrie,
       canWrite: () => true,
       sources: () =>
         sources.map(({ name, open }) => ({

@@ -5,8 +5,8 @@
  * The root of the finished trie verifies the copy of the state as a whole. If it differs from the header's, readers
  * skip the copy until it has been repaired (repair.ts) and the roots match.
  */
-import { Fault } from '#lib/fault.ts'
-import type { SpaceClaim } from '#io/storage/disk-floor.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import { isDiskShortage, type SpaceClaim } from '#io/storage/disk-floor.ts'
 import { estimateStore } from '#store/size-estimate.ts'
 import type { LabelledGauge, Meter } from '#io/meter.ts'
 import { type Conditions, createConditions } from '#telemetry/conditions.ts'
@@ -153,8 +153,16 @@ class TrieBuilder {
     const { store, clock, canWrite } = this.#deps
     this.#showProgress(store.trieStatus())
     await clock.sleep(0, signal)
-    while (!canWrite()) await clock.sleep(POLL_INTERVAL_MS, signal)
-    this.#claimSpace(store.trieStatus())
+    // An import that fails is not tried again, so it waits for space here.
+    for (; ; await clock.sleep(POLL_INTERVAL_MS, signal))
+      try {
+        if (!canWrite()) continue
+        this.#claimSpace(store.trieStatus())
+        return this.#conditions.set('trie/stalled', false)
+      } catch (error) {
+        if (!isDiskShortage(error)) throw error
+        this.#conditions.set('trie/stalled', true, { reason: messageOf(error) })
+      }
   }
 
   /** A build that still waits for its state claims nothing, and neither does a repair, which replaces rows. */
