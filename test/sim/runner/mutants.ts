@@ -777,10 +777,10 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'missing state is fetched at a block that this replica has not applied',
     file: 'src/replica/rpc/state-fetch/state-fetcher.ts',
-    find: `    const proof = await request('eth_getProof', [address, slotList, at])
+    find: `    const proof = await send('eth_getProof', [address, slotList, at])
       if (proof === undefined) return false
       const { found, codeHash } = provenAccount(proof, { stateRoot, address, slots: slotList })`,
-    replace: `    const proof = await request('eth_getProof', [address, slotList, 'latest'])
+    replace: `    const proof = await send('eth_getProof', [address, slotList, 'latest'])
     if (proof === undefined || stateRoot.length === 0) return false
     const top = keccak256(fromHex((proof as { accountProof: Hex[] }).accountProof[0] as Hex))
     const { found, codeHash } = provenAccount(proof, { stateRoot: top, address, slots: slotList })`,
