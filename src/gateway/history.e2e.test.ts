@@ -143,7 +143,7 @@ async function rig(count = 1, oldestBlocks = [FEED_FROM]) {
   const masters = nodes.map((node) => masterOf(node, stage.clock))
   const local = { error: undefined as object | undefined }
   const respondFrom =
-    (oldest: number): StubReplica['respond'] =>
+    (oldest: number, pruned = {}): StubReplica['respond'] =>
     async (body, { head: { head } }) => {
       const calls = JSON.parse(fromUtf8(body))
       const items = [calls].flat().map(({ id, method, params }): ResponseItem => {
@@ -162,6 +162,7 @@ async function rig(count = 1, oldestBlocks = [FEED_FROM]) {
           kind: 'forward',
           reason: 'old_block',
           blocks: [],
+          ...pruned,
           otherwise: text({ error: { code: -32000, message: 'not here' } }),
         }
       })
@@ -188,7 +189,9 @@ async function rig(count = 1, oldestBlocks = [FEED_FROM]) {
     return nodes.flatMap(({ calls }) => calls).length
   }
   const costs = async (body: unknown) => [await cost(body), await cost(body)]
-  return { ...stage, nodes, node: nodes[0] as Node, local, refresh, ask, cost, costs }
+  const prune = (i: number, prunedBelow: number) =>
+    Object.assign(stage.replicas[i] ?? {}, { respond: respondFrom(prunedBelow, { prunedBelow }) })
+  return { ...stage, prune, nodes, node: nodes[0] as Node, local, refresh, ask, cost, costs }
 }
 
 /** Builds a call that selects a block with each of its block parameters, by hash if it must. */
@@ -344,7 +347,7 @@ test('the cache evicts the least recently used, and takes no very large response
   assert.deepEqual([await stage.cost(code(1)), await stage.cost(code(2))], [0, 1])
 })
 
-test("a pruned client's logs are returned only if no client has more, and are not cached", async () => {
+test("a pruned client's logs are never returned, and count as pruned only if no client has more", async () => {
   await using stage = await rig(2)
   const [first, second] = stage.nodes as [Node, Node]
   first.receiptsFrom = 50
@@ -359,7 +362,24 @@ test("a pruned client's logs are returned only if no client has more, and are no
   second.receiptsFrom = 50
   await stage.refresh()
   assert.deepEqual(await stage.costs(logsOf(10, 60)), [1, 1])
-  assert.deepEqual((await stage.ask(logsOf(10, 20))).result, [])
+  for (const to of [20, 60, 105]) assert.equal((await stage.ask(logsOf(10, to))).error.code, 4444)
+})
+
+test('reads of blocks that a replica has pruned since its last status go to the node', async () => {
+  await using stage = await rig()
+  stage.prune(0, FEED_FROM + 5)
+  for (const method of ['eth_getTransactionReceipt', 'eth_getTransactionByHash'])
+    assert.deepEqual((await stage.ask(rpc(method, [block(72).hash]))).result, positionOf(block(72)))
+  assert.deepEqual((await stage.ask(logsOf(60, 105))).result, canonicalLogs(60, 105))
+  assert.equal(stage.node.calls.at(-1), `eth_getLogs ${JSON.stringify(logsOf(60, 74).params)}`)
+})
+
+test('reads of blocks that a replica has pruned since its last status go to one that has them', async () => {
+  await using stage = await rig(1, [FEED_FROM, FEED_FROM])
+  stage.prune(0, FEED_FROM + 5)
+  for (let to = 90; to <= 105; to++)
+    assert.deepEqual((await stage.ask(logsOf(72, to))).result, canonicalLogs(72, to))
+  assert.deepEqual(stage.node.calls, [])
 })
 
 test('logs that were cached before the master knew of the pruning do not outlast its next probe', async () => {

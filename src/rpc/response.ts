@@ -34,6 +34,8 @@ export interface ForwardItem {
   readonly blocks: readonly (BlockRef | undefined)[]
   /** The response to use if nobody else serves the call. */
   readonly otherwise: string
+  /** The replica's oldest block when it ran the call, if it prunes blocks. Its last status may name an older one. */
+  readonly prunedBelow?: number
 }
 
 /**

@@ -184,6 +184,7 @@ export function firstStatus(head: BlockRef): Status {
     historyFrom: head.number,
     chainFrom: head.number,
     olderBlocks: 0,
+    hasPrunedBlocks: false,
     indexed: head.number,
     catchingUpTo: undefined,
     widening: NOT_WIDENED,

@@ -16,7 +16,9 @@ import { NOT_WIDENED, type Widening } from './history/segments.ts'
 import { configText } from '#chain/fork/later-forks.ts'
 
 /** Schema version of the store's row layouts. */
-export const SCHEMA = 2
+export const SCHEMA = 3
+/** The same layouts, but no block has been pruned. Join points have this version too. */
+const UNPRUNED_SCHEMA = 2
 
 export const IDENTITY_KEY = utf8('identity')
 export const INITIALISING_KEY = utf8('initialising')
@@ -32,8 +34,9 @@ export interface Status {
   position: number
   historyFrom: number
   chainFrom: number
-  /** The number of blocks below `chainFrom` that backfill has stored and indexed. */
+  /** The number of blocks below `chainFrom` that backfill has stored and indexed. Negative once pruning has passed it. */
   olderBlocks: number
+  hasPrunedBlocks: boolean
   /** The log index covers all blocks from `chainFrom` to this one. */
   indexed: number
   /**
@@ -74,6 +77,11 @@ export interface DiffLayerStatus {
 
 export const NO_DIFF_LAYERS: DiffLayerStatus = { blocks: 0, changes: 0, merge: undefined, undone: 0 }
 
+/** Returns the oldest stored block if older ones have been pruned, and otherwise 0. */
+export function prunedBelow({ hasPrunedBlocks, chainFrom, olderBlocks }: Readonly<Status>): number {
+  return hasPrunedBlocks ? chainFrom - olderBlocks : 0
+}
+
 /** Returns the last block that is fully merged into the state tables. */
 export function mergedTo({ heads, diffLayers }: Readonly<Status>): number {
   return heads.head.number - diffLayers.blocks
@@ -101,7 +109,8 @@ export function isInitialised(tx: Pick<ReadTx, 'get'>): boolean {
  */
 export function decodeIdentity(row: Uint8Array): StoreIdentity {
   const stored = JSON.parse(fromUtf8(row)) as Record<string, unknown>
-  if (stored['version'] !== SCHEMA) throw unsupportedSchema(stored['version'])
+  if (stored['version'] !== SCHEMA && stored['version'] !== UNPRUNED_SCHEMA)
+    throw unsupportedSchema(stored['version'])
   const holds = stored['holds'] as StoreIdentity['holds']
   return {
     cluster: String(stored['cluster']),
@@ -127,11 +136,22 @@ function unsupportedSchema(version: unknown): Fault<'store/schema'> {
 }
 
 export function putIdentity(tx: WriteTx, identity: StoreIdentity): void {
-  replaceParts(tx, 'meta', IDENTITY_KEY, encodeIdentity(identity))
+  replaceParts(tx, 'meta', IDENTITY_KEY, encodeIdentity(identity, SCHEMA))
 }
 
-export function encodeIdentity(identity: StoreIdentity): Uint8Array {
-  return utf8(JSON.stringify({ version: SCHEMA, ...identity, chainId: identity.chainId.toString() }))
+/** Reports whether a release that kept all blocks has created the store, and none has been pruned since. */
+export function predatesRetention(tx: Pick<ReadTx, 'get'>): boolean {
+  const row = getParts(tx, 'meta', IDENTITY_KEY)
+  return row !== undefined && JSON.parse(fromUtf8(row)).version === UNPRUNED_SCHEMA
+}
+
+/** Raises the store's schema, because an older release would report pruned blocks as absent. */
+export function upgradeSchema(tx: WriteTx): void {
+  putIdentity(tx, readIdentity(tx) as StoreIdentity)
+}
+
+export function encodeIdentity(identity: StoreIdentity, version = UNPRUNED_SCHEMA): Uint8Array {
+  return utf8(JSON.stringify({ version, ...identity, chainId: identity.chainId.toString() }))
 }
 
 export function readForks(tx: Pick<ReadTx, 'get'>): readonly StoredFork[] {
@@ -183,11 +203,12 @@ function decodeStatus(row: Uint8Array): Status {
     position,
     historyFrom,
     chainFrom,
-    olderBlocks: from.u32(),
+    olderBlocks: from.u32() | 0,
     lastClearedAt: from.u32(),
     diffLayers: readDiffLayerStatus(from),
     tracksTrie: !from.ended && from.u8() === 1,
     repairedAt: from.ended ? 0 : from.u32(),
+    hasPrunedBlocks: !from.ended && from.u8() === 1,
     indexed,
     catchingUpTo,
     widening,
@@ -212,7 +233,7 @@ export function putStatus(tx: WriteTx, status: Status): void {
     out.u32(ref.number)
     out.raw(fromHex(ref.hash))
   }
-  out.u32(status.olderBlocks)
+  out.u32(status.olderBlocks >>> 0)
   out.u32(status.lastClearedAt)
   const { blocks, changes, undone, merge } = status.diffLayers
   for (const count of [blocks, changes, undone]) out.u32(count)
@@ -221,8 +242,9 @@ export function putStatus(tx: WriteTx, status: Status): void {
     out.u32(merge.to)
     out.sized(merge.next)
   }
-  if (status.tracksTrie || status.repairedAt > 0) out.u8(Number(status.tracksTrie))
-  if (status.repairedAt > 0) out.u32(status.repairedAt)
+  out.u8(Number(status.tracksTrie))
+  out.u32(status.repairedAt)
+  out.u8(Number(status.hasPrunedBlocks))
   tx.put('meta', STATUS_KEY, out.done())
 }
 

@@ -111,10 +111,21 @@ for (const name of readdirSync(FOLDER)) {
     store.commit((writer) => writer.apply(next))
     assert.equal(logsOfContract(store), 1)
     const identity = reading(kv, (tx) => getParts(tx, 'meta', IDENTITY_KEY))
-    assert.ok(fromUtf8(identity as Uint8Array).includes(`"version":${SCHEMA}`))
+    assert.ok(fromUtf8(identity as Uint8Array).includes(`"version":${/\d+/.exec(name)?.[0]}`))
+    assert.equal(store.predatesRetention(), name === 'store-2.txt')
     for (let i = 0; i < 4; i++) store.commit((writer) => void writer.undo())
     const { history, changes, postings, storage } = dumpRows(kv)
     assert.deepEqual([history, changes, postings, storage], [[], [], [], []])
+  })
+
+  test(`${name} has the newest schema once a block has been pruned`, () => {
+    const kv = load(readFileSync(new URL(name, FOLDER), 'utf8'))
+    openStore(kv, { compress: stored }).commit((writer) => {
+      writer.pruneHistory(2, 100)
+      writer.pruneBlocks(2, 100)
+    })
+    const identity = reading(kv, (tx) => getParts(tx, 'meta', IDENTITY_KEY))
+    assert.ok(fromUtf8(identity as Uint8Array).includes(`"version":${SCHEMA}`))
   })
 
   test(`${name} keeps its history and log index while newer rows are added and widened`, () => {

@@ -204,8 +204,8 @@ test('initialise rejects a store with another identity and reports both identiti
 
 test('openStore rejects a newer schema, and those of development builds', () => {
   const cases = [
-    ['{"version":3}', /schema 3, but this release reads schema 2: run the release that wrote it/],
-    ['{"version":1}', /schema 1, but this release reads schema 2: .* remove its directory/],
+    ['{"version":4}', /schema 4, but this release reads schema 3: run the release that wrote it/],
+    ['{"version":1}', /schema 1, but this release reads schema 3: .* remove its directory/],
     ['{"schema":1}', /development build .* remove its directory/],
   ] as const
   for (const [identity, message] of cases) {

@@ -44,6 +44,8 @@ import { LogRow, visitLogs, visitSomeLogs } from './log-index/log-rows.ts'
 import {
   createStatusReader,
   isInitialised,
+  predatesRetention,
+  prunedBelow,
   putStatus,
   readForks,
   readIdentity,
@@ -64,7 +66,7 @@ import {
   readStoredReceipt,
   readStoredReceipts,
 } from './stored-block.ts'
-import { readRetained } from './retained-blocks.ts'
+import { CHAIN_TABLES, readRetained } from './retained-blocks.ts'
 import { TrieBuilder } from './trie/build.ts'
 import { proofsOf, trieAt } from './trie/proofs.ts'
 import { describeTrie, newBuild, readTrie, type StoredTrie, type TrieStatus } from './trie/trie-status.ts'
@@ -73,6 +75,7 @@ import { MERGE_POLICY, type MergePolicy } from './diff-layers/limits.ts'
 import { shouldMerge, flushDiffLayers } from './diff-layers/merge.ts'
 import { type DiffLayers, DiffLayerCache } from './diff-layers/diff-layers.ts'
 import { readBaseMarker } from './chunks/base-marker.ts'
+import { readSyncMarker } from './base-state/sync-marker.ts'
 
 export interface StoreOptions extends BaseSources {
   readonly compress: Compressor
@@ -119,11 +122,13 @@ export function openStore(
   const partIn = (tx: Pick<ReadTx, 'get'>): Part => (part ??= readIdentity(tx)?.holds ?? 'all')
   const cache = new DiffLayerCache()
   const stateCache = new StateCache()
+  const syncedAt = () => sources.copy && reading(sources.copy, readSyncMarker)?.readAt.number
   const writeContext = (tx: Pick<ReadTx, 'get'>): WriteContext => ({
     compress,
     policy,
     prefetchTrie,
     blockHistory,
+    syncedAt,
     cache,
     hasPartialState: hasPartialState(tx),
     holds: partIn(tx),
@@ -178,6 +183,8 @@ export function openStore(
     },
     flushDiffLayers: () => flushDiffLayers(kv, reading(kv, writeContext)),
     historyBytes: () => HISTORY_TABLES.reduce((sum, table) => sum + kv.bytes(table), 0),
+    blockBytes: () => CHAIN_TABLES.reduce((sum, table) => sum + kv.bytes(table), 0),
+    predatesRetention: () => reading(kv, predatesRetention),
     dropAboveHead: () => dropAboveHead(kv, compress),
     bulk(bytesMax = Number.POSITIVE_INFINITY) {
       const { heads, catchingUpTo } = reading(kv, readStatus)
@@ -236,13 +243,19 @@ function bindSnapshot(
   const baseMarker = once(() => readBaseMarker(tx))
   const hashAt = (number: number): BlockHash | undefined => {
     const hash = hasHeader(number) ? readBlockHash(tx, number) : undefined
-    return hash && hashText(hash)
+    if (hash !== undefined) return hashText(hash)
+    const isParent = number >= 0 && number === chainFrom - 1 && status.olderBlocks > 0
+    return isParent ? readHeader(tx, chainFrom)?.parentHash : undefined
   }
   let blocks: DiffLayers | undefined
   const diffLayers = (): DiffLayers => (blocks ??= cache.at(tx, status))
   let below: BaseLayers | undefined
   const baseLayers = (): BaseLayers =>
-    (below ??= new BaseLayers(layers, { first, hashAt }, { tx, snapshot: baseMarker() }))
+    (below ??= new BaseLayers(
+      layers,
+      { first, hashAt, prunedBelow: prunedBelow(status) },
+      { tx, snapshot: baseMarker() },
+    ))
   let storedTrie: StoredTrie | undefined
   const trie = (): StoredTrie => (storedTrie ??= readTrie(tx, status))
   const trieFrom = (kind: 'verified' | 'mismatch'): number | undefined => {
@@ -272,6 +285,7 @@ function bindSnapshot(
     repairedAt: status.repairedAt,
     nextMaintenanceTask: () => selectMaintenanceTask(tx, status, policy),
     chainFrom,
+    prunedBelow: prunedBelow(status),
     headersFrom,
     retainedTo: () => readRetained(tx)[0]?.to,
     hasPartialState,

@@ -94,6 +94,12 @@ export function rejoinRetained(
   putRetained(tx, older)
 }
 
+/** Records that the blocks below `number` have been pruned. */
+export function trimRetained(tx: WriteTx, number: number): void {
+  const ranges = readRetained(tx).map((range) => ({ ...range, from: Math.max(range.from, number) }))
+  putRetained(tx, ranges)
+}
+
 export function forgetRetained(tx: WriteTx): void {
   removeParts(tx, 'meta', RETAINED_KEY)
 }

@@ -51,6 +51,8 @@ export interface Snapshot {
   nextMaintenanceTask(): MaintenanceTask | undefined
   /** The oldest block with header, body and receipts in the store (the base). */
   readonly chainFrom: number
+  /** Equals `chainFrom` if older blocks have been pruned, and is otherwise 0. */
+  readonly prunedBelow: number
   /** True if the store started without a state, so that keys may be missing. */
   readonly hasPartialState: boolean
   /** The part of the chain that the store holds. Reads outside it find nothing and must not be made. */
@@ -82,7 +84,7 @@ export interface Snapshot {
   joinPoint(): JoinPoint | undefined
   /**
    * The number of the store's start block. Headers are available from this block on, or from `chainFrom` if
-   * older blocks were backfilled.
+   * older blocks were backfilled or pruned.
    */
   readonly headersFrom: number
   /** Returns the newest block that a reset has retained. Backfill need not fetch it, nor those below it. */
@@ -128,7 +130,7 @@ export interface Snapshot {
   trieStatus(): TrieStatus
   /** Like `trieRows`, but only for a trie with the status `mismatch`. Use it to find the wrong leaf, never to serve. */
   unverifiedTrieRows(number?: number): TrieReader | undefined
-  /** Returns the hash of a canonical block, or undefined above the head or below `chainFrom`. */
+  /** Returns the hash of a canonical block, or undefined above the head. Below `chainFrom`, only some are known. */
   hashAt(number: number): BlockHash | undefined
   header(number: number): Header | undefined
   /** The number of a canonical block. */

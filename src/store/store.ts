@@ -72,6 +72,10 @@ export interface Store {
   flushDiffLayers(): void
   /** Returns the approximate disk usage of history in bytes. */
   historyBytes(): number
+  /** Returns the approximate disk usage of blocks, receipts, logs and their indexes in bytes. */
+  blockBytes(): number
+  /** Reports whether a release that kept all blocks has created the store, and none has been pruned since. */
+  predatesRetention(): boolean
   /**
    * Starts a bulk run, which applies any number of finalized blocks above the head without history.
    *
@@ -188,6 +192,8 @@ export interface StoreWriter {
    * Returns true when done. Rows of blocks that are still diff layers are left for a later call.
    */
   pruneHistory(number: number, rowsMax: number): boolean
+  /** Deletes about `rowsMax` rows of the oldest blocks below `number`, which must not be above `historyFrom`. */
+  pruneBlocks(number: number, rowsMax: number): void
   /** True while history can be widened further. */
   shouldWiden(): boolean
   /**

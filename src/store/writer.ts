@@ -11,7 +11,6 @@ import type { Delta } from '#chain/delta/delta.ts'
 import { assert } from '#lib/assert.ts'
 import { concatBytes, equalBytes } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import type { Compressor } from '#io/compress.ts'
 import type { WriteTx } from '#io/storage/key-value.ts'
 import { applyRepair } from './base-state/corrections.ts'
 import { putBlock, readHeader, removeBlock, sinkInto } from './rows/chain-rows.ts'
@@ -36,11 +35,11 @@ import { keyedTo, nextWidening, widen, type Widening } from './history/segments.
 import { keyChangeSets, undoInTrie } from './trie/block-trie.ts'
 import { followBlock, keysToUndo, undoByKeys } from './trie/follow-blocks.ts'
 import { setBaseSnapshot, sweep } from './chunks/sweep.ts'
+import { type BlockPruningContext, pruneBlocks } from './history/block-pruning.ts'
 
 export const SIDE_KEY_BYTES_MAX = 64
 
-export interface WriteContext extends MergeContext {
-  readonly compress: Compressor
+export interface WriteContext extends MergeContext, BlockPruningContext {
   readonly holds: Part
   readonly blockHistory: number
   readonly prefetchTrie?: ((delta: Delta) => void) | undefined
@@ -54,6 +53,7 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
       'backfilled blocks must be stored without gaps',
     )
     replaceRetained(tx, block.number, compress)
+    unindexBlock(tx, block.number) // a wide run may still have its postings from before it was pruned
     writePacked(tx, packed)
     status.olderBlocks += 1
     rejoinRetained(tx, status, { number: block.number, parentHash: parent })
@@ -128,6 +128,7 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
       status.historyFrom = Math.max(status.historyFrom, number)
       return prune(tx, status, rowsMax)
     },
+    pruneBlocks: (number, rowsMax) => pruneBlocks(tx, status, { number, rowsMax }, context),
     joinPostings(postingsMax) {
       const runs = runsToJoin(tx, status)
       if (runs !== undefined) moveToRun(tx, POSTINGS, runs, postingsMax)

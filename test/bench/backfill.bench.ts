@@ -34,7 +34,7 @@ import { createRunDir } from './workload/run-dir.ts'
 import { bundleCheckout } from './workload/serving.ts'
 
 const PLANS = {
-  quick: { history: 96, rounds: 1, headRounds: 1, headsPerTurn: 8 },
+  quick: { history: 129, rounds: 1, headRounds: 1, headsPerTurn: 8 },
   full: { history: 384, rounds: 3, headRounds: 2, headsPerTurn: 24 },
 }
 /** Heads that are not measured after a restart of the replica. */
@@ -176,7 +176,12 @@ async function backfillOnce(
   { cluster, master, node }: { readonly cluster: Cluster; readonly master: Member; readonly node: GethNode },
   blocks: number,
 ) {
-  const replica = await cluster.startReplica('--block-history', String(blocks), '--sync-duty-cycle', '100')
+  const replica = await cluster.startReplica(
+    '--block-history',
+    String(blocks - 1),
+    '--sync-duty-cycle',
+    '100',
+  )
   // Backfill begins as soon as the replica has caught up.
   await replica.process.waitForLog(/caught up with the feed/)
   const startMs = performance.now()
@@ -216,7 +221,8 @@ async function measureHeadDelay(
   let imported = 0
   const turn = async (history: number): Promise<number[]> => {
     await using stack = new AsyncDisposableStack()
-    const replica = await cluster.startReplica('--block-history', String(history))
+    const window = history > 0 ? ['--block-history', String(imported + history - 1)] : []
+    const replica = await cluster.startReplica(...window)
     await untilLinked(gateway.url)
     const sockets = [
       await subscribe(webSocket, stack),

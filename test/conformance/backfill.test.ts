@@ -137,7 +137,7 @@ function attached() {
         clock,
       })
       const running = runBackfill(
-        { blocks, loadPercent },
+        { window: { kind: 'blocks', blocks: blocks - 1 }, loadPercent },
         {
           store,
           commit: (change) => store.commit(change) > 0,

@@ -221,7 +221,7 @@ test('each kind of mistake is reported with its line, whichever machine it conce
     ['256', '[1, 2]', /^11: replica\.stateHistory must be a single value$/],
     ['256', '', /^11: replica\.stateHistory has no value$/],
     ['256', '"${1}"', /^11: .*malformed variable/],
-    ['stateHistory: 256', 'blockHistory: some', /^11: blockHistory takes a number/],
+    ['stateHistory: 256', 'blockHistory: some', /^11: replica.blockHistory must be a number of blocks/],
     ['stateHistory: 256', 'trustedProxies: [nowhere]', /^11: trustedProxies/],
     ['stateHistory: 256', 'corsOrigins: ["https://a/"]', /^11: corsOrigins has "https:..a.", but/],
     ['{ stateHistory: 256 }', 'yes', /^11: replica must be a mapping/],

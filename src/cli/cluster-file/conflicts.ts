@@ -10,7 +10,6 @@ import { parseCosts } from '#gateway/rate-limit/costs.ts'
 import { isLocal } from '#io/net/transport.ts'
 import { Fault } from '#lib/fault.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
-import { parseBackfillBlocks } from '#replica/sync/backfill/options.ts'
 import { createCallerResolver } from '#lib/fairness/caller-address.ts'
 import type { Report } from './document.ts'
 import { keyOf, PROCESS_OPTIONS } from './layout.ts'
@@ -133,7 +132,6 @@ function checksOf({ role, options }: Process): Record<string, () => unknown> {
     const values = valuesOf(PROCESS_OPTIONS.replica)
     return {
       'state-sync-enode': () => values.stateSyncEnodes.map(parseEnode),
-      'block-history': () => parseBackfillBlocks(values),
       'trusted-proxies': () => checkProxies(values),
       'cors-origins': () => parseCorsOrigins(values),
     }

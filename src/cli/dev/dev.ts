@@ -42,7 +42,7 @@ import { formatValue } from '#cli/shared/options/format.ts'
 import { replicaOptions } from '#replica/rpc/options.ts'
 import { stateSyncOptions } from '#replica/state-sync/options.ts'
 import { parseEnode } from '#devp2p/enode.ts'
-import { parseBackfillBlocks, backfillOptions } from '#replica/sync/backfill/options.ts'
+import { backfillOptions } from '#replica/sync/backfill/options.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { fetchStatus } from '#cli/dashboard/status.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
@@ -270,7 +270,6 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
       'options/invalid',
       '--state-sync-enode applies only to state sync: add --client, and omit --genesis and --state on-demand',
     )
-  parseBackfillBlocks(values) // reject an invalid value before any role starts
   const examined = values.clientUrl === undefined ? undefined : await checkClient(values.clientUrl, values)
   scope.signal.throwIfAborted()
   const dir = openDataDirectory(values.dataPath, scope)
@@ -305,7 +304,6 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
     genesisPath,
     chain: values.chain,
     trustRulesAt: values.trustRulesAt,
-    blockHistory: values.history,
     localProving: values.localProving,
     syncArgs: [
       ...['--sync-duty-cycle', `${values.syncDutyCyclePercent}`],
@@ -314,6 +312,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
     replicaArgs: [
       ...argsOf({ ...rpcSettingsOptions, ...corsOptions, bodyBytesMax, requestTimeMaxMs }, values),
       `--state-history=${formatValue(options.horizon, values.horizon)}`,
+      ...(values.history ? [`--block-history=${formatValue(options.history, values.history)}`] : []),
     ],
     gatewayArgs: [
       ...argsOf(gatewaySettings, values),

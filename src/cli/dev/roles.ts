@@ -35,8 +35,6 @@ export interface RolesPlan {
   readonly syncsState: boolean
   /** The nodes from which it syncs, instead of the master's. */
   readonly stateSyncEnodes: readonly string[]
-  /** The replicas' `--block-history`. */
-  readonly blockHistory: string
   /** The masters' `--local-proving`. */
   readonly localProving: string
   /** Arguments that configure the state sync of each replica and master. */
@@ -131,7 +129,7 @@ export async function startRoles(
       plan.fetchesMissingState || genesisPath !== undefined
         ? ['--masters', masters.map((master) => master.link).join(',')]
         : []
-    if (plan.fetchesMissingState) stateArgs.push(...plan.syncArgs, '--block-history', plan.blockHistory)
+    if (plan.fetchesMissingState) stateArgs.push(...plan.syncArgs)
     if (!usesStateSync) stateArgs.push('--skip-state-sync')
     else if (i === 1)
       stateArgs.push('--state-sync', ...plan.stateSyncEnodes.map((enode) => `--state-sync-enode=${enode}`))

@@ -12,7 +12,7 @@ import { utf8 } from '#lib/bytes.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
 import { createProblemLog } from '#io/logger.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
-import { parseBackfillBlocks, type BackfillOptions } from '#replica/sync/backfill/options.ts'
+import { wantsBackfill, type BackfillOptions } from '#replica/sync/backfill/options.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
 import {
@@ -120,7 +120,7 @@ export async function joinAsReplica(
   const neededProgress = (): number | undefined =>
     sharedStatus.isReady() && syncedRatio < 1 && !sharedStatus.baseProgress() ? syncedRatio : undefined
   member.watch(() => member.announce({ isStarting: sharedStatus.isReady() ? undefined : true }))
-  if (discovers && (hasSyncer || findsSnapshots || parseBackfillBlocks(configured) > 0))
+  if (discovers && (hasSyncer || findsSnapshots || wantsBackfill(configured)))
     member.watch(() => broadcast(found()))
   if (hasSyncer)
     member.watch(() => {
@@ -172,7 +172,7 @@ async function fillOptions(
   const isEnough =
     configured.join.length === 0 || (feed !== undefined && (genesisPath !== undefined || masters.length > 0))
   const needsMaster =
-    parseBackfillBlocks(configured) > 0 || (configured.stateSync && configured.stateSyncEnodes.length === 0)
+    wantsBackfill(configured) || (configured.stateSync && configured.stateSyncEnodes.length === 0)
   const untilMs = runtime.clock.nowMs() + DISCOVERY_TIMEOUT_MS
   const poll = (): CachedGossip['chain'] | 'unknown' => {
     const rejection = member.rejection()

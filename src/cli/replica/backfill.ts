@@ -8,7 +8,7 @@ import type { GenesisSettings } from '#cli/shared/genesis-file.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { runBackfill, type BackfillDeps } from '#replica/sync/backfill/backfill.ts'
-import { parseBackfillBlocks, type BackfillOptions } from '#replica/sync/backfill/options.ts'
+import { blockWindowOf, wantsBackfill, type BackfillOptions } from '#replica/sync/backfill/options.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
 import type { Store } from '#store/store.ts'
@@ -16,7 +16,7 @@ import { BackfillThreads } from './backfill-threads.ts'
 
 /**
  * Backfills older blocks from other replicas and from masters, in the background. Does nothing if
- * `--block-history` requests none.
+ * `--block-history` is not set.
  */
 export function startBackfill(
   options: ReplicaOptions & BackfillOptions & StateSyncOptions & FeedSettings & GenesisSettings,
@@ -26,8 +26,8 @@ export function startBackfill(
   },
   scope: Scope,
 ): void {
-  const blocks = parseBackfillBlocks(options)
-  if (blocks === 0) return
+  if (!wantsBackfill(options)) return
+  const window = blockWindowOf(options, deps.store)
   const workers = new BackfillThreads(options, deps, scope)
   const masters = (): readonly string[] => deps.found?.().masters ?? options.masters
   const hasFreeSpace = (): boolean => {
@@ -36,7 +36,7 @@ export function startBackfill(
   }
   scope.spawn('backfill blocks', (signal) =>
     runBackfill(
-      { blocks, loadPercent: options.syncDutyCyclePercent },
+      { window, loadPercent: options.syncDutyCyclePercent },
       { ...deps, masters, workers, hasFreeSpace },
       signal,
     ),

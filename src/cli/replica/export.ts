@@ -11,7 +11,7 @@ import type { DiskFile } from '#io/storage/disk.ts'
 import type { OptionTable } from '#lib/options.ts'
 import { readFileBlocks, decodeFileHeader } from '#master/import/chain-file.ts'
 import { openStore } from '#store/open-store.ts'
-import type { Store } from '#store/store.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { datadirOption } from '#cli/shared/options/datadir.ts'
 
@@ -19,7 +19,9 @@ import { datadirOption } from '#cli/shared/options/datadir.ts'
 const BATCH_BLOCKS = 64
 
 const options = {
-  dataPath: datadirOption('Data directory of a master, replica or import, which may be running'),
+  dataPath: datadirOption(
+    'Data directory of a master, replica or import, which may be running. Pruned blocks are left out',
+  ),
   to: { flag: 'to', type: 'integer', value: 'block', help: 'Last block to export (default: the head)' },
 } as const satisfies OptionTable
 
@@ -67,7 +69,8 @@ export const exportCommand = defineCommand({
         )
       }
       await file.sync()
-      progress.end(`exported blocks up to ${Math.max(to, from - 1)} to ${path}`)
+      const note = resume.number === undefined && from > 1 ? `, starting at block ${from}` : ''
+      progress.end(`exported blocks up to ${Math.max(to, from - 1)} to ${path}${note}`)
     } finally {
       await file.close()
       await kv.close()
@@ -93,7 +96,7 @@ function readBlocks(store: Store, from: number, to: number): Uint8Array[] {
       if (block === undefined)
         throw new Fault(
           'export/reorg',
-          `block ${number} was removed by a reorg during the export: run the command again`,
+          `block ${number} was pruned or removed by a reorg during the export: run the command again`,
           {
             number,
           },
@@ -118,7 +121,13 @@ async function findResumePoint(
   try {
     for await (const found of readFileBlocks(file)) {
       const { number, hash } = decodeFileHeader(found)
-      if (hashAt(store, number) !== hash) break
+      const [stored, prunedBelow] = inSnapshot(
+        store,
+        (view) => [view.hashAt(number), view.prunedBelow] as const,
+      )
+      // The file may be the only copy of a pruned block.
+      if (number < prunedBelow - 1) continue
+      if (stored !== hash) break
       last = { number, end: found.end }
     }
   } catch (error) {
@@ -132,13 +141,4 @@ async function findResumePoint(
       'the output file exists and does not contain blocks of this store: choose another file name',
     )
   return last
-}
-
-function hashAt(store: Store, number: number): string | undefined {
-  const snapshot = store.snapshot()
-  try {
-    return snapshot.hashAt(number)
-  } finally {
-    snapshot.release()
-  }
 }

@@ -37,8 +37,7 @@ import { MEMORY_POLL_INTERVAL_MS, memoryLimits } from '#io/memory-guard.ts'
 import { traceLimits } from '#telemetry/tracing/tracer.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { syncLimits } from '#replica/sync/limits.ts'
-import { parseBackfillBlocks, type BackfillOptions, backfillOptions } from '#replica/sync/backfill/options.ts'
-import type { Part } from '#chain/part.ts'
+import { backfillOptions } from '#replica/sync/backfill/options.ts'
 import { parseCorsOrigins } from '#rpc/cors.ts'
 import { type ReplicaOptions, replicaOptions } from '#replica/rpc/options.ts'
 import { type StateSyncOptions, stateSyncOptions } from '#replica/state-sync/options.ts'
@@ -179,13 +178,10 @@ export const replicaCommand = defineCommand({
 })
 
 /** Rejects options that need data that the `--serve` mode does not store. @throws Fault options/invalid */
-function checkServeMode(values: ReplicaOptions & StateSyncOptions & BackfillOptions): void {
-  const holds = values.serve as Part
-  const conflicts = {
-    all: {},
-    state: { 'block-history': parseBackfillBlocks(values) > 0 },
-    index: { trie: values.trie, 'state-sync': values.stateSync, 'state-from': values.stateFrom.length > 0 },
-  }[holds]
+function checkServeMode(values: ReplicaOptions & StateSyncOptions): void {
+  const { serve: holds, trie, stateSync, stateFrom } = values
+  if (holds !== 'index') return
+  const conflicts = { trie, 'state-sync': stateSync, 'state-from': stateFrom.length > 0 }
   const [flag] = Object.entries(conflicts).find(([, isSet]) => isSet) ?? []
   if (flag !== undefined)
     throw new Fault('options/invalid', `--${flag} cannot be used with --serve ${holds}: remove one of them`)
@@ -197,7 +193,7 @@ function checkServeMode(values: ReplicaOptions & StateSyncOptions & BackfillOpti
  *
  * @throws Fault options/*
  */
-function validateOptions<V extends ReplicaOptions & StateSyncOptions & BackfillOptions & FeedSettings>(
+function validateOptions<V extends ReplicaOptions & StateSyncOptions & FeedSettings>(
   values: V,
 ): V & GenesisSettings & { readonly feed: string } {
   const { feed } = values
@@ -210,10 +206,5 @@ function validateOptions<V extends ReplicaOptions & StateSyncOptions & BackfillO
   const chainId = config?.chainId ?? resolveChainId({ ...values, feed })
   feedOpener(feed, values, { chainId, mayCreate: false, role: 'replica' })
   isStateSyncEnabled(values)
-  if (parseBackfillBlocks(values) > 0 && values.masters.length === 0)
-    throw new Fault(
-      'options/invalid',
-      '--block-history fetches blocks through masters: set their internal addresses with --masters',
-    )
   return { ...values, feed, genesisConfig: config && configText(config.json) }
 }

@@ -7,7 +7,7 @@ import type { ApplierThreadData } from '#cli/replica/workers/applier.ts'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { spawnThread, type Thread, type ThreadSpec } from '#cli/shared/worker.ts'
 import { usesSnapshots } from '#cli/snapshot/support/locations.ts'
-import { parseBackfillBlocks } from '#replica/sync/backfill/options.ts'
+import { wantsBackfill } from '#replica/sync/backfill/options.ts'
 import { hasImported, isStateSyncEnabled } from './synced-state.ts'
 
 /** Starts the writer threads in parallel, without waiting for them. They stop with the scope. */
@@ -28,7 +28,7 @@ export function spawnWriterThreads(
       transfer: [meterPort, backfillPort, stateSyncPort].filter((port) => port !== undefined),
     })
   }
-  const backfill = parseBackfillBlocks(options) > 0 ? new MessageChannel() : undefined
+  const backfill = wantsBackfill(options) ? new MessageChannel() : undefined
   const servesBlocks =
     options.found !== undefined && options.genesisPath === undefined && !options.isLocalStore
   const stateSyncThread =

@@ -144,7 +144,7 @@ export const planCommand = defineCommand({
         ...table,
         '',
         'These figures exclude failures that clusters share, such as a feed, a region or a release.',
-        'Disk and cost exclude --block-history: a year of mainnet takes about 690 GB on each replica that has it.',
+        'Disk and cost exclude a longer --block-history: a year of mainnet takes about 690 GB on each replica that has it.',
       ].join('\n'),
     )
   },

@@ -82,12 +82,7 @@ export async function restoreFully(
   const commit = (change: (writer: StoreWriter) => void): boolean => store.commit(change) > 0
   for (const [i, chunk] of snapshot.blocks.toReversed().entries()) {
     await task.step('restoring blocks', i / snapshot.blocks.length)
-    const missing = await storeBlocks(
-      { blocks: [chunk] },
-      { ...task, store, commit, base: task.base.withFallback(task.repository) },
-      task.scope.signal,
-    )
-    if (missing !== undefined) throw new Fault('snapshot/damaged', `cannot read ${missing}`)
+    await storeBlocks({ blocks: [chunk] }, { ...task, store, commit }, task.scope.signal)
   }
   return store
 }

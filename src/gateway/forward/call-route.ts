@@ -30,7 +30,7 @@ import { firstBlockOf, mayHaveMore, oldestLogsAmong, storesMore } from '#gateway
 import type { MemoryGuard } from '#io/memory-guard.ts'
 import type { Link } from '#link/client.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
-import { TIMED_OUT } from '#rpc/errors.ts'
+import { PRUNED_HISTORY, TIMED_OUT } from '#rpc/errors.ts'
 import type { ForwardReason } from '#rpc/forward-reasons.ts'
 import { hasTrait, methodOf } from '#rpc/method-table.ts'
 import { needOf, partReadBy } from '#rpc/need.ts'
@@ -115,7 +115,7 @@ export class CallRoute {
   readonly #replicas: ReplicaSources
   readonly #part: NeededPart
   /** The replicas that lack what the call reads. */
-  readonly #lacking: Link[] = []
+  readonly #lacking: Lack[] = []
   #attempts: Sent<Served>[] = []
   #isBeyondReplicas = false
   /** The answer from `referTogether`. */
@@ -158,7 +158,7 @@ export class CallRoute {
   get searched(): SearchedRange {
     return {
       head: this.head,
-      chainFrom: this.lack ? firstBlockOf(this.lack.from) : this.head.head.number + 1,
+      chainFrom: this.lack ? firstBlockOf(this.lack.from, this.lack.prunedBelow) : this.head.head.number + 1,
     }
   }
 
@@ -184,7 +184,10 @@ export class CallRoute {
     const near = this.#replicas
       .list(this.head, 'index')
       .filter((one) => one.holder || (one.state === 'behind' && one.sinceMs > -Infinity))
-    return oldestLogsAmong([...this.#lacking, ...near.map(({ id }) => id)])
+    return oldestLogsAmong(
+      this.#lacking,
+      near.map(({ id }) => id),
+    )
   }
 
   /**
@@ -271,7 +274,7 @@ export class CallRoute {
           ...source,
           send: async (limits) => (await this.#sendToReplica([this], holder, limits))[0] as Reply<Served>,
         }
-      const willPrune = source.state === 'silent' && lack !== undefined && !storesMore(source.id, lack.from)
+      const willPrune = source.state === 'silent' && lack !== undefined && !storesMore(source.id, lack)
       return willPrune ? { ...source, state: 'behind', sinceMs: -Infinity } : source
     })
     return lack === undefined ? [...connected, ...this.#replicas.absent(part)] : connected
@@ -313,7 +316,7 @@ export class CallRoute {
   }
 
   #noteLack(lack: Lack): void {
-    this.#lacking.push(lack.from)
+    this.#lacking.push(lack)
     // A replica that lacks only some keys of an old state can still fetch them.
     const isWorse = this.lack?.reason === 'missing_state' && lack.reason === 'old_state'
     if (covers(lack.from.member.holds ?? 'all', partToCheck(this.call)) && !isWorse) this.lack = lack
@@ -392,7 +395,7 @@ export class CallRoute {
       case 'respond':
         return answerOf(end) as Served
       case 'missing':
-        return { ...this.#missing(), isMissing: true }
+        return { ...(this.#isPruned() ? gatewayError(PRUNED_HISTORY) : this.#missing()), isMissing: true }
       case 'timeout':
         return gatewayError(TIMED_OUT)
       case 'unavailable':
@@ -400,6 +403,12 @@ export class CallRoute {
       case 'rebind':
         return this.#unavailable(this.#attempts.findLast(({ outcome }) => outcome.kind === 'left')?.source)
     }
+  }
+
+  /** Returns true if the best response about old blocks may be partial, because its node has pruned them too. */
+  #isPruned(): boolean {
+    const { reason = 'old_block' } = this.lack ?? {}
+    return reason === 'old_block' && bestReport(this.#attempts)?.isIncomplete === true
   }
 
   /** Returns the error that names a source which has not served the call. */

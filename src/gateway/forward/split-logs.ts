@@ -15,13 +15,13 @@ import { type Call, ownCall } from './calls.ts'
 import type { CallRoute, Served } from './call-route.ts'
 
 /** Serves a log query that no replica has served, in two parts if replicas have its newer blocks. */
-export async function readSplitLogs(route: CallRoute, logsMax: number, { explain }: Caller): Promise<Served> {
+export async function readSplitLogs(route: CallRoute, logsMax: number, caller: Caller): Promise<Served> {
   const { call, head, lack } = route
   const { from = Infinity, to = 0 } = needOf(call, { head }).range ?? {}
   const oldest = route.oldestLogs()
   if (lack?.reason !== 'old_block' || from >= oldest || to < oldest || to > head.head.number)
     return route.fromAnyone()
-  explain?.(`split eth_getLogs at the replicas' oldest block, ${oldest}`)
+  caller.explain?.(`split eth_getLogs at the replicas' oldest block, ${oldest}`)
   const [filter] = call.params as [object]
   const part = (first: number, last: number): Call =>
     ownCall(call.method, [{ ...filter, fromBlock: quantityText(first), toBlock: quantityText(last) }])
@@ -30,7 +30,8 @@ export async function readSplitLogs(route: CallRoute, logsMax: number, { explain
   if (older.kind !== 'result' || !older.json.startsWith('[')) return older
   const readRecent = async (last: number): Promise<ForwardResponse> => {
     const rest = route.beside(part(oldest, last))
-    const served = (await rest.fromReplicas()) ?? (await rest.fromAnyone())
+    // The replicas may have pruned further blocks in the meantime.
+    const served = (await rest.fromReplicas()) ?? (await readSplitLogs(rest, logsMax, caller))
     route.isStale ||= rest.isStale
     return served.kind === 'responded' ? readResponse(served.json) : (served as ForwardResponse)
   }

@@ -12,13 +12,19 @@ import { feedOf } from './links.ts'
 /** Replicas with the same history window prune at slightly different times. */
 const PRUNING_SKEW_BLOCKS = 8
 
+/** A replica that has passed a call on, and its `ForwardItem.prunedBelow`. */
+interface Lacking {
+  readonly from: Link
+  readonly prunedBelow?: number
+}
+
 /** Returns true if a replica of the part that a call reads may have what the replica `lacking` does not. */
 export function mayHaveMore(
   link: Link,
-  lacking: Link,
+  { from: lacking, prunedBelow }: Lacking,
   { method, part, need }: { readonly method: string; readonly part: NeededPart; readonly need: Need },
 ): boolean {
-  const [other, own] = [coverageOf(link), coverageOf(lacking)]
+  const [other, own] = [coverageOf(link), coverageOf(lacking, prunedBelow)]
   if (link.group === lacking.group || feedOf(link.member) !== feedOf(lacking.member)) return false
   if (!covers(own.holds, part)) return true
   if (need.isPending || (need.blocks.length === 0 && part === 'headers')) return false
@@ -29,33 +35,44 @@ export function mayHaveMore(
     block === undefined
       ? other[from] + skew < own[from]
       : other[from] < own[from] && other[from] <= block && block <= own[from]
-  if (part !== 'state' && reaches('chainFrom', 0)) return true
+  // Without the skew, each poll for a receipt could visit every replica whose status is a block old.
+  const skew = prunedBelow !== undefined && hasTrait(method, 'lookup') ? PRUNING_SKEW_BLOCKS : 0
+  if (part !== 'state' && reaches('chainFrom', skew)) return true
   const hasMoreKeys = other.isWhole && !own.isWhole && other.historyFrom <= (block ?? Infinity)
   return covers(part, 'state') && (reaches('historyFrom', PRUNING_SKEW_BLOCKS) || hasMoreKeys)
 }
 
-/** Returns false if a replica has older state than `own` only because it has stopped, and will prune it on resuming. */
-export function storesMore(link: Link, own: Link): boolean {
+/** Returns false if a replica has older data than `own` only because it has stopped, and will prune it on resuming. */
+export function storesMore(link: Link, { from: own, prunedBelow }: Lacking): boolean {
   const [a, b] = [coverageOf(link), coverageOf(own)]
   const windowOf = ({ lastStatus }: Link, from: number): number =>
     (lastStatus()?.status.head?.head.number ?? 0) - from
-  const isLonger = windowOf(link, a.historyFrom) > windowOf(own, b.historyFrom) + PRUNING_SKEW_BLOCKS
+  const isLonger = (from: 'chainFrom' | 'historyFrom'): boolean =>
+    windowOf(link, a[from]) > windowOf(own, b[from]) + PRUNING_SKEW_BLOCKS
   const isOther = a.holds !== b.holds || a.keepsTrie !== b.keepsTrie || a.isWhole !== b.isWhole
-  return isLonger || isOther || a.chainFrom < b.chainFrom
+  const hasOlderBlocks = prunedBelow === undefined ? a.chainFrom < b.chainFrom : isLonger('chainFrom')
+  return isLonger('historyFrom') || isOther || hasOlderBlocks
 }
 
 /** Returns the oldest block whose logs one of these replicas has, or Infinity. */
-export function oldestLogsAmong(links: readonly Link[]): number {
-  return Math.min(...links.map((link) => coverageOf(link).chainFrom))
+export function oldestLogsAmong(lacking: readonly Lacking[], others: readonly Link[]): number {
+  const unasked = others.filter((link) => !lacking.some(({ from }) => from.group === link.group))
+  return Math.min(
+    ...lacking.map(({ from, prunedBelow }) => coverageOf(from, prunedBelow).chainFrom),
+    ...unasked.map((link) => coverageOf(link).chainFrom),
+  )
 }
 
 /** Returns the first block in which a replica finds transactions. */
-export function firstBlockOf({ lastStatus }: Link): number {
+export function firstBlockOf({ lastStatus }: Link, prunedBelow = 0): number {
   const status = lastStatus()?.status
-  return status?.kind === 'status' ? status.chainFrom : Infinity
+  return status?.kind === 'status' ? Math.max(status.chainFrom, prunedBelow) : Infinity
 }
 
-function coverageOf({ member: { holds = 'all', keepsTrie = false }, lastStatus }: Link) {
+function coverageOf(
+  { member: { holds = 'all', keepsTrie = false }, lastStatus }: Link,
+  prunedBelow?: number,
+) {
   const reported = lastStatus()?.status
   const status = reported?.kind === 'status' ? reported : undefined
   const permilleOf = (wanted: string) => status?.syncProgress?.find(({ what }) => what === wanted)?.permille
@@ -66,6 +83,7 @@ function coverageOf({ member: { holds = 'all', keepsTrie = false }, lastStatus }
     keepsTrie: triePermille === undefined ? keepsTrie : triePermille === 1_000,
     isWhole: status?.hasPartialState !== true || permilleOf('state') === 1_000,
     historyFrom: status?.historyFrom ?? Infinity,
-    chainFrom: holds === 'state' ? Infinity : (status?.backfilledFrom ?? status?.chainFrom ?? Infinity),
+    chainFrom:
+      holds === 'state' ? Infinity : (prunedBelow ?? status?.backfilledFrom ?? status?.chainFrom ?? Infinity),
   }
 }

@@ -81,8 +81,8 @@ export function encodeResponse(response: RpcResponse, memo?: BlockMemo): Uint8Ar
   return done
 }
 
-function writeForward(out: LinkWriter, { reason, otherwise, blocks }: ForwardItem): void {
-  out.text(reason).text(otherwise).u8(blocks.length)
+function writeForward(out: LinkWriter, { reason, otherwise, blocks, prunedBelow }: ForwardItem): void {
+  out.text(reason).text(otherwise).optionalU64(prunedBelow).u8(blocks.length)
   for (const block of blocks)
     if (block === undefined) out.u8(0)
     else out.u8(1).block(block)
@@ -153,9 +153,13 @@ function decodeContent(
   if (kind === 'silent') return { kind }
   if (kind === 'streamed') throw malformed('streamed item in a buffered response')
   if (kind === 'forward') {
-    const [reason, otherwise] = [toForwardReason(reader.text()), reader.text()]
+    const [reason, otherwise, prunedBelow] = [
+      toForwardReason(reader.text()),
+      reader.text(),
+      reader.optionalU64(),
+    ]
     const blocks = Array.from({ length: reader.u8() }, () => (reader.flag() ? reader.block() : undefined))
-    return { kind, reason, otherwise, blocks }
+    return { kind, reason, otherwise, blocks, ...(prunedBelow !== undefined && { prunedBelow }) }
   }
   if (kind === 'retry') {
     const [json, cause, block] = [reader.text(), reader.oneOf(RETRY_CAUSES), reader.optionalU64()]

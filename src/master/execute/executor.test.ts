@@ -220,3 +220,19 @@ test('the executor rejects a raw block with an invalid signature, another body o
   )
   await assert.rejects(execute({ ...raw, rlp: raw.rlp.subarray(1) }), { code: 'master/client-bad-response' })
 })
+
+test('the executor prunes the blocks that it can no longer undo', async () => {
+  const { execute, executor, store, close } = await start()
+  const world = genesisWorld()
+  await executor.request('finalize', { number: 5 })
+  for (let { header } = world; header.number < 1_032; ) {
+    const block = sealBlock(nextBlock({ ...world, header }, [], []), world)
+    assert.equal(await execute(block), 'root')
+    header = block.header
+  }
+  close()
+  assert.equal(
+    inSnapshot(store, ({ chainFrom }) => chainFrom),
+    5,
+  )
+})

@@ -54,7 +54,7 @@ import type { MasterMetrics } from '#master/metrics.ts'
 
 /** The master's store can always undo at least this many blocks, finalized or not. */
 const HISTORY_BLOCKS = 1_024
-/** History rows pruned per block. It is more than a block adds, so that pruning keeps up. */
+/** Rows of history, and of old blocks, pruned per block. It is more than a block adds, so that pruning keeps up. */
 const PRUNED_ROWS_MAX = 20_000
 
 export interface ExecutorDeps {
@@ -204,10 +204,12 @@ function commit(
   store: Store,
   finalizedNumber: number,
 ): void {
+  const keepsBlocks = store.predatesRetention()
   store.commit((writer) => {
     writer.apply(frame, trie)
     const keepFrom = Math.min(frame.block.header.number - HISTORY_BLOCKS, finalizedNumber)
     if (keepFrom > 0) writer.pruneHistory(keepFrom, PRUNED_ROWS_MAX)
+    if (keepFrom > 0 && !keepsBlocks) writer.pruneBlocks(keepFrom, PRUNED_ROWS_MAX)
   })
 }
 

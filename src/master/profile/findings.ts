@@ -162,7 +162,7 @@ function state(profile: ClientProfile): Finding {
 function history({ blocks, receipts, head }: ClientProfile): Finding {
   const text = `blocks: ${describeRetention(blocks, head)}; receipts: ${describeRetention(receipts, head)}`
   if (receipts.kind === 'offered') return { topic: 'history', status: 'ok', text }
-  return { topic: 'history', status: 'limited', text: `${text}, so --block-history cannot be used` }
+  return { topic: 'history', status: 'limited', text: `${text}, so --block-history cannot backfill` }
 }
 
 function rawData(profile: ClientProfile): Finding {

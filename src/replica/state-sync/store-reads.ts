@@ -5,7 +5,7 @@
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { Fault } from '#lib/fault.ts'
 import { decodeState, type FeedState, UNDISPUTED } from '#feed/fork-choice/machine-state.ts'
-import type { StateSyncMarker } from '#store/base-state/sync-marker.ts'
+import { hasApplied, type StateSyncMarker } from '#store/base-state/sync-marker.ts'
 import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
@@ -45,8 +45,8 @@ export function requireTrusted(snapshot: Snapshot): void {
  * @throws Fault state-sync/not-ready
  */
 export function requireApplied(store: Pick<Store, 'snapshot'>, block: BlockRef): void {
-  withSyncedState(store, ({ hashAt }, { since }) => {
-    if (block.number < since.number || hashAt(block.number) !== block.hash)
+  withSyncedState(store, (snapshot, { since }) => {
+    if (block.number < since.number || !hasApplied(snapshot, block))
       throw notReady(`state was read at block ${describeBlock(block)}, which this replica has not applied`)
   })
 }

@@ -2,7 +2,6 @@
  * Writes the blocks of a snapshot. They are encoded as frames without a delta, because every release can read
  * all frame versions.
  */
-import { assert } from '#lib/assert.ts'
 import { CHUNK_BYTES_MAX } from '#snapshot/limits.ts'
 import type { Chunk } from '#store/chunks/chunk.ts'
 import type { Run } from '#store/chunks/manifest.ts'
@@ -12,7 +11,7 @@ import type { Snapshot } from '#store/snapshot.ts'
 import { encodeBlockFrame } from '#feed/codec/frame.ts'
 import type { ProgressCallback } from '#snapshot/repository/verify.ts'
 import type { LayerDeps } from './layers.ts'
-import type { PinnedBlock } from './pinned-block.ts'
+import { type PinnedBlock, storeMoved } from './pinned-block.ts'
 
 /** A last chunk below this size is rewritten. Otherwise frequent snapshots would leave many small chunks. */
 const SMALL_BYTES = CHUNK_BYTES_MAX / 4
@@ -57,6 +56,6 @@ export async function* blockRows(
 
 function frameOf(view: Snapshot, number: number): Uint8Array {
   const frame = view.blockFrame(number)
-  assert(frame !== undefined, 'a store has its blocks from chainFrom on')
+  if (frame === undefined) throw storeMoved(`block ${number} was pruned`)
   return encodeBlockFrame(frame, view.compress)
 }

@@ -118,7 +118,7 @@ async function writeSegment(pinned: PinnedBlock, range: Range, deps: HistoryDeps
 }
 
 function hashOf({ read }: PinnedBlock, number: number): BlockHash | undefined {
-  return read((view) => view.hashAt(number) ?? view.header(number + 1)?.parentHash)
+  return read((view) => view.hashAt(number))
 }
 
 /** Returns the parts of a range that no segment covers, newest first. */

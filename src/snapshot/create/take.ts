@@ -144,9 +144,17 @@ async function publish(
   // A killed run may have left chunks that this one needs.
   const isStored = await repository.inventory()
   const start = pinned.read(readForkChoiceState).startBlockNumber ?? -1
-  const plan = { upTo: start, earlier: found, dropsBlocks, budgetMs: everyMs / 2 }
+  // A snapshot has the block history window of its replica.
+  const prunedBelow = pinned.read((view) => view.prunedBelow)
+  const plan = {
+    upTo: start,
+    earlier: found,
+    dropsBlocks: dropsBlocks || prunedBelow > 0,
+    budgetMs: everyMs / 2,
+  }
   const history = await writeHistory(pinned, plan, { ...deps, isStored })
-  const lastBlocks = last?.blocks.filter((chunk) => Number(chunk.last) > start) ?? []
+  const lastBlocks =
+    last?.blocks.filter((chunk) => Number(chunk.last) > start && Number(chunk.first) >= prunedBelow) ?? []
   const fields = {
     cluster,
     chainId: String(chainId),

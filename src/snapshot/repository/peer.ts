@@ -9,7 +9,7 @@ import { anySignal } from '#lib/abort.ts'
 import type { Clock, Timer } from '#io/clock.ts'
 import type { ObjectFiles, ObjectStore } from '#io/storage/object-store.ts'
 import { Slots } from '#gossip/admission/slots.ts'
-import type { StateRequester, StateHandlers } from '#link/codec/state-sync.ts'
+import type { BlockRange, BlockResponse, StateRequester, StateHandlers } from '#link/codec/state-sync.ts'
 
 /** Largest chunk or manifest accepted from a peer. */
 const OBJECT_BYTES_MAX = 256 << 20
@@ -66,6 +66,15 @@ function checked(name: string): string {
   throw new Fault('snapshot/storage', 'invalid object name for a snapshot repository')
 }
 
+interface PeerObjects extends ObjectStore {
+  /** Reads blocks from the peer's store, if it is a replica. */
+  blocks(range: BlockRange): Promise<BlockResponse>
+}
+
+export function isPeer(location: ObjectStore): location is PeerObjects {
+  return 'blocks' in location
+}
+
 interface PeerDeps {
   /** Opens a connection that closes when its signal is aborted. Concurrent calls get one each. */
   readonly dial: (signal: AbortSignal) => Promise<StateRequester>
@@ -84,7 +93,7 @@ export function peerObjects(
   address: string,
   { dial, clock, callerName = '' }: PeerDeps,
   signal: AbortSignal,
-): ObjectStore {
+): PeerObjects {
   let cooldown: { readonly fault: Fault; readonly untilMs: number } | undefined
   const idle: { readonly sendRequest: StateRequester; readonly end: AbortController }[] = []
   let timer: Timer | undefined
@@ -128,6 +137,7 @@ export function peerObjects(
         `${address} is already serving chunks to ${SLOTS.count} other replicas`,
       )
     },
+    blocks: (range) => call((sendRequest) => sendRequest('blocks', range)),
     put: readOnly,
     remove: readOnly,
   }

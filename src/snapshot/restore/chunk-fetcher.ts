@@ -11,7 +11,7 @@ import type { Logger } from '#io/logger.ts'
 import { removeUnusedChunks } from '#snapshot/repository/prune.ts'
 import { collectFault, type Repository } from '#snapshot/repository/repository.ts'
 import { isEnd } from '#store/base-state/entries.ts'
-import { blobsOf, chunkName, type Manifest, manifestName } from '#store/chunks/manifest.ts'
+import { localBlobsOf, chunkName, type Manifest, manifestName } from '#store/chunks/manifest.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { fetchChunks } from './fetch.ts'
@@ -122,7 +122,7 @@ async function repairDamaged(
 ): Promise<Fault[]> {
   const faults: Fault[] = []
   const isStored = await base.inventory()
-  const blobs = new Map(blobsOf(manifest).map((blob) => [chunkName(blob.hash), blob]))
+  const blobs = new Map(localBlobsOf(manifest).map((blob) => [chunkName(blob.hash), blob]))
   for (const name of Array.from(wanted)) {
     const blob = blobs.get(name)
     if (blob !== undefined && !isStored(blob)) continue
@@ -174,5 +174,5 @@ function hasFullState(store: ChunkFetcherDeps['store']): boolean {
 async function keepOnly(kept: readonly Manifest[], base: Repository): Promise<void> {
   for (const { file } of await base.first.list('manifests'))
     if (!kept.some(({ id }) => id === file)) await base.first.remove(manifestName(file))
-  await removeUnusedChunks(base, kept.flatMap(blobsOf))
+  await removeUnusedChunks(base, kept.flatMap(localBlobsOf))
 }

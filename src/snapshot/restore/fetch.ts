@@ -1,5 +1,5 @@
 /**
- * Downloads the chunks of a snapshot into a replica's local directory. Each chunk is written atomically, so a
+ * Downloads the state chunks of a snapshot into a replica's local directory. Each chunk is written atomically, so a
  * kill loses only those in flight.
  */
 import { releaseIfLong } from '#lib/bytes.ts'
@@ -7,7 +7,7 @@ import type { Fault } from '#lib/fault.ts'
 import { inParallel, type Repository } from '#snapshot/repository/repository.ts'
 import type { ProgressCallback } from '#snapshot/repository/verify.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
-import { blobsOf, bytesOf, chunkName, type Manifest } from '#store/chunks/manifest.ts'
+import { localBlobsOf, bytesOf, chunkName, type Manifest } from '#store/chunks/manifest.ts'
 
 export interface FetchDeps {
   readonly repository: Repository
@@ -55,20 +55,11 @@ export async function fetchChunks(
   if (damage !== undefined) throw damage
 }
 
-/**
- * Orders the chunks by priority: the join point, the newest blocks, the hot chunks, the layers from newest to
- * oldest, and then older blocks.
- */
+/** Orders the chunks by priority: the join point, the hot chunks, and the layers from newest to oldest. */
 function inOrder(manifest: Manifest): Blob[] {
-  const { hot, layers, blocks, joinPoint } = manifest
-  const byHash = new Map(blobsOf(manifest).map((blob) => [blob.hash, blob]))
+  const { hot, layers, joinPoint } = manifest
+  const byHash = new Map(localBlobsOf(manifest).map((blob) => [blob.hash, blob]))
   const hashes = (blobs: readonly Blob[]): string[] => blobs.map(({ hash }) => hash)
-  const order = [
-    joinPoint.hash,
-    ...hashes(blocks.slice(-1)),
-    ...hot,
-    ...hashes([...layers.toReversed().flat(), ...blocks.toReversed()]),
-    ...byHash.keys(),
-  ]
+  const order = [joinPoint.hash, ...hot, ...hashes(layers.toReversed().flat()), ...byHash.keys()]
   return [...new Set(order)].flatMap((hash) => byHash.get(hash) ?? [])
 }

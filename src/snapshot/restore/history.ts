@@ -156,16 +156,7 @@ export async function restoreHistory(
     if (segment === undefined) return
     for (const chunk of (await chunksOf(segment, repository)).toReversed()) {
       await step('restoring block history', (newest - next()) / (newest + 1 - oldest))
-      const missing = await storeBlocks(
-        { blocks: [chunk] },
-        { ...deps, commit, base: repository },
-        deps.signal,
-      )
-      if (missing !== undefined)
-        throw new Fault(
-          'snapshot/damaged',
-          `cannot read ${missing} of the block history: retry, or start the replica without it`,
-        )
+      await storeBlocks({ blocks: [chunk] }, { ...deps, commit }, deps.signal)
     }
     if (next() === number) throw new Fault('snapshot/unproven', `snapshot's history lacks block ${number}`)
   }

@@ -11,30 +11,38 @@ import { type Logger, createProblemLog } from '#io/logger.ts'
 import { framesOf } from '#snapshot/repository/history.ts'
 import { collectFault, type Repository } from '#snapshot/repository/repository.ts'
 import type { ReadKey } from '#store/chunks/lookup.ts'
-import { chunkName, type Manifest } from '#store/chunks/manifest.ts'
+import type { Manifest } from '#store/chunks/manifest.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
+import { findRootMismatch } from '#feed/codec/frame-check.ts'
+import { Backoff } from '#lib/backoff.ts'
+import type { Chunk } from '#store/chunks/chunk.ts'
+import { isPeer } from '#snapshot/repository/peer.ts'
 
 /** Time budget of one transaction that stores a snapshot's blocks while the replica serves. */
 const RESTORE_STEP_MS = 20
 const POLL_INTERVAL_MS = 250
 /** Time budget of one transaction that removes rows which the new snapshot covers. */
 const SWEEP_MS = 2
+/** The pause between attempts to store a snapshot's blocks. */
+const BLOCKS_RETRY = { minMs: POLL_INTERVAL_MS, maxMs: 60_000 }
 
 export interface BlockDeps {
   readonly store: Pick<Store, 'snapshot'>
   /** Commits a change. Returns false if the store cannot be written now. */
   readonly commit: (change: (writer: StoreWriter) => void) => boolean
-  readonly base: Repository
+  /** The source of the blocks. A replica keeps no copy of their chunks. */
+  readonly repository: Repository
+  /** Returns the oldest block to store. Default: all of them. */
+  readonly oldest?: () => number
   readonly compress: Compressor
   readonly clock: Pick<Clock, 'nowMs' | 'sleep'>
 }
 
 export interface RebaseDeps extends BlockDeps {
   readonly chunks: (id: string) => ReadKey
-  /** Requests a chunk from the chunk fetcher (chunk-fetcher.ts). */
-  readonly wanted: (name: string) => void
+  readonly base: Repository
   /**
    * Returns which layer is held while a snapshot of this store is taken: first the local layer, then only the
    * base.
@@ -48,7 +56,7 @@ export interface RebaseDeps extends BlockDeps {
  * feed will do if its block is on this chain. A snapshot from before a repair may lack what was corrected.
  */
 export function canRebaseOnto(
-  { block, hasPlainKeys }: Pick<Manifest, 'block' | 'hasPlainKeys'>,
+  { block, feed, hasPlainKeys }: Pick<Manifest, 'block' | 'feed' | 'hasPlainKeys'>,
   view: Snapshot,
 ): boolean {
   if (!view.hasPartialState || hasPlainKeys || view.catchingUpTo !== undefined) return false
@@ -58,7 +66,8 @@ export function canRebaseOnto(
   return (
     block.number >= Math.max(oldest, view.repairedAt) &&
     block.number <= view.heads.finalized.number &&
-    view.hashAt(block.number) === block.hash
+    // The hash may have been pruned, but a feed finalizes only one block at each height.
+    (view.hashAt(block.number) ?? (feed === view.identity().feed && block.hash)) === block.hash
   )
 }
 
@@ -73,6 +82,8 @@ export async function runRebaseLoop(deps: RebaseDeps, signal: AbortSignal): Prom
     resolved: 'snapshot rebase resumed',
   })
   let own: { readonly files: string; readonly found: readonly Manifest[] } | undefined
+  const backoff = new Backoff(BLOCKS_RETRY)
+  let last = { id: '', retryMs: 0, faults: [] as Fault[] }
   const poll = async (): Promise<void> => {
     const files = JSON.stringify(await deps.base.first.list('manifests'))
     if (own?.files !== files) own = { files, found: (await deps.base.list('manifests')).found }
@@ -80,8 +91,18 @@ export async function runRebaseLoop(deps: RebaseDeps, signal: AbortSignal): Prom
     await rebase(own.found, deps, signal)
     const id = inSnapshot(deps.store, (view) => view.baseMarker()?.id)
     const current = own.found.find((one) => one.id === id)
-    const missing = current && (await storeBlocks(current, deps, signal))
-    if (missing !== undefined) deps.wanted(missing)
+    if (current === undefined) return
+    if (current.id !== last.id) backoff.reset()
+    if (current.id !== last.id || deps.clock.nowMs() >= last.retryMs) {
+      const faults: Fault[] = []
+      const before = oldestStored(deps)
+      await collectFault(faults, storeBlocks(current, deps, signal))
+      const oldest = oldestStored(deps)
+      if (oldest < before && faults.length === 0)
+        deps.log.info('restored the blocks of the snapshot', { oldest })
+      last = { id: current.id, retryMs: deps.clock.nowMs() + backoff.nextMs(), faults }
+    }
+    if (last.faults[0] !== undefined) throw last.faults[0]
   }
   for (;;) {
     const faults: Fault[] = []
@@ -108,38 +129,69 @@ async function rebase(own: readonly Manifest[], deps: RebaseDeps, signal: AbortS
 }
 
 /**
- * Stores the snapshot's blocks that are older than the store's oldest block, newest first.
+ * Stores the snapshot's blocks that are older than the store's oldest block, newest first. If they come from
+ * replicas, it ends where their blocks do.
  *
- * @returns the name of a chunk that it needs but cannot read, or undefined
- * @throws Fault snapshot/unproven, store/*
+ * @throws Fault snapshot/*, store/*
  */
 export async function storeBlocks(
   { blocks }: Pick<Manifest, 'blocks'>,
   deps: BlockDeps,
   signal: AbortSignal,
-): Promise<string | undefined> {
+): Promise<void> {
   for (;;) {
-    const number = inSnapshot(deps.store, ({ chainFrom }) => chainFrom - 1)
+    const number = oldestStored(deps) - 1
     const chunk = blocks.find(({ last }) => Number(last) >= number)
-    if (chunk === undefined || Number(chunk.first) > number) return undefined
-    const rows = await collectFault([], framesOf(chunk, deps.base))
-    if (rows === undefined) return chunkName(chunk.hash)
+    if (chunk === undefined || number < Math.max(Number(chunk.first), deps.oldest?.() ?? 0)) return
+    const frames = await readFrames(chunk, number, deps, signal)
     do await deps.clock.sleep(0, signal)
-    while (prependSome(rows, deps))
-    if (inSnapshot(deps.store, ({ chainFrom }) => chainFrom > Number(chunk.first))) return undefined
+    while (prependSome(frames, deps))
+    if (oldestStored(deps) > number) return
   }
+}
+
+function oldestStored({ store }: BlockDeps): number {
+  return inSnapshot(store, ({ chainFrom }) => chainFrom)
+}
+
+/** Reads the frames of a chunk. Replicas have them only in their stores, and serve some from `newest` down. */
+async function readFrames(
+  chunk: Chunk,
+  newest: number,
+  { repository, compress, clock }: BlockDeps,
+  signal: AbortSignal,
+): Promise<ReadonlyMap<number, Uint8Array>> {
+  const faults: Fault[] = []
+  const whole = await collectFault(faults, framesOf(chunk, repository))
+  if (whole !== undefined) return whole
+  const range = { newest, count: newest + 1 - Number(chunk.first) }
+  let isPruned = false
+  for (const location of repository.locations) {
+    const response = isPeer(location) ? await collectFault(faults, location.blocks(range)) : undefined
+    isPruned ||= response !== undefined && newest < response.from
+    const frames = new Map<number, Uint8Array>()
+    for (const frame of response?.frames ?? []) {
+      if (findRootMismatch(decodeFrame(frame, compress, 'covered')) !== undefined) break
+      frames.set(newest - frames.size, frame)
+      await clock.sleep(0, signal)
+    }
+    if (frames.size > 0) return frames
+  }
+  if (isPruned) return new Map()
+  throw faults[0]
 }
 
 /** Stores as many blocks as fit in one short transaction. Returns false if it stored none. */
 function prependSome(
   frames: ReadonlyMap<number, Uint8Array>,
-  { store, commit, compress, clock }: BlockDeps,
+  { store, commit, compress, clock, oldest }: BlockDeps,
 ): boolean {
-  let { number, hash } = inSnapshot(store, ({ chainFrom, hashAt, header }) => ({
+  let { number, hash } = inSnapshot(store, ({ chainFrom, hashAt }) => ({
     number: chainFrom - 1,
-    hash: hashAt(chainFrom - 1) ?? header(chainFrom)?.parentHash,
+    hash: hashAt(chainFrom - 1),
   }))
-  if (!frames.has(number)) return false
+  const from = oldest?.() ?? 0
+  if (!frames.has(number) || number < from) return false
   return commit((writer) => {
     const untilMs = clock.nowMs() + RESTORE_STEP_MS
     do {
@@ -148,6 +200,6 @@ function prependSome(
         throw new Fault('snapshot/unproven', `block ${number} of the snapshot is not on this chain`)
       writer.prepend(frame)
       hash = frame.block.header.parentHash
-    } while (frames.has(--number) && clock.nowMs() < untilMs)
+    } while (frames.has(--number) && number >= from && clock.nowMs() < untilMs)
   })
 }

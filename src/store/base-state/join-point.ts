@@ -38,7 +38,8 @@ const SIDE_ROWS_MAX = 16_384
  * Fork choice tracks 1,024 blocks below its highest one, and up to 65,536 (2 MB) above the finalized block
  * (feed/fork-choice/tree.ts).
  */
-const [HASHES_BELOW_MIN, HASHES_BELOW_MAX] = [2_048, 65_536]
+export const HASHES_BELOW_MIN = 2_048
+const HASHES_BELOW_MAX = 65_536
 
 export interface JoinPoint extends Required<StoreStartBlock> {
   readonly identity: StoreIdentity

@@ -33,6 +33,7 @@ export interface StateSyncMarker {
 
 /** The canonical chain of a store, from its start block to its head. */
 export interface StoreChain {
+  readonly prunedBelow: number
   first(): BlockRef
   hashAt(number: number): BlockHash | undefined
 }
@@ -45,7 +46,16 @@ export interface StoreChain {
  * store reads only unchanged keys from the synced state.
  */
 export function isValidFor({ since, readAt }: StateSyncMarker, chain: StoreChain): boolean {
-  return chain.first().number <= since.number && chain.hashAt(readAt.number) === readAt.hash
+  return chain.first().number <= since.number && hasApplied(chain, readAt)
+}
+
+/**
+ * Reports whether a block at which state was read is on the chain. Pruning keeps the hash at the store's own marker, so a
+ * block without one comes from a peer, which has checked it against the same finalized chain.
+ */
+export function hasApplied(chain: StoreChain, { number, hash }: BlockRef): boolean {
+  const stored = chain.hashAt(number)
+  return stored === undefined ? number < chain.prunedBelow : stored === hash
 }
 
 /**

@@ -18,12 +18,14 @@ import {
 import { INITIALISING_KEY, putIdentity, putStatus, readStatus } from '#store/meta.ts'
 import { putParts } from '#store/parts.ts'
 import { PreimageWriter } from '#store/preimages.ts'
-import { putBlock, sinkInto } from '#store/rows/chain-rows.ts'
+import { putBlock, readHeader, sinkInto } from '#store/rows/chain-rows.ts'
 import { compareRoot } from '#store/trie/follow-blocks.ts'
 import { putTrie } from '#store/trie/trie-status.ts'
 import { kindOf, splitPlainKey } from './keys.ts'
 import type { SortedRows } from './sorted-rows.ts'
 import { setBaseSnapshot } from './sweep.ts'
+import { fromHex } from '#lib/bytes.ts'
+import { u32 } from '#store/codec/bytes.ts'
 
 /** Clears the store and starts an empty local layer on top of the snapshot with this id. */
 export function initialiseOnSnapshot(kv: KeyValue, id: string, point: JoinPoint): void {
@@ -62,7 +64,10 @@ export async function fillFromSnapshot(
     kv.write((tx) => frames.forEach((frame) => putBlock(sinkInto(tx), frame, compress)))
   }
   kv.write((tx) => {
-    putStatus(tx, { ...firstStatus(refOf(point.header)), chainFrom, indexed: Math.max(0, chainFrom - 1) })
+    const isPruned = chainFrom > 0 && readHeader(tx, chainFrom)?.hash !== point.identity.genesisHash
+    if (isPruned) putPrunedHashes(tx, point, chainFrom)
+    const extent = isPruned ? { chainFrom: 0, olderBlocks: -chainFrom, hasPrunedBlocks: true } : { chainFrom }
+    putStatus(tx, { ...firstStatus(refOf(point.header)), ...extent, indexed: Math.max(0, chainFrom - 1) })
     putFeedCursor(tx, point.joined)
   })
   if (trie && trieRows) await putTrieRows(kv, trieRows)
@@ -71,6 +76,14 @@ export async function fillFromSnapshot(
     putIdentity(tx, point.identity)
     tx.remove('meta', INITIALISING_KEY)
   })
+}
+
+/** Stores the hashes that pruning keeps (history/block-pruning.ts). */
+function putPrunedHashes(tx: WriteTx, { identity, header, hashesBelow }: JoinPoint, below: number): void {
+  putParts(tx, 'blockHashes', u32(0), fromHex(identity.genesisHash))
+  const first = header.number - hashesBelow.length / HASH_BYTES
+  for (let i = 0; first + i < below; i++)
+    putParts(tx, 'blockHashes', u32(first + i), hashesBelow.subarray(HASH_BYTES * i, HASH_BYTES * (i + 1)))
 }
 
 function putState(tx: WriteTx, rows: readonly Row[]): void {

@@ -49,7 +49,7 @@ export interface Manifest {
   readonly layers: readonly Run[]
   /** The rows of the state's trie (trie-rows.ts), in layers like the state. Only stores that keep a trie read it. */
   readonly trie?: { readonly storage: readonly Run[]; readonly accounts: readonly Run[] } | undefined
-  /** The blocks of the feed. Maps a block number (4 bytes) to its frame without the delta. */
+  /** The blocks of the feed that its replica had not pruned. Maps a block number (4 bytes) to its frame without the delta. */
   readonly blocks: Run
   /**
    * The blocks up to the feed's start block, ordered by `first`. Segments may overlap or leave gaps. A replica takes
@@ -106,6 +106,11 @@ function objectIn(id: string, bytes: Uint8Array): { readonly schema?: unknown } 
  */
 export function blobsOf({ layers, blocks, joinPoint, checkpoint }: Omit<Manifest, 'id'>): Blob[] {
   return [...layers.flat(), ...blocks, joinPoint, ...(checkpoint ? [checkpoint] : [])]
+}
+
+/** Lists the blobs that a replica keeps beside its store. The blocks are in the store itself. */
+export function localBlobsOf(manifest: Omit<Manifest, 'id'>): Blob[] {
+  return blobsOf({ ...manifest, blocks: [] })
 }
 
 /** Lists every blob that a manifest references, including those of its trie, but not its history. */

@@ -4,7 +4,7 @@
  * that a query needs one search per 128 blocks.
  */
 import type { Receipt } from '#chain/transaction/receipt.ts'
-import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import type { ReadTx, Row, WriteTx } from '#io/storage/key-value.ts'
 import { getU32, u32 } from '#store/codec/bytes.ts'
 import { LOG_ADDRESS_AT, LOG_FIXED_BYTES } from '#store/codec/receipt.ts'
 import type { Status } from '#store/meta.ts'
@@ -49,10 +49,19 @@ function putPostings(tx: Puts, block: number, postings: number[]): number {
   return postings.length
 }
 
-/** Removes the postings of a block, while its logs are still stored. */
+/** Removes the postings of a block. */
 export function unindexBlock(tx: WriteTx, block: number): void {
   for (const level of RUN_BLOCKS.keys())
     takeFromRun(tx, POSTINGS, runOf(level, block), (posting) => isOfBlock(posting, block))
+}
+
+/** Deletes the runs that end below `block`, and returns the number of their rows. Searches skip other pruned blocks. */
+export function prunePostings(tx: WriteTx, block: number): number {
+  let rows = 0
+  for (const [level, blocks] of RUN_BLOCKS.entries())
+    for (; firstRunFrom(tx, level, 0) + blocks <= block; rows++)
+      tx.remove('postings', (tx.seek('postings', runOf(level, 0)) as Row).key.slice())
+  return rows
 }
 
 /**

@@ -23,7 +23,7 @@ import { FIRST_ROW, readLocalRows } from '#store/base-state/local-layer.ts'
 import { readBaseMarker } from '#store/chunks/base-marker.ts'
 import { clearedAt } from '#store/cleared-storage.ts'
 import type { DiffLayerCache } from '#store/diff-layers/diff-layers.ts'
-import { readHasPartialState, readStatus, type Status } from '#store/meta.ts'
+import { readHasPartialState, readStatus, type Status, prunedBelow } from '#store/meta.ts'
 import { getParts } from '#store/parts.ts'
 import { hashText, readBlockHash } from '#store/rows/chain-rows.ts'
 import { accountIn, codeHashIn, Tag } from '#store/rows/rows.ts'
@@ -315,7 +315,8 @@ function recheck({ tx, status }: Step, trie: Extract<StoredTrie, { readonly kind
   return now.kind === 'verified' ? now : trie
 }
 
-function openBase(tx: WriteTx, { chainFrom, heads }: Status, sources: BaseSources): BaseLayers {
+function openBase(tx: WriteTx, status: Status, sources: BaseSources): BaseLayers {
+  const { chainFrom, heads } = status
   const hashAt = (number: number) => {
     const hash = number <= heads.head.number ? readBlockHash(tx, number) : undefined
     return hash && hashText(hash)
@@ -325,7 +326,8 @@ function openBase(tx: WriteTx, { chainFrom, heads }: Status, sources: BaseSource
     assert(hash !== undefined, 'the header of the start block must be stored')
     return { number: chainFrom - 1, hash }
   }
-  return new BaseLayers(sources, { first, hashAt }, { tx, snapshot: readBaseMarker(tx) })
+  const chain = { first, hashAt, prunedBelow: prunedBelow(status) }
+  return new BaseLayers(sources, chain, { tx, snapshot: readBaseMarker(tx) })
 }
 
 function includes({ from, to }: KeyRange, key: Uint8Array): boolean {

@@ -10,7 +10,6 @@ import type { Frame } from '#chain/block/frame.ts'
 import { headerFromFields } from '#chain/header/header-rlp.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { encodeBlockFrame } from '#feed/codec/frame.ts'
-import { decodeState, encodeState } from '#feed/fork-choice/machine-state.ts'
 import { type Logger, silent } from '#io/logger.ts'
 import { mailboxPair } from '#io/mailbox.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
@@ -36,11 +35,8 @@ import { createBlockServer } from '#replica/state-sync/serve/backfill.ts'
 import { runBackfill } from '#replica/sync/backfill/backfill.ts'
 import type { CallClient } from '#replica/sync/backfill/fetch-block.ts'
 import { createRangePreparer } from '#replica/sync/backfill/prepare-range.ts'
-import { prepareStore } from '#replica/sync/follow/starting-point.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
-import { Feed } from '#replica/sync/testing/feed.ts'
 import { openStore } from '#store/open-store.ts'
-import { decodeFeedProgress, encodeFeedProgress } from '#store/progress/feed-progress.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import { inSnapshot } from '#store/store.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
@@ -66,20 +62,6 @@ const blockAt = (number: number): Frame => chain[number] ?? assert.fail(`no bloc
 const range = (from: number, to: number): number[] =>
   Array.from({ length: to + 1 - from }, (_, i) => from + i)
 
-/** Returns the stored progress of a feed that begins at `startBlockNumber`. */
-async function progressOfFeed(startBlockNumber: number): Promise<Uint8Array> {
-  const [feed, store] = [new Feed(builder), openStore(memoryKeyValue(), { compress: stored })]
-  await feed.begin()
-  await prepareStore(store, builder.genesis, feed.log, new AbortController().signal)
-  const progress = decodeFeedProgress(inSnapshot(store, (view) => view.machine()) ?? assert.fail())
-  const { state, side } = decodeState(progress.machine)
-  return encodeFeedProgress({
-    ...progress,
-    machine: encodeState({ state: { ...state, startBlockNumber }, side }),
-  })
-}
-const progress = await progressOfFeed(START)
-
 function createCluster(seed: number) {
   const [clock, prng] = [createVirtualClock(), createPrng(seed)]
   const fetched: number[] = []
@@ -96,11 +78,10 @@ function createCluster(seed: number) {
       return response
     })
 
-  /** Creates a replica whose store begins at block `first`, with the given `--block-history`. */
+  /** Creates a replica whose store begins at block `first`, and whose window has this many blocks. */
   function replica(name: string, { blocks = START, first = START } = {}) {
     const store = openStore(memoryKeyValue(), { compress: stored, blockHistory: blocks })
     store.initialise(builder.identity, { header: blockAt(first).block.header, hashesBelow: NONE })
-    store.commit((writer) => writer.setMachine(1, progress))
     let end = new AbortController()
     const self = {
       store,
@@ -151,7 +132,7 @@ function createCluster(seed: number) {
         const { config } = builder.genesis
         const prepare = createRangePreparer({ clientOf: () => callNode, config, compress: stored, clock })
         void runBackfill(
-          { blocks, loadPercent: 10 },
+          { window: { kind: 'blocks', blocks: blocks - 1 }, loadPercent: 10 },
           {
             store,
             commit: (change) => store.commit(change) > 0,
@@ -317,7 +298,7 @@ scenario(
     for (const number of range(START + 1, START + 40))
       plain.store.commit((writer) => writer.apply({ ...blockAt(number), before }))
     await cluster.complete([early], 40_000, 51)
-    const late = cluster.replica('late', { blocks: 50, first: START + 40 })
+    const late = cluster.replica('late', { blocks: 90, first: START + 40 })
     late.nodeFrom = Number.POSITIVE_INFINITY
     await cluster.complete([late.start()], 40_000, 51)
     cluster.assertFetched(range(51, START))
@@ -328,12 +309,8 @@ scenario('after a gap in the feed, the cluster fetches only the gap', async (clu
   const all = await cluster.fetching()
   await cluster.complete(all)
   const start = { header: blockAt(START + 25).block.header, hashesBelow: NONE }
-  const moved = await progressOfFeed(START + 25)
   for (const { store } of all) {
-    store.commit((writer) => {
-      writer.restartAt(start)
-      writer.setMachine(2, moved)
-    })
+    store.commit((writer) => writer.restartAt(start))
     store.finishRestart()
   }
   await cluster.complete(all)

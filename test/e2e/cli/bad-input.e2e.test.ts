@@ -73,7 +73,7 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
     'a block history that is not a number',
     ['dev', '--block-history', '100k'],
     2,
-    /--block-history takes a number/,
+    /--block-history .*a number of blocks/,
   ],
   [
     'state sync without an execution client',

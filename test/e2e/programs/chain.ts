@@ -140,7 +140,7 @@ export async function startChain(stack: AsyncDisposableStack): Promise<Chain> {
     socket,
     async restartWithBackfill() {
       await cluster.stop()
-      const blocks = Number(await node.rpc('eth_blockNumber')) - from + 1
+      const blocks = Math.max(128, Number(await node.rpc('eth_blockNumber')) - from + 1)
       const started = await attach('--block-history', String(blocks), '--replicas', '1')
       await untilLogged(started, 'r1', 'backfill complete')
       await untilLogged(started, 'r1', 'state sync complete')

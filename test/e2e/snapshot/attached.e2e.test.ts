@@ -208,6 +208,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
         )
         const { process, url } = await pool.replica(name, '--compute-threads', '0')
         await untilLogged(process, 'downloaded all chunks')
+        await untilLogged(process, 'restored the blocks')
         await provider.process.stop()
         await assertAsTwin(url, rig)
         provider = { name, process }

@@ -325,7 +325,11 @@ test('fetchChunks fetches missed chunks first, then hot ones, and replaces a dam
     base: own.repository,
     step,
   })
-  await verifySnapshot(snapshot, { ...own, compress: stored, step })
+  await verifySnapshot({ ...snapshot, blocks: [] }, { ...own, compress: stored, step })
+  assert.ok(
+    !snapshot.blocks.some(({ hash }) => own.all.has(chunkName(hash))),
+    'blocks go only into the store',
+  )
 })
 
 test('prune keeps the newest snapshot with a checkpoint, and does not count one that lacks a chunk', async () => {
@@ -449,4 +453,23 @@ test('prune drops a generation only when a later one has a complete snapshot', a
   assert.equal((await prune(repository, options, lock)).removed, 0)
   await repository.put(late)
   assert.equal((await prune(repository, options, lock)).removed, 1)
+})
+
+test('a snapshot has only the blocks that its store has not pruned, and restores as a pruned store', async () => {
+  const { store, blocks, grow, take, repository } = await liveStore(1)
+  for (let i = 0; i < 20; i++) await grow()
+  await take()
+  store.commit((writer) => {
+    writer.pruneHistory(14, 1_000)
+    writer.pruneBlocks(14, 1_000)
+  })
+  const [snapshot, kv] = [await take(), memoryKeyValue()]
+  assert.equal(Number(snapshot.blocks[0]?.first), 14)
+  await restoreStore(snapshot, { trie: false }, { kv, repository, base: repository, compress: stored, step })
+  inSnapshot(openStore(kv, { compress: stored }), (view) => {
+    assert.deepEqual([view.prunedBelow, view.first().number, view.block(13)], [14, 0, undefined])
+    const hash = new Uint8Array(32)
+    view.stateAt(snapshot.block.number).blockHash(3, hash)
+    assert.equal(toHex(hash), blocks[3]?.header.hash)
+  })
 })

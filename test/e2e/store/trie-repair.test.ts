@@ -279,7 +279,9 @@ for (const name of ['a wrong slot', 'a missing contract', 'a slot without an acc
     )
     await world.blocks(3)
     const usable = world.chain.map(({ header }) =>
-      inSnapshot(r1.store, (view) => canRebaseOnto({ block: refOf(header), hasPlainKeys: false }, view)),
+      inSnapshot(r1.store, (view) =>
+        canRebaseOnto({ block: refOf(header), feed: '', hasPlainKeys: false }, view),
+      ),
     )
     assert.deepEqual(usable, [false, false, true, true, false, false])
     const newer = world.chain[3] as TestBlock

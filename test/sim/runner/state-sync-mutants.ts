@@ -10,7 +10,7 @@ export const stateSyncMutants: readonly TestedMutant[] = [
   {
     name: 'state-sync: a store reads synced state from a block that is not on its chain',
     file: 'src/store/base-state/sync-marker.ts',
-    find: 'chain.hashAt(readAt.number) === readAt.hash',
+    find: 'hasApplied(chain, readAt)',
     replace: 'chain.hashAt(readAt.number) !== undefined',
     test: [TESTS, 'deeper reorg'],
   },

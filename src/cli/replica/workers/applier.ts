@@ -32,13 +32,13 @@ import {
   createSharedStatus,
 } from '#store/progress/shared-status.ts'
 import { followFeed } from '#replica/sync/follow/follow-feed.ts'
-import { SHORTEST_WINDOW } from '#replica/sync/follow/state-history.ts'
+import { blocksWithHistory, SHORTEST_WINDOW } from '#replica/sync/follow/state-history.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { connectBlockSource } from '#replica/state-sync/backfill/block-source.ts'
 import { relayTo } from '#replica/state-sync/serve/relay.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import { type DiscoveredPeers, createJoinPointFetcher } from '#replica/state-sync/sources.ts'
-import { type BackfillOptions, parseBackfillBlocks } from '#replica/sync/backfill/options.ts'
+import { type BackfillOptions, blockWindowOf, wantsBackfill } from '#replica/sync/backfill/options.ts'
 import { openStore } from '#store/open-store.ts'
 import { PrefetchPool } from '#cli/shared/prefetch-pool.ts'
 import { createThreadPeers } from '#cli/shared/thread-peers.ts'
@@ -49,6 +49,8 @@ import { usesSnapshots } from '#cli/snapshot/support/locations.ts'
 import { startSnapshotSync } from '#cli/snapshot/support/replica.ts'
 import type { Applier } from '#replica/sync/follow/applier.ts'
 import type { BaseOptions } from '#snapshot/options.ts'
+import { watchHolds } from '#cli/snapshot/support/hold.ts'
+import type { Horizon } from '#lib/options.ts'
 
 export interface ApplierThreadData {
   readonly options: ReplicaOptions &
@@ -125,8 +127,11 @@ await runThread('applier', async ({ scope, onCommand }) => {
     prefetchTrie,
     trie: options.trie,
     holds,
-    blockHistory: parseBackfillBlocks(options),
+    blockHistory: wantsBackfill(options) ? blocksWithHistory(options.history as Horizon) + 1 : 0,
   })
+  const window = options.isLocalStore ? SHORTEST_WINDOW : blockWindowOf(options, store)
+  if (window.kind === 'all' && options.history === undefined)
+    log.info('this store keeps all blocks: set --block-history to limit its size')
   if (!options.trie && store.trieStatus().kind !== 'none') {
     log.info('dropping the state trie, because --trie is not set')
     store.dropTrie()
@@ -138,7 +143,8 @@ await runThread('applier', async ({ scope, onCommand }) => {
   const backgroundDeps = { peers, store, commit, sharedStatus: progress, clock, log }
   const members = backfillPort && connectBlockSource(createMailbox(backfillPort), scope.signal)
   startBackfill(options, { ...backgroundDeps, members, found, meter, condition: metrics.condition }, scope)
-  const restore = startSnapshotSync(options, { ...backgroundDeps, kv, found }, scope)
+  const held = watchHolds(options.dataPath, backgroundDeps, scope)
+  const restore = startSnapshotSync({ ...options, window }, { ...backgroundDeps, kv, found, held }, scope)
   const canWrite = (): boolean => progress.isReady() && applier?.canCommit() === true
   startTrieBuilder(
     trieOptions,
@@ -156,6 +162,8 @@ await runThread('applier', async ({ scope, onCommand }) => {
       {
         store,
         sharedStatus: progress,
+        // A snapshot reads its blocks once it has read the local layer.
+        blockWindow: () => (held() === 'base' ? undefined : window),
         onApplier: (next) => (applier = next),
         restore,
         isDiskLow() {

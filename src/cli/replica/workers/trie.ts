@@ -30,19 +30,18 @@ const POLL_INTERVAL_MS = 50
 
 type Settings = ReplicaOptions & StateSyncOptions & BaseOptions & LocationSettings & TrieBuilderOptions
 
-/** Opens the base state, which the applier reads only to build a trie. */
+/** Opens the base state, which the applier reads to build a trie. Pruning reads the marker of the synced state. */
 export async function openBaseSources(
   options: Settings,
   { sharedStatus, clock }: Pick<TrieBuilderDeps, 'clock'> & { readonly sharedStatus: SharedStatus },
   scope: Scope,
 ): Promise<BaseSources> {
-  if (!options.trie) return {}
   // The state sync thread starts at the same time, and must open its database first.
   while (options.mayFindState && !sharedStatus.isSyncedStateOpen())
     await clock.sleep(POLL_INTERVAL_MS, scope.signal)
   return {
     copy: openSyncedStateReader(options, scope),
-    chunks: usesSnapshots(options) ? openChunkReader(options, scope) : undefined,
+    chunks: options.trie && usesSnapshots(options) ? openChunkReader(options, scope) : undefined,
   }
 }
 

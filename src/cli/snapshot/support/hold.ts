@@ -1,6 +1,7 @@
 /**
  * The hold file, with which `drover snapshot create` stops a replica from rebasing while a snapshot is taken.
  * While the command reads the local layer, the file also names the oldest block whose state history it needs.
+ * Afterwards the replica prunes no blocks, because the command reads them.
  * The command keeps renewing the file, so the hold expires if the command is killed.
  */
 import { renameSync, rmSync, writeFileSync } from 'node:fs'
@@ -24,8 +25,8 @@ const holdFile = (dataPath: string): string => join(dataPath, 'snapshot.hold')
 /**
  * Keeps a hold on the replica until the scope closes.
  *
- * @returns a function that sets the oldest block whose history is needed, or clears it. After setting a
- *   block, it waits long enough for the replica to notice.
+ * @returns a function that sets the oldest block whose history is needed, or clears it. It
+ *   waits long enough for the replica to notice.
  */
 export function holdReplica(dataPath: string, scope: Scope): (from: number | undefined) => Promise<void> {
   const file = holdFile(dataPath)
@@ -45,7 +46,7 @@ export function holdReplica(dataPath: string, scope: Scope): (from: number | und
   return async (from) => {
     text = String(from ?? '')
     await write()
-    if (from !== undefined) await sleep(1.5 * POLL_INTERVAL_MS)
+    await sleep(1.5 * POLL_INTERVAL_MS)
   }
 }
 

@@ -186,7 +186,7 @@ export function openChunkReader(
  * Returns a function that reports a missing chunk to the chunk fetcher's thread, at most about once a second
  * per chunk.
  */
-export function createMissingChunkReporter(scope: Pick<Scope, 'defer'>): (name: string) => void {
+function createMissingChunkReporter(scope: Pick<Scope, 'defer'>): (name: string) => void {
   let channel: BroadcastChannel | undefined = new BroadcastChannel(MISSING_CHUNKS_CHANNEL)
   scope.defer(() => {
     channel?.close()

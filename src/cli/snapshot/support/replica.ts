@@ -22,14 +22,14 @@ import type { Manifest } from '#store/chunks/manifest.ts'
 import { hasWrongBase, type SharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import type { StateHandlers } from '#link/codec/state-sync.ts'
-import { watchHolds } from './hold.ts'
+import type { Horizon } from '#lib/options.ts'
+import { oldestWanted } from '#replica/sync/follow/block-history.ts'
 import {
   collectMissingChunks,
   openChunkReader,
   openLocalChunks,
   localChunksPath,
   type LocationSettings,
-  createMissingChunkReporter,
   usesSnapshots,
 } from './locations.ts'
 import { openReplicaRepository, type LocationDeps, defaultsToGossip } from './replica-locations.ts'
@@ -46,24 +46,26 @@ interface Deps extends LocationDeps {
 }
 
 /**
- * Starts the applier's snapshot tasks: watching holds and rebasing.
+ * Starts the applier's task that rebases the store, and restores the blocks of its block history window.
  *
  * @returns a function that restores the store from a snapshot if needed, which the applier calls before it
  *   opens the store to readers. Undefined if the replica uses no snapshots.
  */
 export function startSnapshotSync(
-  options: Settings,
-  deps: Deps & Pick<RebaseDeps, 'commit'> & { readonly kv: KeyValue; readonly store: Store },
+  options: Settings & { readonly window: Horizon },
+  deps: Deps & Pick<RebaseDeps, 'commit' | 'held'> & { readonly kv: KeyValue; readonly store: Store },
   scope: Scope,
 ): ((feed: RecordLog) => Promise<void>) | undefined {
   const { store, sharedStatus, clock, log } = deps
-  const held = watchHolds(options.dataPath, deps, scope)
   if (!usesSnapshots(options)) return undefined
-  const all = { ...deps, held, base: openLocalChunks(options), compress: createZstd() }
-  const reads = { chunks: openChunkReader(options, scope), wanted: createMissingChunkReporter(scope) }
+  const all = { ...deps, base: openLocalChunks(options), compress: createZstd() }
+  const chunks = openChunkReader(options, scope)
   scope.spawn('rebase onto snapshots', async (signal) => {
     while (!sharedStatus.isReady()) await clock.sleep(POLL_INTERVAL_MS, signal)
-    if (store.hasPartialState()) await runRebaseLoop({ ...all, ...reads }, signal)
+    if (!store.hasPartialState()) return
+    const repository = await openReplicaRepository({ ...options, pausesMax: BUSY_RETRIES_MAX }, deps, signal)
+    const oldest = () => inSnapshot(store, (view) => oldestWanted(options.window, view, store))
+    await runRebaseLoop({ ...all, chunks, repository, oldest }, signal)
   })
   return async (feed) => {
     if (sharedStatus.sequence() > 0) return

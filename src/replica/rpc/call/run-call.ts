@@ -136,11 +136,12 @@ export function* runCallInSteps(
       const unset = FINALITY_TAGS.find((tag) => blocks[0]?.value === tag && context.head[tag].number === 0)
       if (unset !== undefined && blocks.length === 1)
         return failure(call, { code: CODE.server, message: `${unset} block not found` })
-      const isOwn = methodOf(call.method)?.forwarded === false
+      // No node has such a method, but another replica may have older blocks.
+      const isOwn = methodOf(call.method)?.forwarded === false && error.fallback.reason !== 'old_block'
       const { need } = error
       const fallback = isUnfetchable(error, context) ? NO_MASTERS : error.fallback
       if (isOwn && 'error' in fallback) return { ...failure(call, fallback.error), need }
-      return { ...forward(call, fallback, storedBlocks(blocks, context)), need }
+      return { ...forward(call, fallback, storedBlocks(blocks, context), context.snapshot.prunedBelow), need }
     }
     if (error instanceof BlockNotYetServed || error instanceof OffloadRequired) return error
     if (error instanceof ScanPaused)
@@ -308,13 +309,21 @@ export function retryLater(call: Call, { error, ...why }: Retry): CallResponse {
 
 const SILENT: ResponseItem = { kind: 'silent' }
 
-function forward(call: Call, otherwise: Fallback, blocks: ForwardItem['blocks']): CallResponse {
+function forward(
+  call: Call,
+  otherwise: Fallback,
+  blocks: ForwardItem['blocks'],
+  prunedBelow = 0,
+): CallResponse {
   if (call.notification) return { item: SILENT }
   const text =
     'error' in otherwise
       ? errorText(call.idText, otherwise.error)
       : resultText(call.idText, JSON.stringify(otherwise.result))
-  return { item: { kind: 'forward', reason: otherwise.reason ?? 'other', blocks, otherwise: text } }
+  const { reason = 'other' } = otherwise
+  return {
+    item: { kind: 'forward', reason, blocks, otherwise: text, ...(prunedBelow > 0 && { prunedBelow }) },
+  }
 }
 
 /**

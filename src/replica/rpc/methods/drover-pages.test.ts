@@ -235,7 +235,7 @@ test('drover_getLogs without a client rejects a cursor inside the start block, a
   const joined = replica(whole.chain[0])
   assert.throws(
     () => joined.page({ toBlock: '0xffffffff' }, whole.page({}, null, '0x1').cursor),
-    /has logs only from block/,
+    ({ fallback }: ForwardRequired) => /4444.*has logs only from block/.test(JSON.stringify(fallback)),
   )
   assert.equal(short(joined.page({ toBlock: '0xffffffff' }, whole.page({}).cursor)), '')
 })

@@ -204,7 +204,12 @@ function rangeOf(filter: LogFilter, context: RpcContext): BlockRange {
     isLatest(one) ? context.head.head.number : height(one, context),
   )
   checkLength({ from: lowest as number, to: highest as number }, context)
-  const from = findNumber(context, begin)
+  // A later turn or page does not need the blocks that it has passed, which may have been pruned since.
+  const reached = (context.turn?.resumed ?? context.paging?.from) as LogCursor | undefined
+  const from =
+    reached !== undefined && reached.number >= context.snapshot.chainFrom
+      ? lowest
+      : findNumber(context, begin)
   if (from === undefined && isLatest(end)) throw invalidRange()
   const to = findNumber(context, end)
   if (from === undefined || to === undefined)

@@ -5,10 +5,10 @@
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { rawFilter } from '#rpc/decode/filter.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
-import { failed } from '#rpc/errors.ts'
+import { CODE } from '#rpc/errors.ts'
 import { type Cursor, cursorAt, cursorText, unknownCursor } from '#rpc/subscriptions/resume/cursor.ts'
 import { ClientCalls } from '#replica/rpc/trace-state/client-calls.ts'
-import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
+import { ForwardRequired, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
 
 /** The blocks that one page covers. A narrower range is tried if the client rejects one, or its response is too large. */
 const PAGE_BLOCKS = [1_024, 32, 1]
@@ -30,18 +30,16 @@ type ClientLog = Readonly<Record<'blockNumber' | 'blockHash' | 'logIndex', strin
 /**
  * Returns `{ logs, cursor, more }`.
  *
- * @throws OffloadRequired and ForwardRequired, to call the client; RpcFailure if no client has the blocks
+ * @throws OffloadRequired and ForwardRequired, to call the client, or to try another replica if no client has the blocks
  */
 export function olderLogPage(
   context: RpcContext,
   { filter, after, from, end, limit, bytesMax }: OlderPage,
 ): Json {
   const { snapshot, head } = context
+  const message = `this replica has logs only from block ${snapshot.chainFrom}, and no execution client has served older ones: use eth_getLogs`
   const unavailable = () =>
-    failed(
-      'pruned',
-      `this replica has logs only from block ${snapshot.chainFrom}, and no execution client has served older ones: use eth_getLogs`,
-    )
+    new ForwardRequired({ reason: 'old_block', error: { code: CODE.pruned, message } })
   context.offloadNow?.()
   if (context.supplied === undefined) throw unavailable()
   const client = new ClientCalls(context, 'request')

@@ -111,7 +111,8 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
       highest,
       context,
     })
-    const next = full ?? cursorAt({ position: head.position, head: refOf(headerAt(context, to)) })
+    const hash = snapshot.hashAt(to) ?? headerAt(context, to).hash
+    const next = full ?? cursorAt({ position: head.position, head: { number: to, hash } })
     out.text(`],"cursor":"${cursorText(next)}","more":${full !== undefined || to < end}}`)
   })
 }
@@ -190,11 +191,12 @@ function writeSegments(
   { filter, limit, lowest, highest, context }: Page,
 ): Cursor | undefined {
   const { pace, head } = context
+  const { chainFrom } = context.snapshot // pruning may move it during the scan
   let count = 0
   for (const segment of segments) {
     const { snapshot, afterIndex = -1, removal } = segment
     const range = {
-      from: Math.max(segment.from, lowest, snapshot.chainFrom),
+      from: Math.max(segment.from, lowest, chainFrom),
       to: Math.min(segment.to, highest),
     }
     let block: LogContext | undefined

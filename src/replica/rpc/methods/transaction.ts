@@ -25,6 +25,7 @@ import {
 import type { Handler, Handlers } from '#replica/rpc/call/handler.ts'
 import { extraReader, HASH, type LoadedTransaction, receiptOf, transactionAt } from './block.ts'
 import { opaqueTransactionWriter } from './opaque-block.ts'
+import { PRUNED_HISTORY } from '#rpc/errors.ts'
 
 const NUMBER = required<BlockSelector>(numberSelector)
 const TRANSACTION = required(hash32)
@@ -35,7 +36,7 @@ export const transactionMethods = {
     const [hash] = readParams(params, TRANSACTION)
     const found = findTransaction(context, hash)
     // It may be in a transaction pool or in a block that is not here yet, so only an execution client knows.
-    if (found === undefined) throw new ForwardRequired({ reason: 'unknown_transaction', result: null })
+    if (found === undefined) throw unknownTransaction(context, null)
     return transactionResult(found, context, hash)
   },
   eth_getRawTransactionByHash: (params, context) =>
@@ -68,8 +69,14 @@ export const transactionMethods = {
 
 export function rawTransaction(context: RpcContext, hash: Uint8Array): Json {
   const found = findTransaction(context, hash)
-  if (found === undefined) throw new ForwardRequired({ reason: 'unknown_transaction', result: '0x' })
+  if (found === undefined) throw unknownTransaction(context, '0x')
   return raw(found)
+}
+
+/** Forwards a lookup. A store that has pruned blocks must not deny a transaction that it used to serve. */
+function unknownTransaction({ snapshot }: RpcContext, result: Json): ForwardRequired {
+  const fallback = snapshot.prunedBelow > 0 ? { error: PRUNED_HISTORY } : { result }
+  return new ForwardRequired({ reason: 'unknown_transaction', ...fallback })
 }
 
 /** Finds a transaction by hash. Transactions above the served head count as absent. */

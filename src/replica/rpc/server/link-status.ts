@@ -59,7 +59,7 @@ export function linkStatus({
     const { verdict } = snapshot.repairMarker()
     // A stale replica stays available to gateways, which send it requests only while it has the served head.
     const isServing = sharedStatus.isReady() && verdict !== 'wrongRows'
-    const chainFrom = snapshot.hasPartialState ? snapshot.headersFrom + 1 : snapshot.chainFrom
+    const chainFrom = Math.max(snapshot.chainFrom, snapshot.hasPartialState ? snapshot.headersFrom + 1 : 0)
     return {
       kind: 'status',
       phase: isServing && snapshot.catchingUpTo === undefined ? 'ready' : 'catchingUp',

@@ -229,6 +229,8 @@ function readOnlyStore(requireStore: () => Store): Store {
     rebuildTrie: rejectWrites,
     importTrie: rejectWrites,
     finishTrieImport: rejectWrites,
+    blockBytes: () => requireStore().blockBytes(),
+    predatesRetention: () => requireStore().predatesRetention(),
     historyBytes: () => requireStore().historyBytes(),
   }
 }

@@ -133,3 +133,11 @@ for (const fault of ['silent node', 'stall', 'partition'] as const)
       clock.after(1_000, heal)
       assert.equal(await fetchWithin(2_000), 7, 'a new silence has its own timeout')
     })
+
+test('the master client never returns the partial logs of a pruned client', async () => {
+  const pruned = { kind: 'responded', json: '{"history":"incomplete","result":[]}' } as const
+  const { clock, clientOf } = await startMasters({ a: pruned })
+  const logs = clientOf('unix:a')('eth_getLogs', [{}])
+  await clock.advance(1_000)
+  assert.equal(await logs, undefined)
+})

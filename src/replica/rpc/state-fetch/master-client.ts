@@ -140,7 +140,7 @@ export function createMasterClient(
     const deadlineMs = method.startsWith('debug_traceBlock') ? BLOCK_TRACE_DEADLINE_MS : DEADLINE_MS
     const [first, untilMs] = [preferred, deps.clock.nowMs() + deadlineMs]
     let rounds = 1
-    /** A result from a client that may have pruned the data. It counts only if all the others have responded. */
+    /** A result from a client that may have pruned the data. It counts only if all the others have responded, and a list never does. */
     let incomplete: unknown
     const responded = new Set<number>()
     for (let i = 0; i < rounds * masters.length && !deps.signal.aborted; i++) {
@@ -163,7 +163,8 @@ export function createMasterClient(
       if (response === undefined && preferred === index) preferred = (index + 1) % masters.length
       if (deps.clock.nowMs() >= untilMs) break
     }
-    if (responded.size === masters.length && incomplete !== undefined) return incomplete
+    if (responded.size === masters.length && incomplete !== undefined)
+      return Array.isArray(incomplete) ? undefined : incomplete
     if (responded.size === 0 || incomplete !== undefined) onUnavailable?.()
     return undefined
   }

@@ -48,7 +48,8 @@ export function openRenewingSnapshot(
   { store, clock, revisionOf }: RenewalDeps,
   borrowed?: Snapshot,
 ): RenewingSnapshot {
-  const underlying: Underlying = { current: borrowed ?? openAt(store, head), activeReads: 0, head }
+  const current = borrowed ?? openAt(store, head)
+  const underlying: Underlying = { current, chainFrom: current.chainFrom, activeReads: 0, head }
   const revision = revisionOf(underlying.current)
   let isHeld = borrowed === undefined
   let untilMs = clock.nowMs() + SNAPSHOT_MS_MAX
@@ -67,6 +68,7 @@ export function openRenewingSnapshot(
     isHeld = true
     if (fresh !== underlying.current) Object.assign(snapshot, fieldsOf(fresh))
     underlying.current = fresh
+    underlying.chainFrom = Math.min(underlying.chainFrom, fresh.chainFrom)
     untilMs = clock.nowMs() + SNAPSHOT_MS_MAX
   }
   return {
@@ -88,6 +90,8 @@ function openAt(store: Pick<Store, 'snapshot'>, head: BlockRef): Snapshot {
 
 interface Underlying {
   current: Snapshot
+  /** The oldest block that the call may have found in the store. */
+  chainFrom: number
   /** Reads in progress that call `pace`. Their transaction must stay open. */
   activeReads: number
   readonly head: BlockRef
@@ -109,6 +113,7 @@ function fieldsOf(from: Snapshot) {
     repairedAt: from.repairedAt,
     lastClearedAt: from.lastClearedAt,
     chainFrom,
+    prunedBelow: from.prunedBelow,
     hasPartialState,
     holds: from.holds,
     isSideChain: from.isSideChain,
@@ -131,6 +136,12 @@ function facade(underlying: Underlying): Omit<Snapshot, keyof ReturnType<typeof 
     } finally {
       underlying.activeReads--
     }
+  }
+  /** A block that has been pruned since the call started would read as absent, or as having no logs. */
+  const kept = (number: number): number => {
+    if (number >= underlying.chainFrom && number < underlying.current.chainFrom)
+      throw new HeadUnavailable(underlying.head)
+    return number
   }
   return {
     identity: () => underlying.current.identity(),
@@ -172,28 +183,29 @@ function facade(underlying: Underlying): Omit<Snapshot, keyof ReturnType<typeof 
     trieStatus: () => underlying.current.trieStatus(),
     unverifiedTrieRows: () => undefined, // never served
     hashAt: (number) => underlying.current.hashAt(number),
-    header: (number) => underlying.current.header(number),
+    header: (number) => underlying.current.header(kept(number)),
     numberOf: (hash) => underlying.current.numberOf(hash),
-    block: (number) => underlying.current.block(number),
-    blockFrame: (number) => underlying.current.blockFrame(number),
-    isWithoutRules: (number) => underlying.current.isWithoutRules(number),
-    annex: (number) => underlying.current.annex(number),
-    rawBlock: (number, header) => underlying.current.rawBlock(number, header),
-    visitTransactions: (number, visit) => underlying.current.visitTransactions(number, visit),
-    transactionGroup: (number, group) => underlying.current.transactionGroup(number, group),
+    block: (number) => underlying.current.block(kept(number)),
+    blockFrame: (number) => underlying.current.blockFrame(kept(number)),
+    isWithoutRules: (number) => underlying.current.isWithoutRules(kept(number)),
+    annex: (number) => underlying.current.annex(kept(number)),
+    rawBlock: (number, header) => underlying.current.rawBlock(kept(number), header),
+    visitTransactions: (number, visit) => underlying.current.visitTransactions(kept(number), visit),
+    transactionGroup: (number, group) => underlying.current.transactionGroup(kept(number), group),
     logContext(number) {
-      const location = derived(underlying, (from) => from.logContext(number))
+      const location = derived(underlying, (from) => from.logContext(kept(number)))
       const first = location()
       return first && { ...first, transactionHash: (index) => location()?.transactionHash(index) }
     },
-    transactionHashes: (number) => underlying.current.transactionHashes(number),
-    receipts: (number, pace) => reading((from) => from.receipts(number, pace)),
-    gasUsed: (number) => underlying.current.gasUsed(number),
-    receiptList: (number) => underlying.current.receiptList(number),
-    receipt: (number, index, list) => underlying.current.receipt(number, index, list),
+    transactionHashes: (number) => underlying.current.transactionHashes(kept(number)),
+    receipts: (number, pace) => reading((from) => from.receipts(kept(number), pace)),
+    gasUsed: (number) => underlying.current.gasUsed(kept(number)),
+    receiptList: (number) => underlying.current.receiptList(kept(number)),
+    receipt: (number, index, list) => underlying.current.receipt(kept(number), index, list),
     transaction: (hash) => underlying.current.transaction(hash),
-    logs: (number, visit, firstIndex) => reading((from) => from.logs(number, visit, firstIndex)),
-    indexedLogs: (search, range, visit) => reading((from) => from.indexedLogs(search, range, visit)),
+    logs: (number, visit, firstIndex) => reading((from) => from.logs(kept(number), visit, firstIndex)),
+    indexedLogs: (search, range, visit) =>
+      reading((from) => from.indexedLogs(search, { from: kept(range.from), to: range.to }, visit)),
     side: (key) => underlying.current.side(key),
     release: () => underlying.current.release(),
   }

@@ -16,7 +16,7 @@ import type { HeadContext } from '#chain/block/head-context.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { Spools } from '#io/storage/spools.ts'
 import type { Json } from '#rpc/encode/encode.ts'
-import { CODE, failed, type RpcError } from '#rpc/errors.ts'
+import { CODE, failed, PRUNED_HISTORY, type RpcError } from '#rpc/errors.ts'
 import type { BlockSelector, Tag } from '#rpc/decode/params.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { blockToFetch, fetchTarget } from '#replica/rpc/state-fetch/fetch-target.ts'
@@ -64,9 +64,7 @@ export const NO_CLIENT: RpcError = {
 
 /** Forwards a call for a block below the oldest stored one. If it was pruned, the fallback is geth's error (EIP-4444). */
 export function prunedHistory({ snapshot }: Pick<RpcContext, 'snapshot'>): ForwardRequired {
-  const error = snapshot.hasPartialState
-    ? NO_CLIENT
-    : { code: CODE.pruned, message: 'pruned history unavailable' }
+  const error = snapshot.hasPartialState && snapshot.prunedBelow === 0 ? NO_CLIENT : PRUNED_HISTORY
   return new ForwardRequired({ reason: 'old_block', error })
 }
 
@@ -363,9 +361,9 @@ export function isUnsetFinalityTag({ head }: Pick<RpcContext, 'head'>, selector:
   )
 }
 
-/** Returns the block that `earliest` resolves to. With partial state, it may predate the store. */
-export function earliestNumber({ hasPartialState, chainFrom }: Snapshot): number {
-  return hasPartialState ? 0 : chainFrom
+/** Returns the block that `earliest` resolves to. It may predate the store, or have been pruned. */
+export function earliestNumber({ hasPartialState, headersFrom }: Snapshot): number {
+  return hasPartialState ? 0 : headersFrom
 }
 
 export function headerAt({ snapshot }: Pick<RpcContext, 'snapshot'>, number: number): Header {

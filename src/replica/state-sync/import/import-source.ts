@@ -48,8 +48,10 @@ export function importSource(
       const readAt = reading(staged, readSyncMarker)?.readAt
       const isUsable = withSyncedState(
         store,
-        ({ hashAt }, { since }) =>
-          readAt && readAt.number >= since.number && (hashAt(readAt.number) ?? readAt.hash) === readAt.hash,
+        ({ hashAt, prunedBelow }, { since }) =>
+          readAt &&
+          readAt.number >= since.number &&
+          (hashAt(readAt.number) ?? (readAt.number >= prunedBelow && readAt.hash)) === readAt.hash,
       )
       if (readAt === undefined || !isUsable) {
         dump.remove()

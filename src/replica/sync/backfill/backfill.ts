@@ -1,5 +1,5 @@
 /**
- * Backfill: downloads the blocks that predate the feed into the store, newest first. This file coordinates it
+ * Backfill: downloads the blocks of its window that a store lacks, newest first. This file coordinates it
  * in the applier thread. Workers fetch, verify and encode ranges of blocks (prepare-range.ts).
  *
  * 1. A round takes ranges from one source: a snapshot or replica that has the next block, or else a master's client.
@@ -11,7 +11,6 @@
  * that hash is held against a source. Any other just ends the round.
  */
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
-import { decodeState } from '#feed/fork-choice/machine-state.ts'
 import { assert } from '#lib/assert.ts'
 import { Backoff } from '#lib/backoff.ts'
 import type { Clock } from '#io/clock.ts'
@@ -21,12 +20,13 @@ import type { BlockRange, BlockSource } from '#link/codec/state-sync.ts'
 import { pauseAfter } from '#store/progress/throttle.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { OlderRows } from '#store/rows/older-rows.ts'
-import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import { type Conditions, createConditions } from '#telemetry/conditions.ts'
 import type { RangeFailure, RangeJob, PreparedRange } from './prepare-range.ts'
 import { createProgress } from './progress.ts'
+import type { Horizon } from '#lib/options.ts'
+import { oldestWanted } from '#replica/sync/follow/block-history.ts'
 
 /** Pause after a failure, and between checks while no block is missing. */
 const IDLE_MS = 1_000
@@ -57,7 +57,7 @@ export interface RangeWorkers {
 }
 
 export interface BackfillDeps {
-  readonly store: Pick<Store, 'snapshot'>
+  readonly store: Pick<Store, 'snapshot' | 'blockBytes'>
   readonly sharedStatus: SharedStatus
   /** Commits a change. Returns false if the store cannot be written now. */
   readonly commit: (change: (writer: StoreWriter) => void) => boolean
@@ -75,8 +75,7 @@ export interface BackfillDeps {
 }
 
 interface BackfillSettings {
-  /** How many blocks to store, counting down from the feed's start block, which is included. */
-  readonly blocks: number
+  readonly window: Horizon
   /** The duty cycle, in percent. */
   readonly loadPercent: number
 }
@@ -106,10 +105,9 @@ class Backfill {
   readonly #progress: ReturnType<typeof createProgress>
   readonly #conditions: Conditions<BackfillCondition>
   readonly #backoff = new Backoff({ minMs: IDLE_MS, maxMs: RETRY_MS_MAX })
-  readonly #feedStart = createFeedStartReader()
   readonly #oldestWanted = (snapshot: Snapshot): number =>
-    Math.max(this.#oldestMin, this.#feedStart(snapshot) + 1 - this.#blocks)
-  readonly #blocks: number
+    Math.max(this.#oldestMin, oldestWanted(this.#window, snapshot, this.#deps.store))
+  readonly #window: Horizon
   /** Raised above a block that cannot be proven. */
   #oldestMin = 0
   #failures = 0
@@ -122,10 +120,10 @@ class Backfill {
   /** The block for which an invalid response was last logged. */
   #rejected: number | undefined
 
-  constructor({ blocks, loadPercent }: BackfillSettings, deps: BackfillDeps, signal: AbortSignal) {
+  constructor({ window, loadPercent }: BackfillSettings, deps: BackfillDeps, signal: AbortSignal) {
     this.#deps = deps
     this.#signal = signal
-    this.#blocks = blocks
+    this.#window = window
     this.#loadPercent = loadPercent
     this.#progress = createProgress(deps)
     this.#conditions = createConditions(BACKFILL_CONDITIONS, {
@@ -372,34 +370,19 @@ interface Missing {
 /** Determines which blocks remain to be backfilled. Returns undefined during a multi-transaction commit. */
 function findMissing(
   store: BackfillDeps['store'],
-  oldestWanted: (snapshot: Snapshot) => number,
+  targetOf: (snapshot: Snapshot) => number,
 ): Missing | undefined {
   return inSnapshot(store, (snapshot) => {
     const { chainFrom: oldest, headersFrom: base, catchingUpTo } = snapshot
     if (catchingUpTo !== undefined) return undefined
-    const left = Math.max(0, oldest - oldestWanted(snapshot))
+    const left = Math.max(0, oldest - targetOf(snapshot))
     const isOldestWithoutRules = snapshot.isWithoutRules(oldest)
     // A retained block that is not on the chain is replaced.
     const gap = Math.min(left, Math.max(1, oldest - 1 - (snapshot.retainedTo() ?? -1)))
-    const counts = { oldest, isOldestWithoutRules, left, gap, copied: base + 1 - oldest }
+    const counts = { oldest, isOldestWithoutRules, left, gap, copied: Math.max(0, base + 1 - oldest) }
     if (left === 0) return counts
-    const hash = oldest > base ? snapshot.hashAt(base) : snapshot.header(oldest)?.parentHash
+    const hash = snapshot.hashAt(oldest - 1)
     assert(hash !== undefined, 'a store has the headers of its start block and its oldest block')
     return { ...counts, next: { number: oldest - 1, hash } }
   })
-}
-
-/**
- * Creates a reader of the feed's start block. A store from a snapshot or a join point begins later, and counts from the
- * same block as all others. It changes only with the store's own first block, so it is decoded only then.
- */
-function createFeedStartReader(): (snapshot: Snapshot) => number {
-  let known: { readonly headersFrom: number; readonly start: number } | undefined
-  return ({ headersFrom, machine }) => {
-    if (known?.headersFrom === headersFrom) return known.start
-    const progress = machine()
-    if (progress === undefined) return headersFrom
-    const { startBlockNumber } = decodeState(decodeFeedProgress(progress).machine).state
-    return (known = { headersFrom, start: startBlockNumber ?? headersFrom }).start
-  }
 }

@@ -1,29 +1,33 @@
-/** Options for backfill: the download of blocks that predate the feed. */
-import { Fault } from '#lib/fault.ts'
-import type { OptionTable, OptionValues } from '#lib/options.ts'
+/** The option for the block history window, which backfill fills with the blocks that a store lacks. */
+import type { Horizon, OptionTable, OptionValues } from '#lib/options.ts'
+import type { Store } from '#store/store.ts'
+
+const DEFAULT_WINDOW: Horizon = { kind: 'time', seconds: 30 * 86_400 }
 
 export const backfillOptions = {
   history: {
     flag: 'block-history',
-    type: 'text',
-    default: '0',
-    value: 'blocks',
+    type: 'horizon',
+    min: 128,
+    max: 1_000_000_000,
+    value: 'limit',
     group: 'Storage',
-    help: 'Number of blocks before the start of the feed to backfill, with receipts and logs, or all',
+    help: 'Blocks, receipts and logs to keep and to backfill, in the form of --state-history and at least as far back (default: 30d, or all with --serve index, without backfill)',
   },
 } as const satisfies OptionTable
 
 export type BackfillOptions = OptionValues<typeof backfillOptions>
+type Settings = BackfillOptions & { readonly serve: string }
 
-/**
- * Parses `--block-history` into a number of blocks, or Infinity for `all`.
- * @throws Fault options/invalid
- */
-export function parseBackfillBlocks({ history }: BackfillOptions): number {
-  if (history === 'all') return Number.POSITIVE_INFINITY
-  if (/^\d{1,10}$/.test(history)) return Number(history)
-  throw new Fault(
-    'options/invalid',
-    `--block-history takes a number of blocks, such as 216000 for 30 days of mainnet, or "all", not "${history}"`,
-  )
+/** Returns true if a replica fetches the blocks of its window that it lacks. Only an explicit window asks for that. */
+export function wantsBackfill({ history, serve }: Settings): boolean {
+  return history !== undefined && serve !== 'state'
+}
+
+/** Returns the block history window of a replica's store. */
+export function blockWindowOf(
+  { history, serve }: Settings,
+  store: Pick<Store, 'predatesRetention'>,
+): Horizon {
+  return history ?? (serve === 'index' || store.predatesRetention() ? { kind: 'all' } : DEFAULT_WINDOW)
 }

@@ -66,7 +66,7 @@ export interface ApplierOptions extends CommitWriterOptions {
 
 export interface ApplierDeps
   extends Omit<CommitWriterDeps, 'frames'>,
-    Pick<CompactorDeps, 'conditions' | 'isDiskLow'> {
+    Pick<CompactorDeps, 'blockWindow' | 'conditions' | 'isDiskLow'> {
   readonly forks?: ForkTracker | undefined
   readonly settings?: AnnouncedSettings | undefined
   /**

@@ -38,6 +38,8 @@ interface RunOptions {
   readonly until?: number
   readonly reader?: ReaderFaults | undefined
   readonly holds?: Part
+  /** Applies only during the batches. */
+  readonly blockWindow?: () => ApplierOptions['horizon']
   readonly trie?: boolean
   readonly log?: Logger
   readonly commitRowsMax?: number
@@ -52,6 +54,7 @@ async function runReplica(
   {
     until,
     reader,
+    blockWindow,
     trie = false,
     holds = 'all',
     log: logger = silent,
@@ -76,7 +79,7 @@ async function runReplica(
     const startReader = reader && inProcessReader(log, reader)
     startingPoint = await catchUp(
       { ...options, ...more },
-      { ...deps, feed: log, startReader },
+      { ...deps, feed: log, startReader, blockWindow },
       signal,
       limits,
     )
@@ -472,4 +475,15 @@ test('a store catches up when its branch grows and is then replaced by a shorter
     await feed.publish('m1', ...partsOf(one), ...(i === 0 ? [] : [headAt(one, i > 1 ? one : undefined)]))
   await runReplica(feed, kv, { batchBlocks: 99, blocksMin: 1 }, { commitRowsMax: 50 })
   assert.equal(openStore(kv, { compress: stored }).snapshot().heads.head.number, 9)
+})
+
+test('catch-up prunes the blocks that leave the block history window', async () => {
+  const [feed, kv] = [new Feed(), memoryKeyValue()]
+  await feed.begin()
+  for (const one of feed.branch(undefined, 'k', 200))
+    await feed.publish('m1', ...partsOf(one), headAt(one, one))
+  const blockWindow = () => ({ kind: 'blocks', blocks: 128 }) as const
+  await runReplica(feed, kv, { batchBlocks: 20, blocksMin: 1 }, { blockWindow })
+  const { chainFrom, heads } = openStore(kv, { compress: stored }).snapshot()
+  assert.deepEqual([chainFrom, heads.head.number], [196 - 128, 200])
 })

@@ -31,6 +31,7 @@ import { createHeartbeatBuffer } from '#replica/sync/commit/heartbeat-buffer.ts'
 import { readRange } from '#replica/sync/read-ahead/read-range.ts'
 import { type FinalizedBlock, type FeedScan, scanFeed } from './feed-scan.ts'
 import { interruptedTarget, CatchUpBatch, type CatchUpBatchDeps } from './catch-up-batch.ts'
+import { blocksToPrune, PRUNED_BLOCK_ROWS_MAX } from './block-history.ts'
 
 /** Distance from the head at which blocks are applied in batches instead of one by one. */
 export const CATCH_UP_BLOCKS_MIN = 256
@@ -143,12 +144,23 @@ async function runBatches(
       const reached = await new CatchUpBatch(options, deps, start, resumeTarget).run(records, left, enough)
       if (reached === 0) break
       left = left.slice(reached)
+      pruneBlocks(deps)
       start = readStartingPoint(store)
       deps.sharedStatus.setSequence(start.sequence)
       log.info('catching up', { block: start.heads.head.number, target: to })
     }
   } finally {
     await records.close()
+  }
+}
+
+/** Keeps a long catch-up within the block history window, because the store's file never shrinks. */
+function pruneBlocks({ store, blockWindow, sharedStatus }: CatchUpDeps): void {
+  for (let step = 0; step < BATCH_BLOCKS; step++) {
+    const below = inSnapshot(store, (snapshot) => blocksToPrune(blockWindow?.(), snapshot, store))
+    if (below === undefined) return
+    sharedStatus.setSequence(inSnapshot(store, ({ sequence }) => sequence + 1))
+    store.commit((writer) => writer.pruneBlocks(below, PRUNED_BLOCK_ROWS_MAX))
   }
 }
 

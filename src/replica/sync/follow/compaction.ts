@@ -1,6 +1,6 @@
 /**
- * Compaction, the applier's idle work: indexes logs, merges diff layers into the state, prunes history that
- * has left the state history window, and merges old runs.
+ * Compaction, the applier's idle work: indexes logs, merges diff layers into the state, prunes state history and
+ * blocks that have left their windows, and merges old runs.
  *
  * Each transaction is one small step, because the next block may arrive at any moment. No step runs right
  * after a head change: other replicas on the machine then need the CPU for the same block, and callers that
@@ -12,6 +12,7 @@ import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import { MERGE_POLICY } from '#store/diff-layers/limits.ts'
 import { HistoryLimit, type HistoryLimitDeps } from './history-limit.ts'
+import { blocksToPrune, PRUNED_BLOCK_ROWS_MAX } from './block-history.ts'
 
 /** Log index entries merged per transaction. Each entry moves twice, so this exceeds twice the new ones. */
 const MERGED_POSTINGS_MAX = 24_000
@@ -34,10 +35,13 @@ export interface CompactorDeps extends HistoryLimitDeps {
   readonly store: Store
   readonly clock: Clock
   readonly sharedStatus: SharedStatus
+  /** Returns the block history window, or undefined while no block may be pruned. */
+  readonly blockWindow?: (() => Horizon | undefined) | undefined
 }
 
 export class Compactor {
   readonly #historyLimit: HistoryLimit
+  readonly #blockWindow: CompactorDeps['blockWindow']
   readonly #store: Store
   readonly #clock: Clock
   readonly #sharedStatus: SharedStatus
@@ -57,6 +61,7 @@ export class Compactor {
 
   constructor(horizon: Horizon, deps: CompactorDeps) {
     this.#historyLimit = new HistoryLimit(horizon, deps)
+    this.#blockWindow = deps.blockWindow
     this.#store = deps.store
     this.#clock = deps.clock
     this.#sharedStatus = deps.sharedStatus
@@ -84,12 +89,13 @@ export class Compactor {
   /** Runs one step. Returns true while there is more to do. */
   step(commit: (change: (writer: StoreWriter) => void) => void): boolean {
     if (this.#isDone) return false
-    const { task, from, isAny } = this.#due()
+    const { task, from, blocksFrom, isAny } = this.#due()
     if (isAny)
       commit((writer) => {
         if (writer.index(INDEXED_ROWS_MAX)) this.#behind = undefined
         else this.#timeIndex(writer.indexed())
         if (from !== undefined) writer.pruneHistory(from, PRUNED_ROWS_MAX)
+        if (blocksFrom !== undefined) writer.pruneBlocks(blocksFrom, PRUNED_BLOCK_ROWS_MAX)
         if (task === 'merge') writer.merge()
         if (task === 'joinPostings') writer.joinPostings(MERGED_POSTINGS_MAX)
         if (task === 'widen') writer.widenHistory(WIDENED_ROWS_MAX)
@@ -111,14 +117,15 @@ export class Compactor {
     return inSnapshot(this.#store, (snapshot) => {
       const { prunedTo, indexed, heads } = snapshot
       const task = snapshot.nextMaintenanceTask()
+      const blocksFrom = blocksToPrune(this.#blockWindow?.(), snapshot, this.#store)
       // The size of the history is meaningful only after the old rows are deleted.
-      if (task === 'prune') return { task, from: prunedTo, isAny: true }
+      if (task === 'prune') return { task, from: prunedTo, blocksFrom, isAny: true }
       const wanted = this.#historyLimit.oldest({ ...snapshot, historyFrom: prunedTo })
       const kept = Math.min(wanted, this.#sharedStatus.pinnedFrom())
       const from = kept > prunedTo ? kept : undefined
-      const isAny = task !== undefined || from !== undefined || indexed < heads.head.number
+      const isAny = (task ?? from ?? blocksFrom) !== undefined || indexed < heads.head.number
       if (!isAny) this.#historyLimit.updateMetrics(snapshot)
-      return { task, from, isAny }
+      return { task, from, blocksFrom, isAny }
     })
   }
 }

@@ -1,0 +1,47 @@
+/**
+ * The block history window: how far behind the head a store has blocks, receipts and logs. Pruning deletes what has
+ * left the window, and a restore or backfill fills it. It always covers the state history and the finalized block.
+ */
+import type { Horizon } from '#lib/options.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import type { Store } from '#store/store.ts'
+import { oldestRetained, SHORTEST_WINDOW, sizeLimitOf } from './state-history.ts'
+
+/** Rows of blocks dropped in one transaction, plus at most one block. */
+export const PRUNED_BLOCK_ROWS_MAX = 4_000
+/** A window is filled only to this share of its size, so that pruned blocks are not fetched again. */
+const FILLED_SHARE = 0.9
+
+type Sized = Pick<Store, 'blockBytes'>
+
+/** Returns the block below which a store is to be pruned, or undefined if none has left the window. */
+export function blocksToPrune(
+  window: Horizon | undefined,
+  snapshot: Snapshot,
+  store: Sized,
+): number | undefined {
+  if (window === undefined) return undefined
+  const { chainFrom, prunedTo, heads } = snapshot
+  const wanted = oldestRetained(window, { ...snapshot, historyFrom: chainFrom }, store.blockBytes)
+  const below = Math.min(wanted, prunedTo, heads.head.number - SHORTEST_WINDOW.blocks)
+  return below > chainFrom ? below : undefined
+}
+
+/**
+ * Returns the block down to which a store is to be filled. For a duration or a size it is extrapolated from the stored
+ * blocks, so call this again as they arrive.
+ */
+export function oldestWanted(window: Horizon, snapshot: Snapshot, store: Sized): number {
+  const head = snapshot.heads.head.number
+  const oldest = Math.min(head, snapshot.chainFrom)
+  const extrapolate = (used: number, limit: number): number =>
+    head + 1 - Math.ceil(((head + 1 - oldest) * limit) / Math.max(1, used))
+  const secondsAt = (number: number): number => snapshot.header(number)?.timestamp ?? 0
+  const bytesMax = sizeLimitOf(window)
+  return Math.max(
+    0,
+    window.kind === 'blocks' ? head - window.blocks : 0,
+    window.kind === 'time' ? extrapolate(secondsAt(head) - secondsAt(oldest), window.seconds) : 0,
+    bytesMax === undefined ? 0 : extrapolate(store.blockBytes(), FILLED_SHARE * bytesMax),
+  )
+}

@@ -1,0 +1,65 @@
+/**
+ * Prunes blocks, oldest first, with their receipts, logs and index entries. A block is deleted in the transaction that
+ * moves the store's oldest block past it, so a reader sees all of it or nothing.
+ */
+import type { Compressor } from '#io/compress.ts'
+import type { WriteTx } from '#io/storage/key-value.ts'
+import { assert } from '#lib/assert.ts'
+import { fromHex } from '#lib/bytes.ts'
+import { HASHES_BELOW_MIN } from '#store/base-state/join-point.ts'
+import { getU32, u32 } from '#store/codec/bytes.ts'
+import { prunePostings } from '#store/log-index/log-postings.ts'
+import { type Status, upgradeSchema } from '#store/meta.ts'
+import { putParts, removeParts } from '#store/parts.ts'
+import { trimRetained } from '#store/retained-blocks.ts'
+import { readHeader, removeBlock } from '#store/rows/chain-rows.ts'
+import { readStoredReceipts } from '#store/stored-block.ts'
+
+/** The rows of an empty block. */
+const BLOCK_ROWS = 8
+
+export interface BlockPruningContext {
+  readonly compress: Compressor
+  readonly hasPartialState: boolean
+  /** Returns the block whose hash decides whether the synced state is valid (base-state/sync-marker.ts). */
+  readonly syncedAt: () => number | undefined
+}
+
+/** Deletes about `rowsMax` rows of the blocks below `number`. */
+export function pruneBlocks(
+  tx: WriteTx,
+  status: Status,
+  { number, rowsMax }: { readonly number: number; readonly rowsMax: number },
+  { compress, hasPartialState, syncedAt }: BlockPruningContext,
+): void {
+  assert(number <= status.historyFrom, 'a block within the state history window must not be pruned')
+  let below = 0
+  for (let rows = 0; rows < rowsMax; ) {
+    const oldest = nextBlock(tx, 'headers', 0)
+    const header = oldest < number ? readHeader(tx, oldest) : undefined
+    if (header === undefined) break
+    const receipts = readStoredReceipts(tx, oldest, { compress }) ?? []
+    removeBlock(tx, header, receipts)
+    putParts(tx, 'blockHashes', u32(oldest), fromHex(header.hash))
+    below = oldest + 1
+    rows += receipts.reduce((sum, { logs }) => sum + 1 + logs.length, BLOCK_ROWS) + prunePostings(tx, below)
+  }
+  if (below === 0) return
+  if (!status.hasPrunedBlocks) upgradeSchema(tx)
+  status.hasPrunedBlocks = true
+  status.olderBlocks = Math.min(status.olderBlocks, status.chainFrom - below)
+  status.indexed = Math.max(status.indexed, below - 1)
+  trimRetained(tx, below)
+  // BLOCKHASH and fork choice read the newest hashes, and the start block's identifies the base state.
+  pruneHashes(tx, below - HASHES_BELOW_MIN, [status.chainFrom - Number(hasPartialState), syncedAt()])
+}
+
+function pruneHashes(tx: WriteTx, below: number, kept: readonly (number | undefined)[]): void {
+  for (let at = nextBlock(tx, 'blockHashes', 0); at < below; at = nextBlock(tx, 'blockHashes', at + 1))
+    if (!kept.includes(at)) removeParts(tx, 'blockHashes', u32(at))
+}
+
+function nextBlock(tx: WriteTx, table: 'headers' | 'blockHashes', from: number): number {
+  const key = tx.seek(table, u32(from))?.key
+  return key === undefined ? Number.POSITIVE_INFINITY : getU32(key, 0)
+}
