@@ -15,6 +15,7 @@ import { masterOptions } from '#master/options.ts'
 import type { Finding } from '#master/profile/findings.ts'
 import { type Examination, examineClient } from './examine.ts'
 import { attempt, renderFindings } from './report.ts'
+import { checkBlockHistory } from './block-history.ts'
 
 const { clientTimeoutMs, chain, genesisPath } = masterOptions
 const { required: _, ...clientUrl } = masterOptions.clientUrl
@@ -97,7 +98,7 @@ async function reportCluster(cluster: ClusterContext, values: Values): Promise<v
   const { file, machine } = cluster
   const { checkCluster } = await import('./cluster.ts')
   const checkNode = async (url: string): Promise<readonly Finding[]> => {
-    const { profile, findings } = await examine(url, values)
+    const { profile, findings } = await examine(url, values, cluster)
     const text = `${profile.version ?? 'Unnamed client'} at ${redactUrl(url)}, block ${profile.head}`
     return [{ topic: 'node', status: 'ok', text }, ...findings]
   }
@@ -108,14 +109,15 @@ async function reportCluster(cluster: ClusterContext, values: Values): Promise<v
   print('cluster', { title, findings, json: values.json }, { cluster: file.cluster, machine: machine?.name })
 }
 
-function examine(url: string, values: Values): Promise<Examination> {
-  return examineClient({
+async function examine(url: string, values: Values, cluster?: ClusterContext): Promise<Examination> {
+  const { profile, findings } = await examineClient({
     ...values,
     clientUrl: url,
     genesis: values.genesisPath === undefined ? undefined : readGenesisBlock(values.genesisPath),
     expected: readExpectedChain(values),
     checksPeerPort: true,
   })
+  return { profile, findings: [...findings, ...checkBlockHistory(profile, cluster?.file)] }
 }
 
 /** Prints the findings with their verdict, and sets the exit code. `fields` are further fields of the JSON. */
