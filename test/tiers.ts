@@ -114,6 +114,7 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/geth/attached/backfill-once.e2e.test.ts',
   'test/e2e/geth/attached/backfill.e2e.test.ts',
   'test/e2e/geth/attached/local-proving.e2e.test.ts',
+  'test/e2e/geth/attached/retention.e2e.test.ts',
   'test/e2e/geth/attached/stalls.e2e.test.ts',
   'test/e2e/geth/differential.e2e.test.ts',
   'test/e2e/geth/dishonest/levels.e2e.test.ts',
