@@ -18,6 +18,7 @@ import type { Finding } from '#master/profile/findings.ts'
 import { defaultFloorBeside, type DiskPlan } from './disk-space.ts'
 import { type Examination, examineClient } from './examine.ts'
 import { attempt, renderFindings } from './report.ts'
+import { checkBlockHistory } from './block-history.ts'
 
 const { clientTimeoutMs, chain, genesisPath } = masterOptions
 const { required: _, ...clientUrl } = masterOptions.clientUrl
@@ -114,7 +115,7 @@ async function reportCluster(cluster: ClusterContext, values: Values): Promise<v
   const { file, machine } = cluster
   const { checkCluster } = await import('./cluster.ts')
   const checkNode = async (url: string): Promise<readonly Finding[]> => {
-    const { profile, findings } = await examine(url, values)
+    const { profile, findings } = await examine(url, values, cluster)
     const text = `${profile.version ?? 'Unnamed client'} at ${redactUrl(url)}, block ${profile.head}`
     return [{ topic: 'node', status: 'ok', text }, ...findings]
   }
@@ -125,8 +126,8 @@ async function reportCluster(cluster: ClusterContext, values: Values): Promise<v
   print('cluster', { title, findings, json: values.json }, { cluster: file.cluster, machine: machine?.name })
 }
 
-function examine(url: string, values: Values, disk?: DiskPlan): Promise<Examination> {
-  return examineClient({
+async function examine(url: string, values: Values, { disk, cluster }: { readonly disk?: DiskPlan | undefined; readonly cluster?: ClusterContext | undefined }): Promise<Examination> {
+  const { profile, findings } = await examineClient({
     ...values,
     clientUrl: url,
     genesis: values.genesisPath === undefined ? undefined : readGenesisBlock(values.genesisPath),
@@ -134,6 +135,7 @@ function examine(url: string, values: Values, disk?: DiskPlan): Promise<Examinat
     checksPeerPort: true,
     disk,
   })
+  return { profile, findings: [...findings, ...checkBlockHistory(profile, cluster?.file)] }
 }
 
 /** Prints the findings with their verdict, and sets the exit code. `fields` are further fields of the JSON. */

@@ -9,7 +9,7 @@ import { freeDiskBytes } from '#io/node/disk/free-space.ts'
 import { floorOf } from '#io/storage/disk-floor.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { runBackfill, type BackfillDeps } from '#replica/sync/backfill/backfill.ts'
-import { parseBackfillBlocks, type BackfillOptions } from '#replica/sync/backfill/options.ts'
+import { blockWindowOf, wantsBackfill, type BackfillOptions } from '#replica/sync/backfill/options.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
 import type { Store } from '#store/store.ts'
@@ -17,7 +17,7 @@ import { BackfillThreads } from './backfill-threads.ts'
 
 /**
  * Backfills older blocks from other replicas and from masters, in the background. Does nothing if
- * `--block-history` requests none.
+ * `--block-history` is not set.
  */
 export function startBackfill(
   options: ReplicaOptions & BackfillOptions & StateSyncOptions & FeedSettings & GenesisSettings,
@@ -27,15 +27,15 @@ export function startBackfill(
   },
   scope: Scope,
 ): void {
-  const blocks = parseBackfillBlocks(options)
-  if (blocks === 0) return
+  if (!wantsBackfill(options)) return
+  const window = blockWindowOf(options, deps.store)
   const workers = new BackfillThreads(options, deps, scope)
   const masters = (): readonly string[] => deps.found?.().masters ?? options.masters
   const hasFreeSpace = (): boolean => freeDiskBytes(options.dataPath) > floorOf('backfill', options)
   const commit: BackfillDeps['commit'] = (change) => hasFreeSpace() && deps.commit(change)
   scope.spawn('backfill blocks', (signal) =>
     runBackfill(
-      { blocks, loadPercent: options.syncDutyCyclePercent },
+      { window, loadPercent: options.syncDutyCyclePercent },
       { ...deps, masters, workers, hasFreeSpace, commit },
       signal,
     ),

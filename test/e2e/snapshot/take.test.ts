@@ -325,7 +325,11 @@ test('fetchChunks fetches missed chunks first, then hot ones, and replaces a dam
     base: own.repository,
     step,
   })
-  await verifySnapshot(snapshot, { ...own, compress: stored, step })
+  await verifySnapshot({ ...snapshot, blocks: [] }, { ...own, compress: stored, step })
+  assert.ok(
+    !snapshot.blocks.some(({ hash }) => own.all.has(chunkName(hash))),
+    'blocks go only into the store',
+  )
 })
 
 test('prune keeps the newest snapshot with a checkpoint, and does not count one that lacks a chunk', async () => {
@@ -466,4 +470,23 @@ test('a restore claims space for all layers and blocks until it ends', async () 
   const total = [...snapshot.layers.flat(), ...snapshot.blocks].reduce((sum, { bytes }) => sum + bytes, 0)
   assert.deepEqual([snapshot.layers.length, claims[0], claims.at(-1)], [2, total, 0])
   assert.ok(Number(claims.at(-2)) < total)
+})
+
+test('a snapshot has only the blocks that its store has not pruned, and restores as a pruned store', async () => {
+  const { store, blocks, grow, take, repository } = await liveStore(1)
+  for (let i = 0; i < 20; i++) await grow()
+  await take()
+  store.commit((writer) => {
+    writer.pruneHistory(14, 1_000)
+    writer.pruneBlocks(14, 1_000)
+  })
+  const [snapshot, kv] = [await take(), memoryKeyValue()]
+  assert.equal(Number(snapshot.blocks[0]?.first), 14)
+  await restoreStore(snapshot, { trie: false }, { kv, repository, base: repository, compress: stored, step })
+  inSnapshot(openStore(kv, { compress: stored }), (view) => {
+    assert.deepEqual([view.prunedBelow, view.first().number, view.block(13)], [14, 0, undefined])
+    const hash = new Uint8Array(32)
+    view.stateAt(snapshot.block.number).blockHash(3, hash)
+    assert.equal(toHex(hash), blocks[3]?.header.hash)
+  })
 })
