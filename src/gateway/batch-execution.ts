@@ -268,8 +268,7 @@ export class BatchExecution {
     this.#limits.caller.explain?.('checked the state read against the dev node')
     const limited = { ...call, params: withEndpointLimits(call, this.#deps.sources.settings()) }
     const response = await devNodeOverride.compare(own, limited, { ...this.#limits, head })
-    if (response !== undefined || item.fetches !== undefined)
-      this.#forwards.set(call, originOfForward('dev_node'))
+    if (response !== undefined || item.usedClient) this.#forwards.set(call, originOfForward('dev_node'))
     else if (!this.#forwards.has(call)) this.#forwards.set(call, CONFIRMED)
     return response === undefined ? { json } : this.#forwardedResponse(call, response)
   }

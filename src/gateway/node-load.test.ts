@@ -83,13 +83,19 @@ for (const reason of Object.keys(FORWARD_REASONS) as ForwardReason[])
           reached.add(call.method)
         }
       }
-    assert.ok(reached.size > 150, `only ${reached.size} methods have reached a node`)
+    assert.ok(
+      reached.size > (reason === 'node_lost' ? 100 : 150),
+      `only ${reached.size} methods have reached a node`,
+    )
   })
 
 test('unbounded work is refused with the name of its setting, and passes with that setting', async () => {
   const twice = { callTracer: {}, muxTracer: { callTracer: {} } }
   for (const call of [
     OWN_TRACE,
+    rpc('debug_traceCall', [{ gas: '0x6000' }, '0x5', { tracer: 'keccak256PreimageTracer' }]),
+    rpc(TRACE.method, ['0x5', { tracer: 'muxTracer', tracerConfig: { muxTracer: { muxTracer: {} } } }]),
+    rpc(TRACE.method, ['0x5', { tracer: 'noopTracer', tracerConfig: { note: 'x'.repeat(4_096) } }]),
     rpc('debug_traceBlock', ['0xc0']),
     rpc('debug_traceBlockByNumber', ['pending', { tracer: 'callTracer' }]),
     rpc('debug_traceBlockByNumber', ['0x5', { tracer: 'muxTracer', tracerConfig: twice }]),
@@ -193,6 +199,16 @@ test('a trace keeps its permit after its caller has timed out, and light calls p
   }
   assert.equal(stage.received.filter(({ method, node }) => method === TRACE.method && node === 0).length, 8)
   assert.equal((await stage.post(rpc('eth_getBalance'))).json.result, '0x1')
+})
+
+test('a long simulation runs alone', async () => {
+  await using stage = await open({
+    node: (method) => (method === 'eth_simulateV1' ? new Promise(() => {}) : undefined),
+  })
+  const long = rpc('eth_simulateV1', [{ blockStateCalls: [{ calls: Array(200).fill({}) }] }])
+  for (let i = 0; i < 8; i++) void stage.begin(long, { remote: `192.0.2.${i}` })
+  await stage.clock.advance(100)
+  assert.equal(stage.received.filter(({ method, node }) => method === long.method && node === 0).length, 1)
 })
 
 test('an upstream gets the same limits', async () => {

@@ -141,6 +141,7 @@ export class LinkCaller {
       const response = traced(handler, message, this.#deps.tracer)(body, request)
       if (!(response instanceof Promise)) return this.#send(id, response)
       this.#running.set(id, request)
+      request.onFetch = (units) => this.#sendMessage({ kind: 'fetching', id, units })
       request.setDeadline(deadlineMs, this.#deps.clock)
       void this.#finish(id, response, request)
     } catch (error) {

@@ -12,6 +12,8 @@ export class InFlightRequest<Head> {
   /** The caller's deadline, on this member's clock. */
   readonly untilMs: number
   isAborted = false
+  /** Set once the request has turned out to be asynchronous. */
+  onFetch?: (units: number) => void
   #controller: AbortController | undefined
   #deadline: Timer | undefined
   #release: (() => void) | undefined

@@ -216,7 +216,8 @@ export class PendingRequests {
     this.#deadlines.close()
   }
 
-  onMessage(message: Extract<ToCaller, { kind: 'piece' | 'notHeld' | 'rejected' }>): void {
+  onMessage(message: Extract<ToCaller, { kind: 'piece' | 'notHeld' | 'rejected' | 'fetching' }>): void {
+    if (message.kind === 'fetching') return this.#pending.get(message.id)?.caller.surcharge?.(message.units)
     if (this.#streams.deliver(message)) return
     const request = this.#pending.get(message.id)
     if (request === undefined) return // cancelled or late
@@ -234,8 +235,6 @@ export class PendingRequests {
     if (request === undefined) return
     this.#pending.delete(id)
     if (request.onAbort !== undefined) request.caller.signal.removeEventListener('abort', request.onAbort)
-    if (outcome.kind === 'response')
-      for (const { fetches } of outcome.response.items) if (fetches) request.caller.surcharge?.(fetches)
     request.settle(outcome)
   }
 

@@ -34,6 +34,8 @@ export type LinkHandler<Head> = (
     /** The caller's deadline, on this member's clock. */
     readonly untilMs?: number
     holdPermit(release: () => void): void
+    /** Charges the user for a call to an execution client. */
+    onFetch?(units: number): void
   },
 ) => LinkHandlerResult | Promise<LinkHandlerResult>
 

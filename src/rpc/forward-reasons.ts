@@ -11,6 +11,7 @@ export const FORWARD_REASONS = {
   old_state: 'state is older than the state history',
   missing_state: 'state is not synced yet',
   fetched: 'replica fetched data for it',
+  node_lost: 'a node went away while a replica fetched for it',
   no_trie: 'needs the state trie',
   not_stored: 'no replica stores that part of the chain',
   replica_down: 'the replica that has the data is down',

@@ -170,6 +170,7 @@ export const METHODS = {
   },
   eth_getProof: {
     ...scan('read', 'proofs', 'needsTrie'),
+    ...alsoDoes('eth_getBalance', 'eth_getTransactionCount', 'eth_getStorageAt'),
     about: 'address, slots:slot[], block? → object: account and slots with Merkle proofs',
   },
   eth_call: {
@@ -345,7 +346,7 @@ export const METHODS = {
   },
   debug_traceBlock: {
     ...compute('unbounded', 'all'),
-    ...alsoDoes('debug_traceBlockByNumber'),
+    ...alsoDoes('debug_traceBlockByNumber', 'debug_traceCall'),
     about:
       'rlp:bytes, options:object? → object[]: trace of each transaction in an RLP block whose parent is known',
   },

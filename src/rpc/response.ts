@@ -9,8 +9,8 @@ import type { ForwardReason } from './forward-reasons.ts'
 
 /** One call's outcome: the JSON text of its response object, or a request to forward it to a master. */
 export type ResponseItem = ItemContent & {
-  /** Set if the replica queried an execution client for the call: how often, as `FetchAccount` counts. */
-  readonly fetches?: number
+  /** Set if the replica queried an execution client to produce the response. */
+  readonly usedClient?: true
 }
 
 type ItemContent =

@@ -28,6 +28,7 @@ const TRACERS = [
   'flatCallTracer',
   'erc7562Tracer',
   'prestateTracer',
+  'keccak256PreimageTracer',
   '4byteTracer',
   'noopTracer',
 ]
@@ -96,7 +97,9 @@ export function violationOf({ method, params }: ReceivedCall, limits: Limits): s
   const text = JSON.stringify(params)
   if (NEVER.test(method) || text.includes('vmTrace')) return 'unbounded work'
   if (method.startsWith('trace_') && text.includes('"pending"')) return 'a trace of the pending block'
-  const calls = method === 'eth_fillTransaction' ? [] : objectsIn(params).filter(({ to }) => to === RECIPIENT)
+  // The node executes such a call only if it has to estimate its gas.
+  if (method === 'eth_fillTransaction') return (params[0] as Fields)['gas'] == null ? 'no gas' : undefined
+  const calls = objectsIn(params).filter(({ to }) => to === RECIPIENT)
   const gas = calls.map((call) =>
     Math.max(...spellingsOf(call, 'gas').map((value) => Number(value ?? Infinity))),
   )
@@ -125,7 +128,7 @@ function traceViolationOf({ method, params }: ReceivedCall, limits: Limits): str
       : 'unlimited struct logs'
   const names = JSON.stringify(tracer === 'muxTracer' ? options : tracer).match(/\b(?!mux)\w+Tracer\b/g) ?? []
   if (new Set(names).size < names.length) return 'a repeated tracer'
-  const copiesInputs = names.some((name) => /call|7562/i.test(name))
+  const copiesInputs = names.some((name) => /call|7562|keccak/i.test(name))
   return copiesInputs && (isOwn || params[0] === 'pending') ? 'unlimited call frames' : undefined
 }
 

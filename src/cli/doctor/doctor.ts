@@ -104,7 +104,7 @@ export const doctorCommand: DefinedCommand = {
 
 async function reportClient(url: string, values: Values): Promise<void> {
   const copies = values.genesisPath === undefined ? 1 : 0
-  const examining = examine(url, values, { ...values, path: resolve(values.dataPath), copies })
+  const examining = examine(url, values, { disk: { ...values, path: resolve(values.dataPath), copies } })
   const { profile, findings } = await (values.json ? examining.catch(toFailedFinding) : examining)
   const client = redactUrl(url)
   const title = `${profile?.version ?? 'Unnamed client'} at ${client}, block ${profile?.head}`
@@ -115,7 +115,7 @@ async function reportCluster(cluster: ClusterContext, values: Values): Promise<v
   const { file, machine } = cluster
   const { checkCluster } = await import('./cluster.ts')
   const checkNode = async (url: string): Promise<readonly Finding[]> => {
-    const { profile, findings } = await examine(url, values, cluster)
+    const { profile, findings } = await examine(url, values, { cluster })
     const text = `${profile.version ?? 'Unnamed client'} at ${redactUrl(url)}, block ${profile.head}`
     return [{ topic: 'node', status: 'ok', text }, ...findings]
   }
@@ -126,7 +126,11 @@ async function reportCluster(cluster: ClusterContext, values: Values): Promise<v
   print('cluster', { title, findings, json: values.json }, { cluster: file.cluster, machine: machine?.name })
 }
 
-async function examine(url: string, values: Values, { disk, cluster }: { readonly disk?: DiskPlan | undefined; readonly cluster?: ClusterContext | undefined }): Promise<Examination> {
+async function examine(
+  url: string,
+  values: Values,
+  { disk, cluster }: { readonly disk?: DiskPlan | undefined; readonly cluster?: ClusterContext | undefined },
+): Promise<Examination> {
   const { profile, findings } = await examineClient({
     ...values,
     clientUrl: url,

@@ -280,6 +280,13 @@ test("a key's limit on block ranges covers pages, cursors, subscriptions and the
     [rpc('drover_getLogs', [{}, cursor(94)]), true],
     [rpc('drover_getLogs', [long, cursor(95)]), false],
     [rpc('eth_subscribe', ['logs', { cursor: cursor(94) }]), true],
+    [
+      rpc('drover_getLogs', [
+        {},
+        cursorText({ ...cursorAt({ position: 1, head: block(1) }), block: block(105) }),
+      ]),
+      true,
+    ],
     [rpc('erigon_getLogs', [{}]), true],
     [rpc('erigon_getLogs', [{ blockHash: block(1).hash }]), false],
     ...ranged.flatMap(([name]) => [long, { FromBlock: 1 }].map((one) => [rpc(name, [one]), true] as const)),
@@ -324,18 +331,20 @@ test('for each pair with the same effect, denying one denies the other, in each 
   assert.ok(pairs > 1_000)
 })
 
-test("a replica's state fetches are charged to the caller's key, over HTTP and WebSocket", async () => {
+test("a replica's state fetches are charged to the caller's key, without waiting for a response", async () => {
   await using edge = await rig({ rate: 50 })
   for (const replica of edge.replicas)
-    replica.respond = async (_, { head }) => ({
-      batch: false,
-      block: head.head,
-      items: [{ kind: 'responded', json: '{"jsonrpc":"2.0","id":1,"result":1}', fetches: 60 }],
-    })
+    replica.respond = async (_, request) => {
+      await Promise.resolve()
+      request.onFetch?.(60)
+      return new Promise(() => {})
+    }
   await edge.send('', UPGRADE)
   edge.socket.emitMessage(BALANCE)
   await edge.clock.advance(1)
-  assert.deepEqual([await edge.status(BALANCE), await edge.status(BALANCE)], [200, 429])
+  void edge.begin(BALANCE)
+  await edge.clock.advance(1)
+  assert.equal(await edge.status(BALANCE), 429)
   assert.equal(edge.accounts.usage()['shop']?.units, 10 + 2 * 61)
 })
 

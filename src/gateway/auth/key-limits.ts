@@ -7,7 +7,7 @@ import { retryError } from '#rpc/retry-reasons.ts'
 import { queriedRange } from '#rpc/need.ts'
 import { isValidCall } from '#rpc/check-params.ts'
 import { hasEffect } from '#rpc/effects.ts'
-import { parseCursor } from '#rpc/subscriptions/resume/cursor.ts'
+import { oldestBlockOf, parseCursor } from '#rpc/subscriptions/resume/cursor.ts'
 
 export function queriesRange(item: Call | Settled): item is Call {
   // A new filter reads no old block. Its `eth_getFilterLogs` gets here as an `eth_getLogs`.
@@ -34,6 +34,6 @@ function rangeOf(call: Call, head: HeadContext): BlockRange {
     call.method === 'drover_getLogs' ? (call.params as [{ fromBlock?: unknown }, string?]) : []
   const cursor = parseCursor(text ?? '')
   return cursor
-    ? { ...range, from: Math.max(cursor.block.number + 1, Number(filter?.fromBlock) || 0) }
+    ? { ...range, from: Math.max(oldestBlockOf(cursor) + 1, Number(filter?.fromBlock) || 0) }
     : range
 }

@@ -51,7 +51,7 @@ import {
   TOO_LARGE,
 } from './master-request.ts'
 import type { MasterSelector } from './master-selector.ts'
-import { feeResponse, limitError, withinSettings } from './node-settings.ts'
+import { feeResponse, limitError, withEstimatedGas, withinSettings } from './node-settings.ts'
 import { needAt, pin, reportHeadFrom, toCheck } from './pin.ts'
 import { OUT_OF_MEMORY, type ResponseBudget } from './response-budget.ts'
 import { checkCall, checkLimits, type StandIn, withoutResponse } from './stand-in.ts'
@@ -165,6 +165,11 @@ export class CallRoute {
     }
   }
 
+  /** True if a node has gone away during a heavy call of the same body. */
+  get hasLostNode(): boolean {
+    return this.#context.budget.hasLostNode
+  }
+
   /** The request that a node or an upstream gets for the call. */
   get pinned(): ForwardRequest {
     return pin(this.call, this.searched, this.lack?.blocks ?? [])
@@ -265,6 +270,8 @@ export class CallRoute {
     const { call, head, lack } = this
     // No replica has more rules for a block than the master had.
     if (lack?.reason === 'no_rules' || this.#isBeyondReplicas) return []
+    // Another replica would fetch state from another node.
+    if (lack !== undefined && this.hasLostNode) return []
     const part = lack === undefined ? partToCheck(call) : this.#part
     const read = { method: call.method, part, need: needAt(call, head, lack?.blocks ?? []) }
     const connected = this.#replicas.list(head, part).flatMap((source): Server<Served> | [] => {
@@ -318,6 +325,7 @@ export class CallRoute {
 
   #noteLack(lack: Lack): void {
     this.#lacking.push(lack)
+    if (lack.reason === 'node_lost') this.#context.budget.hasLostNode = true
     // A replica that lacks only some keys of an old state can still fetch them.
     const isWorse = this.lack?.reason === 'missing_state' && lack.reason === 'old_state'
     if (covers(lack.from.member.holds ?? 'all', partToCheck(this.call)) && !isWorse) this.lack = lack
@@ -347,7 +355,9 @@ export class CallRoute {
       if (fee !== undefined) return { kind: 'answer', value: withOriginOf(replies, fee) }
       if (lack === undefined || failure().kind !== 'lacks') return failure()
     }
-    const limited = await withinSettings(call, context)
+    const filled = await withEstimatedGas(call, context)
+    if (filled !== undefined && 'kind' in filled) return replies.at(-1) as Reply<ForwardResponse>
+    const limited = filled && (await withinSettings(filled, context))
     if (limited === undefined) return failure()
     const reply = await this.#sendPinned(limited, send)
     const error = limitError({ given: call, sent: limited }, reply.value, settings)

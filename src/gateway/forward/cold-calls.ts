@@ -44,6 +44,7 @@ export async function asIfWarm(
   if (
     route.lack?.reason !== 'missing_state' ||
     !isFromClient ||
+    route.hasLostNode ||
     !route.fallback?.isRetryable ||
     !route.pinned.held
   )

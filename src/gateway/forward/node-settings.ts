@@ -33,6 +33,24 @@ export async function withinSettings(call: Call, context: Context): Promise<Call
   return { ...call, params: withEndpointLimits(call, { ...settings, clientTip: Number(tip), blockGasLimit }) }
 }
 
+/**
+ * Returns the error of an `eth_fillTransaction` that needs more than a lowered gas cap, or else the call with its gas.
+ * The client would estimate that under its own cap. Returns undefined if the client fails.
+ */
+export async function withEstimatedGas(
+  call: Call,
+  context: Context,
+): Promise<Call | ForwardResponse | undefined> {
+  const [fields] = call.method === 'eth_fillTransaction' ? (call.params as [{ readonly gas?: unknown }]) : []
+  if (!context.settings.isGasCapLowered || fields == null || fields.gas != null) return call
+  const params = [{ ...fields, nonce: undefined }, quantityText(context.head.head.number)]
+  const estimate = await withinSettings({ ...call, method: 'eth_estimateGas', params }, context)
+  const response = estimate && (await context.request(estimate.method, estimate.params as unknown[]))
+  return response?.kind === 'result'
+    ? { ...call, params: [{ ...fields, gas: JSON.parse(response.json) }] }
+    : response
+}
+
 /** Returns an error in place of a result that the limits of `withinSettings` may have made wrong. */
 export function limitError(
   { given, sent }: Record<'given' | 'sent', Call>,

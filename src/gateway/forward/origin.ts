@@ -23,7 +23,7 @@ const FETCHED: Origin = { source: 'node', reason: 'fetched' }
 
 /** Returns the origin of a replica's response. */
 export function originOfItem(item: ResponseItem, isCached?: true): Origin {
-  return isCached ? CACHE : item.fetches !== undefined ? FETCHED : REPLICA
+  return isCached ? CACHE : item.usedClient ? FETCHED : REPLICA
 }
 
 /** Returns the origin of a forwarded call. Without a response, the call still counts as one for the node. */

@@ -21,7 +21,7 @@ export const OUT_OF_MEMORY = gatewayError(retryError('low_memory'))
 
 export class ResponseBudget {
   bytes = 0
-  #hasLostNode = false
+  hasLostNode = false
   readonly #isShort: MemoryGuard['isShort']
 
   constructor(isShort: MemoryGuard['isShort']) {
@@ -32,7 +32,7 @@ export class ResponseBudget {
   within(ask: Ask): Ask {
     return async (call, limits) => {
       if (this.isSpent()) return { kind: 'answer', value: TOO_LARGE }
-      if (this.#hasLostNode && isHeavy(call)) return { kind: 'answer', value: HEAVY_CALL_LOST }
+      if (this.hasLostNode && isHeavy(call)) return { kind: 'answer', value: HEAVY_CALL_LOST }
       if (this.#isShort())
         return { kind: this.bytes > WAITING_BYTES_MAX ? 'answer' : 'deferred', value: OUT_OF_MEMORY }
       const reply = await ask(call, limits)
@@ -41,7 +41,7 @@ export class ResponseBudget {
       const mayBeDropped = isLost && methodOf(call.method)?.repeatable === true
       if (this.#isShort(reply.value?.json.length) && mayBeDropped)
         return { kind: 'answer', value: OUT_OF_MEMORY }
-      this.#hasLostNode ||= reply.value === HEAVY_CALL_LOST
+      this.hasLostNode ||= reply.value === HEAVY_CALL_LOST
       this.bytes += reply.value?.json.length ?? 0
       return this.isSpent() ? { kind: 'answer', value: TOO_LARGE } : reply
     }

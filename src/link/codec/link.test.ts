@@ -171,6 +171,7 @@ const toCaller: fc.Arbitrary<ToCaller> = fc.oneof(
   }),
   record({ kind: fc.constant('piece'), id: u32, last: fc.boolean(), bytes }),
   record({ kind: fc.constant('notHeld'), id: u32 }),
+  record({ kind: fc.constant('fetching'), id: u32, units: u32 }),
   record({ kind: fc.constant('rejected'), id: u32, reason: fc.constantFrom(...REJECT_REASONS) }),
   record({ kind: fc.constant('feedEnd'), nonce: u32, next: u64 }),
   record({
@@ -257,7 +258,7 @@ test('decodeToCaller rejects a head move with too many blocks', () => {
 const json = fc.string({ unit: 'grapheme', maxLength: 300 })
 const item: fc.Arbitrary<ResponseItem> = fc.oneof(
   record({ kind: fc.constant('responded'), json }),
-  record({ kind: fc.constant('responded'), json, fetches: fc.nat() }),
+  record({ kind: fc.constant('responded'), json, usedClient: fc.constant(true) }),
   record({ kind: fc.constant('silent') }),
   record({
     kind: fc.constant('forward'),

@@ -87,6 +87,8 @@ export type ToCaller =
    * state history.
    */
   | { readonly kind: 'notHeld'; readonly id: number }
+  /** The cost of a state fetch. It precedes the response, so that a user who hangs up has paid. */
+  | { readonly kind: 'fetching'; readonly id: number; readonly units: number }
   | { readonly kind: 'rejected'; readonly id: number; readonly reason: RejectReason }
   /** One past the last feed position, read after the request arrived. */
   | { readonly kind: 'feedEnd'; readonly nonce: number; readonly next: number }
@@ -218,6 +220,7 @@ const TO_CALLER = [
   'headMoved',
   'pending',
   'subscription',
+  'fetching',
 ] as const
 
 /** Encodes a request without its body, which must follow in the same message. This spares a copy of the body. */
@@ -308,6 +311,8 @@ export function encodeToCaller(message: Exclude<ToCaller, { kind: 'piece' }>): U
       return writeMasterStatus(out, message)
     case 'notHeld':
       return out.u32(message.id).done()
+    case 'fetching':
+      return out.u32(message.id).u32(message.units).done()
     case 'rejected':
       return out.u32(message.id).u8(REJECT_REASONS.indexOf(message.reason)).done()
     case 'feedEnd':
@@ -360,6 +365,8 @@ function readToCaller(reader: LinkReader): ToCaller {
       return { kind, id: reader.u32(), last: reader.flag(), bytes: reader.sized() }
     case 'notHeld':
       return { kind, id: reader.u32() }
+    case 'fetching':
+      return { kind, id: reader.u32(), units: reader.u32() }
     case 'rejected':
       return { kind, id: reader.u32(), reason: reader.oneOf(REJECT_REASONS) }
     case 'feedEnd':

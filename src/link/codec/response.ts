@@ -40,8 +40,8 @@ export function responseText({ items: [item], free }: RpcResponse): string | und
 }
 
 const KINDS = ['responded', 'silent', 'forward', 'retry', 'streamed'] as const
-/** The bit of an item's kind which says that `fetches` follows. */
-const HAS_FETCHES = 0x80
+/** The bit of an item's kind that stands for `usedClient`. */
+const USED_CLIENT = 0x80
 /** A replica's single item is buffered up to this length. The gateway streams longer ones as they arrive. */
 export const UNSTREAMED_BYTES_MAX = 1024 * 1024
 
@@ -59,9 +59,8 @@ export function encodeResponse(response: RpcResponse, memo?: BlockMemo): Uint8Ar
   out.u32(response.items.length)
   for (const item of response.items) {
     // Encoded and text items have the same wire format.
-    const flag = item.fetches === undefined ? 0 : HAS_FETCHES
+    const flag = item.usedClient ? USED_CLIENT : 0
     out.u8(KINDS.indexOf(item.kind === 'encoded' ? 'responded' : item.kind) | flag)
-    if (item.fetches !== undefined) out.u32(item.fetches)
     if (item.kind === 'forward') writeForward(out, item)
     else if (item.kind === 'retry')
       out.text(item.json).u8(RETRY_CAUSES.indexOf(item.cause)).optionalU64(item.block)
@@ -133,25 +132,17 @@ function readHead(reader: LinkReader, memo: BlockMemo | undefined): Omit<RpcResp
 
 function decodeItem(reader: LinkReader, keep = withoutCopy): ResponseItem {
   const tag = reader.u8()
-  const fetches = readFetches(tag, reader)
-  return withFetches(fetches, decodeContent(kindOf(tag), reader, keep))
+  return withFlag(tag, decodeContent(kindOf(tag), reader, keep))
 }
 
 function kindOf(tag: number): (typeof KINDS)[number] {
-  const kind = KINDS[tag & ~HAS_FETCHES]
+  const kind = KINDS[tag & ~USED_CLIENT]
   if (kind === undefined) throw malformed(`unknown kind of item (${tag})`)
   return kind
 }
 
-function readFetches(tag: number, reader: LinkReader): number | undefined {
-  return tag & HAS_FETCHES ? reader.u32() : undefined
-}
-
-function withFetches<T extends object>(
-  fetches: number | undefined,
-  item: T,
-): T & Pick<ResponseItem, 'fetches'> {
-  return fetches === undefined ? item : { ...item, fetches }
+function withFlag<T extends object>(tag: number, item: T): T & Pick<ResponseItem, 'usedClient'> {
+  return tag & USED_CLIENT ? { ...item, usedClient: true } : item
 }
 
 function decodeContent(
@@ -180,7 +171,7 @@ function decodeContent(
 const withoutCopy = (bytes: Uint8Array): ByteParts => [bytes]
 
 /** The start of a response that is too long to buffer. */
-export interface StreamStart extends Pick<ResponseItem, 'fetches'> {
+export interface StreamStart extends Pick<ResponseItem, 'usedClient'> {
   readonly head: Omit<RpcResponse, 'items'>
   /** The first bytes of its only item, as a view into the piece. */
   readonly bytes: Uint8Array
@@ -197,10 +188,9 @@ export function readStreamStart(bytes: Uint8Array, memo: BlockMemo): StreamStart
   const head = readHead(reader, memo)
   if (reader.u32() !== 1) return undefined
   const tag = reader.u8()
-  const fetches = readFetches(tag, reader)
   const kind = kindOf(tag)
   const isLong = kind === 'streamed' || (kind === 'responded' && reader.u32() > UNSTREAMED_BYTES_MAX)
-  return isLong ? withFetches(fetches, { head, bytes: bytes.subarray(reader.at()) }) : undefined
+  return isLong ? withFlag(tag, { head, bytes: bytes.subarray(reader.at()) }) : undefined
 }
 
 /** A received piece. */
@@ -359,12 +349,11 @@ function decodeSingle(
   const head = readHead(reader, memo)
   if (reader.u32() !== 1) return undefined
   const tag = reader.u8()
-  const fetches = readFetches(tag, reader)
   if (kindOf(tag) !== 'responded') return undefined
   const itemBytes = reader.u32()
   const at = reader.at()
   if (itemBytes !== length - at) return undefined
   return Object.assign(head, {
-    items: [withFetches(fetches, { kind: 'encoded', parts: [first.subarray(at), ...others] } as const)],
+    items: [withFlag(tag, { kind: 'encoded', parts: [first.subarray(at), ...others] } as const)],
   })
 }

@@ -44,7 +44,7 @@ export function createIncomingStreams(
       stream.push(start.bytes, false)
       return {
         ...start.head,
-        items: [{ kind: 'streamed', stream, ...(start.fetches !== undefined && { fetches: start.fetches }) }],
+        items: [{ kind: 'streamed', stream, ...(start.usedClient && { usedClient: true }) }],
       }
     },
     deliver(message) {

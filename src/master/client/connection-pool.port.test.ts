@@ -93,12 +93,14 @@ for (const scheme of ['ipc', 'ws', 'http'] as const) {
     using node = await open(scheme)
     const { pool, held, sockets } = node
     const caller = new AbortController()
-    const search = pool.request('eth_getLogs', [], { signal: caller.signal, isCancellable: true })
+    const search = pool.request('eth_getLogs', [], { signal: caller.signal, cancelAfterMs: 1_000 })
     await until('the search', () => held.length === 1)
     const trace = pool.request('debug_traceCall', [], { signal: caller.signal })
     await until('the trace', () => held.length === 2)
     caller.abort()
-    await assert.rejects(search, { code: 'master/client-lost' })
+    const cancelled = assert.rejects(search, { code: 'master/client-lost' })
+    await node.clock.advance(1_000)
+    await cancelled
     await until('the end of its connection', () => sockets[0]?.destroyed === true)
     held[1]?.()
     assert.deepEqual(await trace, { result: '' })

@@ -2,8 +2,8 @@
  * The connections for forwarded calls. Each carries one call at a time, as in HTTP/1.1, so that a call can be paused
  * or cancelled, or can fail for its size, without affecting another. The cap on forwarded calls bounds their number.
  *
- * Closing its connection ends a search in geth, but not a trace. So any other call is awaited even if its caller has
- * given up, and keeps its permit for as long as the client works on it.
+ * Closing its connection ends a search or a call in geth, but not a trace. So a trace is awaited even if its caller
+ * has given up, and keeps its permit for as long as the client works on it.
  */
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { Timer } from '#io/clock.ts'
@@ -23,8 +23,8 @@ const PAUSED_MS_MAX = 9_000
 export interface PooledCall {
   /** Aborted when nobody wants the response any more. */
   readonly signal?: AbortSignal
-  /** Set if the client stops working on the call when its connection closes. */
-  readonly isCancellable?: boolean
+  /** Set if the client stops working on the call when its connection closes: how long an unwanted call may run. */
+  readonly cancelAfterMs?: number | undefined
   readonly throttle?: Throttle
 }
 
@@ -59,7 +59,7 @@ export class ConnectionPool {
    */
   async request(method: string, params: readonly unknown[], call: PooledCall = {}): Promise<RpcOutcome> {
     const { clock } = this.#deps
-    const { signal, isCancellable, throttle } = call
+    const { signal, cancelAfterMs, throttle } = call
     if (this.#options.url.startsWith('ipc:')) assertIpcMethod(method)
     const connection = this.#idle.pop() ?? (await this.#connect())
     const cancel = (): void => this.#drop(connection, this.#lost('the call was cancelled'))
@@ -75,9 +75,11 @@ export class ConnectionPool {
       if (resumed !== undefined) paused ??= clock.after(PAUSED_MS_MAX, giveUp)
       return resumed
     }
-    if (isCancellable) signal?.addEventListener('abort', cancel)
+    const cancelIfUnwanted = (): void =>
+      signal?.aborted ? cancel() : signal?.addEventListener('abort', cancel)
+    const patience = cancelAfterMs === undefined ? undefined : clock.after(cancelAfterMs, cancelIfUnwanted)
     try {
-      if (this.#isClosed || (isCancellable && signal?.aborted)) throw notSent('the call was cancelled')
+      if (this.#isClosed) throw notSent('the master is stopping')
       const outcome = await connection.calls.request(method, params)
       isReusable = paused === undefined && received <= limits.RESPONSE_BYTES_MAX
       return outcome
@@ -87,6 +89,7 @@ export class ConnectionPool {
     } finally {
       signal?.removeEventListener('abort', cancel)
       paused?.cancel()
+      patience?.cancel()
       connection.throttle = undefined
       if (isReusable && this.#open.has(connection)) this.#keep(connection)
       else this.#drop(connection)

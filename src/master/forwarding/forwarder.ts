@@ -55,9 +55,16 @@ import { masterLimits } from '#master/limits.ts'
 import { isHeavy, workloadOf } from '#rpc/node-load/workload.ts'
 import { type GatedCall, type GateDeps, NodeGate } from './node-gate.ts'
 import { ResponseMemory } from './response-memory.ts'
+import type { Workload } from '#rpc/pass-through/table.ts'
 
 /** A replica requests a proof for every cold read. A client that serves none gets one in this many. */
 const REFUSED_PROOFS_PER_RETRY = 256
+
+/**
+ * How long a call may run once its caller has gone, counted from its start. geth has no timeout for searches and
+ * estimates. Other clients may finish a cancelled call, so the delay keeps a caller who hangs up from piling them up.
+ */
+const CANCEL_AFTER_MS: Readonly<Partial<Record<Workload, number>>> = { search: 1_000, call: 5_000 }
 
 interface Body {
   readonly method?: unknown
@@ -134,7 +141,7 @@ export function createForwarder(
   /** Makes one call, and translates its outcome into geth's. */
   const execute = async (call: Call, signal: AbortSignal): Promise<Outcome> => {
     const { method, params, throttle } = call
-    const options = { signal, throttle, isCancellable: workloadOf(call) === 'search' }
+    const options = { signal, throttle, cancelAfterMs: CANCEL_AFTER_MS[workloadOf(call)] }
     const request: ExecutionClient['request'] = (name, values) => client.request(name, values, options)
     const hasProofs = !isDoubtedProof(method)
     const own = await gate.pass(call, (limited) => {

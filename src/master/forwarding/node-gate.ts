@@ -17,6 +17,8 @@ import { nodeLimits } from '#rpc/node-load/limits.ts'
 import { timeoutMsOf, timeoutText, traceOptionsOf, withTraceOptions } from '#rpc/node-load/trace-options.ts'
 import { WEIGHTS, workloadOf } from '#rpc/node-load/workload.ts'
 import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
+import { objectsAt } from '#rpc/node-load/endpoint-limits.ts'
+import { CALL_PATHS } from '#rpc/pass-through/table.ts'
 
 /** Struct logs take the most memory, so by default a client builds two at a time. */
 const STRUCT_LOGS_WEIGHT = 8
@@ -26,6 +28,8 @@ const REEXEC_BLOCKS_MAX = 128
 const CUT_SHARE = 7 / 8
 /** Four steps and a limit of two. The result has one step if the limit is in bytes, and two if it is in steps. */
 const LIMIT_PROBE = [{ gas: '0x7a120', data: '0x5b5b5b00' }, 'latest', { limit: 2, timeout: '1s' }]
+/** Assumed for a block that cannot be looked up, such as a bad one. */
+const FULL_BLOCK_TRANSACTIONS = 1_024
 const TRANSACTION_COUNTS: Readonly<Record<string, string>> = {
   debug_traceBlockByNumber: 'eth_getBlockTransactionCountByNumber',
   debug_traceBlockByHash: 'eth_getBlockTransactionCountByHash',
@@ -78,7 +82,12 @@ export class NodeGate {
       )
     }
     const bound = boundOf({ method, params }, this.#deps.gasCap?.() ?? DEFAULT_SETTINGS.callGasMax)
-    const weight = bound.kind === 'structLogs' ? STRUCT_LOGS_WEIGHT : WEIGHTS[workload]
+    const weight =
+      bound.kind === 'structLogs'
+        ? STRUCT_LOGS_WEIGHT
+        : workload === 'simulation'
+          ? simulationWeight(params)
+          : WEIGHTS[workload]
     return { method, params, bound, isTrusted, weight: bound.kind === 'unbounded' && !isTrusted ? 0 : weight }
   }
 
@@ -130,13 +139,22 @@ export class NodeGate {
     return outcome
   }
 
-  /** A block of an unknown size counts as endless. Its call is still sent, for the client's error if there is no such block. */
   async #transactionCount({ method, params: [block] }: GatedCall): Promise<number> {
     const lookup = TRANSACTION_COUNTS[method]
     const outcome = lookup === undefined ? undefined : await this.#deps.client.request(lookup, [block])
     const count = outcome !== undefined && 'result' in outcome && outcome.result
-    return typeof count === 'string' && Number(count) >= 0 ? Math.max(1, Number(count)) : Infinity
+    return typeof count === 'string' && Number(count) >= 0
+      ? Math.max(1, Number(count))
+      : FULL_BLOCK_TRANSACTIONS
   }
+}
+
+/**
+ * Memory costs gas quadratically, but anew in each call. So the most that calls with a shared gas cap can return grows
+ * with the square root of their number, and a long simulation runs alone.
+ */
+function simulationWeight([simulation]: readonly unknown[]): number {
+  return Math.max(1, Math.ceil(Math.sqrt(objectsAt(simulation, CALL_PATHS.simulation).length / 2)))
 }
 
 /** Lists the struct logs of each transaction in the trace of a transaction, a call or a block. */

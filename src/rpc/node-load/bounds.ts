@@ -26,20 +26,23 @@ export type Bound =
 
 const BOUNDED: Bound = { kind: 'bounded' }
 const unbounded = (what: string): Bound => ({ kind: 'unbounded', what })
+/** Enough for `erc7562Tracer` to ignore every opcode. */
+const CONFIG_CHARACTERS_MAX = 4_096
 const DISABLE_CODE = fieldNames('disableCode')
 
 /** The most JSON that one unit of gas can add to each tracer's output. */
 const BYTES_PER_GAS: Readonly<Record<string, number>> = {
   noopTracer: 0,
   muxTracer: 0,
+  stateGasTracer: 0,
   '4byteTracer': 0.25, // an entry for each call
   prestateTracer: 64, // a contract's code for each cold account
-  keccak256PreimageTracer: 16, // each word that is hashed
-  // These copy the input of each call, which costs no gas once its memory is allocated.
+  // These copy memory, whose size the gas of a step does not reflect.
+  keccak256PreimageTracer: Infinity,
   callTracer: Infinity,
   flatCallTracer: Infinity,
   erc7562Tracer: Infinity,
-} satisfies Record<(typeof REPLICA_TRACERS)[number], number>
+} satisfies Record<(typeof REPLICA_TRACERS)[number] | 'stateGasTracer', number>
 /** The same for `prestateTracer` with `disableCode`: an entry for each cold account or slot. */
 const KEYS_BYTES_PER_GAS = 0.1
 
@@ -112,9 +115,13 @@ function traceBound(call: NodeCall, code: 'mined' | 'pending' | { readonly gas: 
     if (code === 'pending') return unbounded('the struct logs of pending transactions')
     return { kind: 'structLogs', of: /^debug_trace(Bad)?Block/.test(call.method) ? 'block' : 'transaction' }
   }
-  const tracers = tracersIn(options).filter(({ tracer }) => tracer !== 'muxTracer')
+  // geth copies the configuration and the results at each level of a muxTracer.
+  const tracers = tracersIn(options).slice(options.tracer === 'muxTracer' ? 1 : 0)
   if (new Set(tracers.map(({ tracer }) => tracer)).size < tracers.length)
     return unbounded('the output of a muxTracer that repeats a tracer')
+  const isBuiltIn = tracers.every(({ tracer }) => Object.hasOwn(BYTES_PER_GAS, tracer as string))
+  if (isBuiltIn && JSON.stringify(options.tracerConfig ?? null).length > CONFIG_CHARACTERS_MAX)
+    return unbounded('the time to read so long a tracerConfig for each transaction')
   const rate = tracers.reduce((sum, one) => sum + bytesPerGasOf(one), 0)
   if (code === 'mined' || rate === 0) return BOUNDED
   const fits = code === 'pending' ? rate < Infinity : rate * code.gas <= nodeLimits.nodeTraceBytesMax.value
@@ -132,6 +139,6 @@ function bytesPerGasOf({ tracer, tracerConfig }: TraceOptions): number {
   if (tracer === 'prestateTracer' && isPlainObject(tracerConfig) && 'disableCode' in tracerConfig)
     if (structFields(tracerConfig, DISABLE_CODE).every(([, value]) => value === true))
       return KEYS_BYTES_PER_GAS
-  // Any other tracer has a result of a fixed size, or the operator has enabled it (gateway/forward/policy.ts).
+  // Any other tracer gets here only if the operator has enabled it (gateway/forward/policy.ts).
   return Object.hasOwn(BYTES_PER_GAS, tracer as string) ? (BYTES_PER_GAS[tracer as string] as number) : 0
 }

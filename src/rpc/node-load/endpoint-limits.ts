@@ -143,7 +143,8 @@ function mapAt(value: unknown, [step, ...rest]: CallPath, change: (fields: Field
   )
 }
 
-function objectsAt(value: unknown, path: CallPath): Fields[] {
+/** Lists the objects at a path. */
+export function objectsAt(value: unknown, path: CallPath): Fields[] {
   const found: Fields[] = []
   mapAt(value, path, (fields) => found.push(fields))
   return found

@@ -109,6 +109,8 @@ export interface RequestContext {
    * default the permit is released as soon as the response is ready.
    */
   readonly holdPermit?: (leave: () => void) => void
+  /** Reports the cost of a call to an execution client, as it is made. */
+  onFetch?(units: number): void
 }
 
 export type BatchOutcome =
@@ -453,6 +455,7 @@ export class BatchExecution implements RpcContext {
     const outcome = await offload(isBatch ? call : { ...call, paging: {} }, this.head, {
       signal,
       client,
+      onFetch: (units) => this.#request.onFetch?.(units),
       timeoutMs: untilMs - clock.nowMs(),
       isAdmitted: this.#hasHeavyPermit || call.resumed !== undefined,
     })
@@ -484,7 +487,7 @@ export class BatchExecution implements RpcContext {
     const more = (from: Cursor, signal: AbortSignal) =>
       offload({ ...call, paging: { from } }, head, { signal, client, isAdmitted: true })
     const stream = streamPages({ parts: item.parts, next }, more, clock)
-    return { kind: 'streamed', stream, ...(item.fetches !== undefined && { fetches: item.fetches }) }
+    return { kind: 'streamed', stream, ...(item.usedClient && { usedClient: true }) }
   }
 
   #set(at: number, item: ResponseItem): undefined {

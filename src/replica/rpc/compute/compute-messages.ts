@@ -30,6 +30,8 @@ export type OffloadOutcome =
       readonly progress?: object
       /** The time slices that a resumable call would have needed on an RPC thread. */
       readonly slices?: number
+      /** See `FetchAccount`. */
+      readonly fetches?: number
     }
   /** The call needs this block, which is announced but not served yet. */
   | { readonly kind: 'tooLow'; readonly number: number }
@@ -82,7 +84,8 @@ export type ComputeRequest =
   | { readonly kind: 'cancel'; readonly id: number }
 export interface ComputeReply {
   readonly id: number
-  readonly outcome: OffloadOutcome
+  /** `fetching` reports the cost of a state fetch, and the outcome follows later. */
+  readonly outcome: OffloadOutcome | { readonly kind: 'fetching'; readonly units: number }
 }
 
 /** From the queue to a compute worker, one at a time. The queue assigns the job numbers. */

@@ -75,12 +75,16 @@ export interface ComputeWorkerHandle {
   readonly stop?: (() => void) | undefined
 }
 
+/** The deadlines of one request's jobs differ by the time that their messages take between threads. */
+const SAME_REQUEST_MS = 1_000
+
 interface Job {
   readonly number: number
   readonly call: HeavyCall
   readonly head: HeadContext
   readonly client: CallerKey
   readonly settle: (outcome: OffloadOutcome) => void
+  readonly onFetch: (units: number) => void
   readonly bytes: number
   readonly untilMs: number
   runs: number
@@ -122,6 +126,8 @@ export function createComputeQueue(
 }
 
 class Scheduler implements ComputeQueue {
+  /** For each caller during whose fetch a node has gone away, the deadline of that request. */
+  readonly #lostUntilMs = new Map<CallerKey, number>()
   readonly #options: { readonly callTimeMaxMs: number }
   readonly #deps: ComputeQueueDeps
   readonly #metrics: ReturnType<typeof declareMetrics>
@@ -173,6 +179,7 @@ class Scheduler implements ComputeQueue {
         head,
         client,
         settle,
+        onFetch: (units: number) => rpcThread.post({ id, outcome: { kind: 'fetching', units } }),
         bytes,
         untilMs,
         runs: 0,
@@ -269,10 +276,10 @@ class Scheduler implements ComputeQueue {
     this.#metrics.calls.add(1, OUTCOME_LABELS[outcome.kind])
     const { fetches = job.call.fetches, hasLostNode } = job.account ?? {}
     if (fetches === undefined || outcome.kind !== 'responded') return job.settle(outcome)
-    const item = hasLostNode
-      ? ({ kind: 'responded', json: errorText(job.call.idText, NODE_LOST) } as const)
-      : outcome.item
-    job.settle({ ...outcome, item: { ...(job.call.notification ? outcome.item : item), fetches } })
+    let { item } = outcome
+    if (item.kind === 'forward' && hasLostNode?.())
+      item = { ...item, reason: 'node_lost', otherwise: errorText(job.call.idText, NODE_LOST) }
+    job.settle({ ...outcome, fetches, item: { ...item, usedClient: true } })
   }
 
   /** Returns false if the job was not waiting. */
@@ -400,14 +407,26 @@ class Scheduler implements ComputeQueue {
 
   /** A supplier's timeout starts when it is created, so the wait for the permit does not use it up. */
   async #openSupply(job: Job, signal: AbortSignal): Promise<StateSupplier | undefined> {
-    const { client, untilMs, call } = job
+    const { client, untilMs } = job
     const { supply, clock } = this.#deps
     if (supply === undefined) return undefined
     const deadline = Number.isFinite(untilMs) ? { clock, untilMs } : undefined
     const outcome = await this.#supplyPermits.acquire({ caller: client, signal, deadline })
-    return outcome === 'acquired'
-      ? supply((job.account ??= { client, fetches: call.fetches ?? 0 }))
-      : undefined
+    return outcome === 'acquired' ? supply((job.account ??= this.#accountOf(job))) : undefined
+  }
+
+  /** The loss of a node ends the fetches of all requests that its caller had sent by then, and so of a whole batch. */
+  #accountOf({ client, untilMs, call, onFetch }: Job): FetchAccount {
+    const lost = this.#lostUntilMs
+    let isLost = false
+    const onLost = (): void => {
+      isLost = true
+      for (const [other, endMs] of lost) if (endMs < this.#deps.clock.nowMs()) lost.delete(other)
+      if (Number.isFinite(untilMs))
+        lost.set(client, Math.max(untilMs + SAME_REQUEST_MS, lost.get(client) ?? 0))
+    }
+    const hasLostNode = (): boolean => isLost || untilMs <= (lost.get(client) ?? -Infinity)
+    return { client, untilMs, fetches: call.fetches ?? 0, onFetch, onLost, hasLostNode }
   }
 
   #closeSupply(job: Job): void {

@@ -17,20 +17,25 @@ export type Offload = (
     readonly signal: AbortSignal
     readonly client?: CallerKey
     readonly timeoutMs?: number
+    readonly onFetch?: (units: number) => void
     /** See `ComputeRequest`. */
     readonly isAdmitted?: boolean
   },
 ) => Promise<OffloadOutcome>
 
 export function createOffload(queue: Mailbox<ComputeRequest, ComputeReply>, spools?: Spools): Offload {
-  const waiting = new Map<number, (outcome: OffloadOutcome) => void>()
+  const waiting = new Map<number, (outcome: ComputeReply['outcome']) => void>()
   let lastId = 0
   queue.onMessage(({ id, outcome }) => {
     const settle = waiting.get(id)
     if (settle !== undefined) settle(outcome)
     else if ('spool' in outcome) spools?.drop(outcome.spool)
   })
-  return async (call, head, { signal, client, timeoutMs = Number.POSITIVE_INFINITY, isAdmitted = false }) => {
+  return async (
+    call,
+    head,
+    { signal, client, onFetch, timeoutMs = Number.POSITIVE_INFINITY, isAdmitted = false },
+  ) => {
     if (signal.aborted) return { kind: 'failed' }
     const id = ++lastId
     const { promise, resolve } = Promise.withResolvers<OffloadOutcome>()
@@ -38,7 +43,7 @@ export function createOffload(queue: Mailbox<ComputeRequest, ComputeReply>, spoo
       queue.post({ kind: 'cancel', id })
       resolve({ kind: 'failed' })
     }
-    waiting.set(id, resolve)
+    waiting.set(id, (outcome) => (outcome.kind === 'fetching' ? onFetch?.(outcome.units) : resolve(outcome)))
     signal.addEventListener('abort', onAbort)
     queue.post({ kind: 'run', id, call, head, client, timeoutMs, isAdmitted })
     try {
@@ -60,7 +65,7 @@ export function inTurns(offload: Offload, clock: Pick<Clock, 'nowMs'>): Offload 
     let outcome = await offload(call, head, caller)
     while (outcome.kind === 'responded' && outcome.progress !== undefined && clock.nowMs() < untilMs) {
       const timeoutMs = untilMs - clock.nowMs()
-      outcome = await offload({ ...call, resumed: outcome.progress, fetches: outcome.item.fetches }, head, {
+      outcome = await offload({ ...call, resumed: outcome.progress, fetches: outcome.fetches }, head, {
         ...caller,
         timeoutMs,
         isAdmitted: true,

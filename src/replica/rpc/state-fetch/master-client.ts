@@ -100,7 +100,12 @@ export function createMasterClient(
   }
   const send = async (
     address: string,
-    call: { readonly body: Uint8Array; readonly deadlineMs: number; readonly client: CallerKey },
+    call: {
+      readonly body: Uint8Array
+      readonly deadlineMs: number
+      readonly client: CallerKey
+      readonly awaitedMs: number
+    },
     onStalled: () => void,
   ): Promise<ClientResponse | 'lost' | undefined> => {
     const opening: Promise<Link | undefined> =
@@ -116,12 +121,21 @@ export function createMasterClient(
     const deadlineMs = call.deadlineMs - (link?.silentMs?.() ?? 0)
     const outcome =
       deadlineMs > 0
-        ? await link?.request({ ...call, deadlineMs }, { signal: deps.signal, client: call.client })
+        ? await link?.request(
+            { body: call.body, deadlineMs: Math.max(deadlineMs, call.awaitedMs) },
+            { signal: deps.signal, client: call.client },
+          )
         : undefined
     if (link?.silentMs?.()) markSilent(address, deps.clock.nowMs() - link.silentMs())
     const [item] = outcome?.kind === 'response' ? outcome.response.items : []
     if (item?.kind === 'retry' && item.cause === 'stalled') onStalled()
-    if (outcome?.kind === 'lost' || (item?.kind === 'retry' && item.cause === 'lost')) return 'lost'
+    if (
+      outcome?.kind === 'lost' ||
+      outcome?.kind === 'late' ||
+      outcome?.kind === 'silent' ||
+      (item?.kind === 'retry' && item.cause === 'lost')
+    )
+      return 'lost'
     const text = outcome?.kind === 'response' ? responseText(outcome.response) : undefined
     return text === undefined ? undefined : (JSON.parse(text) as ClientResponse)
   }
@@ -138,7 +152,9 @@ export function createMasterClient(
     }
     await Promise.all(masters.map(measure))
   }
-  const request: ExecutionClientRpc = async (method, params, { client, onUnavailable, onLost } = {}) => {
+  const request: ExecutionClientRpc = async (method, params, caller = {}) => {
+    const { client, onUnavailable, onLost, hasLostNode } = caller
+    const heavy = isHeavy({ method, params })
     const finalized = options.usesCache ? Number.MAX_SAFE_INTEGER : undefined
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params, finalized }))
     const { masters } = options
@@ -156,7 +172,10 @@ export function createMasterClient(
         markSilent(address)
         if (silentMs(address) < deadlineMs) rounds = 2 + Math.floor(i / masters.length)
       }
-      const sent = await send(address, { body, deadlineMs, client }, onStalled)
+      if (heavy && hasLostNode?.()) break
+      const awaitedMs =
+        heavy && Number.isFinite(caller.untilMs) ? Number(caller.untilMs) - deps.clock.nowMs() : 0
+      const sent = await send(address, { body, deadlineMs, client, awaitedMs }, onStalled)
       const response = sent === 'lost' ? undefined : sent
       const kind = response?.error && (response.errorKind ?? classifyError(response.error))
       if (response?.history === 'incomplete') incomplete = response.result
@@ -167,7 +186,7 @@ export function createMasterClient(
       }
       if (response !== undefined) responded.add(index)
       if (response === undefined && preferred === index) preferred = (index + 1) % masters.length
-      const isLost = sent === 'lost' && isHeavy({ method, params })
+      const isLost = sent === 'lost' && heavy
       if (isLost) onLost?.()
       if (isLost || deps.clock.nowMs() >= untilMs) break
     }

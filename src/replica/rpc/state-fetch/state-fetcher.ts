@@ -13,7 +13,7 @@ import type { Counter } from '#io/meter.ts'
 import type { BaseStore, FetchedValue } from '#store/base-state/base.ts'
 import type { MissingKeys } from './missing-keys.ts'
 import { provenAccount } from './proven-keys.ts'
-import type { CallerKey } from '#lib/fairness/caller-key.ts'
+import type { FetchCaller } from './state-need.ts'
 
 /** Missing accounts queued for fetching; further ones are left to a later call. */
 const ACCOUNTS_MAX = 10_000
@@ -22,13 +22,9 @@ const FETCHES_MAX = 8
 /** geth's limit on the slots in one eth_getProof. */
 const SLOTS_MAX = 1_024
 
-export interface FetchOptions {
-  /** The caller whose share of a master's permits the call uses. */
-  readonly client?: CallerKey
+export interface FetchOptions extends FetchCaller {
   /** Called if no client has responded, so that a retry may succeed. */
   readonly onUnavailable?: () => void
-  /** Called if a client has gone away during a heavy call. */
-  readonly onLost?: () => void
 }
 
 /** Calls a JSON-RPC method on an execution client. Resolves to undefined if no result is available. */

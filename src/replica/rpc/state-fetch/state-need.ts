@@ -70,13 +70,23 @@ export type SuppliedState = { readonly of?: Subject } & Resumable &
     | { readonly kind: 'responses'; readonly responses: ReadonlyMap<string, unknown> }
   )
 
+/** The caller for whom a call to an execution client is made. */
+export interface FetchCaller {
+  /** Its share of a master's permits is used. */
+  readonly client?: CallerKey
+  /** The deadline of its request. A heavy call is awaited until then, because it may go to no other client. */
+  readonly untilMs?: number
+  /** Called if a heavy call was sent, and got no response. */
+  readonly onLost?: () => void
+  /** Returns true once that has happened to any call of the request. */
+  readonly hasLostNode?: () => boolean
+}
+
 /** What the fetches of one call have cost. Its supplier updates it. */
-export interface FetchAccount {
-  readonly client: CallerKey
+export interface FetchAccount extends FetchCaller {
   /** The calls to execution clients. A proof counts once more for each 16 slots. */
   fetches: number
-  /** Set if a client has gone away during a heavy fetch. The call must then not be forwarded to another. */
-  hasLostNode?: true
+  readonly onFetch?: (units: number) => void
 }
 
 /** Fetches what one trace needs, one request at a time. Resolves to undefined if no more can be supplied. */

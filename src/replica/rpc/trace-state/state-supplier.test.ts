@@ -110,7 +110,8 @@ test('the fetches of one call stay within its budget, and a round that exceeds i
 
 test('fetches name their caller, and end when a node is lost during one', async () => {
   const callers: unknown[] = []
-  const account: FetchAccount = { client: 9, fetches: 0 }
+  let isLost = false
+  const account = { client: 9, fetches: 0, onLost: () => void (isLost = true), hasLostNode: () => isLost }
   const supply = createStateSupplierFactory({
     request: async (_method, _params, options) => (callers.push(options?.client), options?.onLost?.()),
     clock: createVirtualClock(),
@@ -130,7 +131,7 @@ test('fetches name their caller, and end when a node is lost during one', async 
     ),
     undefined,
   )
-  assert.deepEqual([callers, account.hasLostNode], [[9], true])
+  assert.deepEqual([callers, isLost], [[9], true])
 })
 
 test('below the disk floor, the supplier requests only what it need not store', async () => {

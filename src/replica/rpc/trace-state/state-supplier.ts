@@ -62,13 +62,15 @@ export function createStateSupplierFactory(deps: SupplierDeps): (account: FetchA
       if (need.of !== subject) [subject, rounds, responses] = [need.of, 0, new Map()]
       if ((need.kind === 'keys' || need.kind === 'responses') && ++rounds > roundsMax) return undefined
       if (account.fetches + fetchesFor(need) > fetchesMax) return undefined
-      const isWanted = (): boolean => !signal.aborted && !account.hasLostNode && deps.clock.nowMs() <= untilMs
+      const isWanted = (): boolean =>
+        !signal.aborted && !account.hasLostNode?.() && deps.clock.nowMs() <= untilMs
       const request: ExecutionClientRpc = async (method, params, options) => {
         if (!isWanted() || account.fetches >= fetchesMax) return options?.onUnavailable?.()
         const slots = method === 'eth_getProof' ? (params[1] as readonly unknown[]).length : 0
-        account.fetches += 1 + Math.floor(slots / SLOTS_PER_FETCH)
-        const onLost = (): void => void (account.hasLostNode = true)
-        return deps.request(method, params, { ...options, client: account.client, onLost })
+        const units = 1 + Math.floor(slots / SLOTS_PER_FETCH)
+        account.fetches += units
+        account.onFetch?.(units)
+        return deps.request(method, params, { ...options, ...account })
       }
       await fetches.acquire({ caller: account.client })
       try {
@@ -80,7 +82,7 @@ export function createStateSupplierFactory(deps: SupplierDeps): (account: FetchA
           responses,
           onUntraced: () => (roundsMax = UNAIDED_ROUNDS_MAX),
         })
-        if (supplied === undefined || account.hasLostNode) return undefined
+        if (supplied === undefined || account.hasLostNode?.()) return undefined
         return { ...supplied, of: need.of, ...(need.progress && { progress: need.progress }) }
       } finally {
         fetches.release()

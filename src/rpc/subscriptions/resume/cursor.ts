@@ -23,6 +23,11 @@ export function cursorAt(served: ServedPosition): Cursor {
 }
 export const AFTER_ALL_LOGS = 999_999_999
 
+/** Returns the lowest block number in a cursor, from which resuming it may read. */
+export function oldestBlockOf({ from, to, block }: Cursor): number {
+  return Math.min(from.head.number, to.head.number, block.number)
+}
+
 /** The result of a notification that carries only a cursor. */
 export const NO_EVENT = new Uint8Array(0)
 

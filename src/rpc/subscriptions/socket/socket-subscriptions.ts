@@ -23,6 +23,7 @@ import {
   cursorParam,
   cursorText,
   NO_EVENT,
+  oldestBlockOf,
   unknownCursor,
 } from '#rpc/subscriptions/resume/cursor.ts'
 import { subscriptionLimits } from '#rpc/subscriptions/limits.ts'
@@ -197,7 +198,7 @@ export class SocketSubscriptions {
 
   #checkLimits(request: SubscriptionRequest | TraceChainRequest, cursor: Cursor | undefined): void {
     const blocksMax = this.#deps.rangeBlocks?.() ?? 0
-    const from = Math.min(cursor?.from.head.number ?? Infinity, cursor?.to.head.number ?? Infinity)
+    const from = cursor === undefined ? Infinity : oldestBlockOf(cursor)
     if (request.kind !== 'newHeads' && exceeds(this.#deps.events.headNumber() - from, blocksMax))
       throw tooManyBlocks(blocksMax, from + 1)
     if (request.kind === 'traceChain' && this.#tracing.size >= TRACE_CHAINS_MAX)

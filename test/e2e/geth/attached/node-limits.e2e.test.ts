@@ -10,7 +10,7 @@ import { methodOf, METHODS } from '#rpc/method-table.ts'
 import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import { toHex } from '#test/e2e/geth/devnet.ts'
 import { startCluster } from '#test/support/cluster.ts'
-import { result, rpcCall } from '#test/support/json-rpc.ts'
+import { type JsonRpcResponse, post, result, rpcCall } from '#test/support/json-rpc.ts'
 import { drawParams, type ReceivedCall, violationOf } from '#test/support/node-limits.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { socketResult } from '#test/support/socket-rpc.ts'
@@ -22,10 +22,13 @@ const LIMITS = { gas: 900_000, callMs: 4_000, requestMs: 30_000, blocks: 3, tran
 const [TRUSTED, METERED] = ['the-key-of-a-simulator', 'the-key-with-a-low-rate']
 /** A proxy closes all its connections when a call has this text. */
 const FATAL = 'dead'.repeat(10)
+/** With this text too, it first waits for longer than a light fetch may take. */
+const SLOWLY = '510e510e'
 const CALL_TRACER = { tracer: 'callTracer' }
 
 async function startProxy(path: string, socket: string, received: ReceivedCall[]) {
   const open = new Set<Socket>()
+  const die = (): void => open.forEach((each) => each.destroy())
   const server = createServer((caller) => {
     const node = connect(socket).on('error', () => caller.destroy())
     open.add(caller.on('close', () => (open.delete(caller), node.destroy())))
@@ -34,7 +37,7 @@ async function startProxy(path: string, socket: string, received: ReceivedCall[]
       .on('error', () => {}) // `close` follows
       .on('line', (line) => {
         if (line.startsWith('{')) received.push(JSON.parse(line)) // a master first checks what kind of port this is
-        if (line.includes(FATAL)) for (const each of open) each.destroy()
+        if (line.includes(FATAL)) setTimeout(die, line.includes(SLOWLY) ? 6_000 : 0)
         else node.write(line)
       })
   })
@@ -166,10 +169,20 @@ test('callers cannot make geth exceed the limits', {
   await t.test(
     'a trace during which a node dies reaches no other, whether forwarded or fetched for',
     async () => {
-      for (const at of [toHex(old.number), 'latest']) {
+      const trace = (at: string, id: number, data = '0x') => ({
+        jsonrpc: '2.0',
+        id,
+        method: 'debug_traceCall',
+        params: [{ to: `0x${FATAL}`, data }, at],
+      })
+      for (const batch of [
+        [trace(toHex(old.number), 1)],
+        [trace('latest', 1, `0x${SLOWLY}`)],
+        ['latest', 'latest', 'latest', toHex(old.number)].map((at, id) => trace(at, id)),
+      ]) {
         received.length = 0
-        const { error } = await rpcCall(url, 'debug_traceCall', [{ to: `0x${FATAL}` }, at])
-        assert.deepEqual([error?.code, /went away/.test(error?.message ?? '')], [-32000, true])
+        for (const { error } of (await (await post(url, batch)).json()) as JsonRpcResponse[])
+          assert.deepEqual([error?.code, /went away/.test(error?.message ?? '')], [-32000, true])
         assert.equal(received.filter((call) => JSON.stringify(call).includes(FATAL)).length, 1)
         await waitFor(
           'the reconnect',
