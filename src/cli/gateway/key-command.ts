@@ -42,7 +42,7 @@ const options = {
     flag: 'deny',
     type: 'list',
     value: 'method,...',
-    help: 'Reject a request that has one of these methods with HTTP 403, even if --allow lists it',
+    help: 'Reject a request that has one of these methods, or one with the same effect, with HTTP 403, even if --allow lists it',
   },
   forwardMethods: {
     flag: 'forward-methods',
@@ -54,7 +54,7 @@ const options = {
     flag: 'deny-methods',
     type: 'list',
     value: 'method,...',
-    help: "Add to the gateway's --deny-methods for this key. Unlike --deny, it also takes tracers, and fails only that call of a batch",
+    help: "Add to the gateway's --deny-methods for this key. Unlike --deny, it also takes the node's own tracers, and fails only that call of a batch",
   },
   sockets: {
     flag: 'sockets',
@@ -72,7 +72,7 @@ const options = {
     flag: 'range-blocks',
     type: 'text',
     value: 'n',
-    help: 'Maximum number of blocks in one eth_getLogs, eth_getFilterLogs or trace_filter',
+    help: 'Maximum number of blocks in one query for logs or traces',
   },
   origins: {
     flag: 'origins',

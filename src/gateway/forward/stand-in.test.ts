@@ -282,6 +282,7 @@ test("the endpoint's limits and fees hold while the node stands in", async () =>
     if (method === 'eth_maxPriorityFeePerGas') return { result: '0x1' }
     if (method === 'eth_getBlockByNumber') return { result: { gasLimit: '0x100000' } }
     received.push(params[0])
+    if (method === 'eth_estimateGas') return { result: '0x5208' }
     return { result: { baseFeePerGas: ['0x100', '0x200'], baseFeePerBlobGas: ['0x1', '0x2'] } }
   }
   await using stage = await openHarness({ replicas: [replica], masters: [master] })
@@ -314,7 +315,10 @@ test("the endpoint's limits and fees hold while the node stands in", async () =>
     [rpc('eth_call', [{ gas: '0x1' }, 'pending']), { gas: '0x1' }],
     [rpc('eth_estimateGas', [{}]), { gas: '0x10000' }],
     [rpc('debug_traceCall', [{}, 'latest', { tracer: 'stateGasTracer' }]), { gas: '0x10000' }],
-    [rpc('eth_fillTransaction', [{ nonce: '0x0' }]), { nonce: '0x0', maxPriorityFeePerGas: '0x10' }],
+    [
+      rpc('eth_fillTransaction', [{ nonce: '0x0' }]),
+      { nonce: '0x0', gas: '0x5208', maxPriorityFeePerGas: '0x10' },
+    ],
     [rpc('eth_feeHistory', [9, 'latest', []]), '0x8'],
   ] as const) {
     await stage.post(call)

@@ -12,7 +12,7 @@ export const backfillOptions = {
     max: 1_000_000_000,
     value: 'limit',
     group: 'Storage',
-    help: 'Blocks, receipts and logs to keep and to backfill, in the form of --state-history and at least as far back (default: 30d, or all with --serve index, without backfill)',
+    help: 'Blocks, receipts and logs to keep and to backfill, in the form of --state-history and at least as far back (default: 30d without backfill; all with --serve index or a store of 0.1.0)',
   },
 } as const satisfies OptionTable
 
