@@ -201,6 +201,16 @@ test('a trace keeps its permit after its caller has timed out, and light calls p
   assert.equal((await stage.post(rpc('eth_getBalance'))).json.result, '0x1')
 })
 
+test('a call whose response has found no room at the master is repeated', async () => {
+  let drops = 3
+  const node: Node = (method) =>
+    method === 'txpool_content' && drops-- > 0
+      ? Promise.reject(new Fault('master/response-dropped', 'no room'))
+      : undefined
+  await using stage = await open({ node })
+  assert.equal((await stage.post(rpc('txpool_content'))).json.result, '0x1')
+})
+
 test('a long simulation runs alone', async () => {
   await using stage = await open({
     node: (method) => (method === 'eth_simulateV1' ? new Promise(() => {}) : undefined),

@@ -21,7 +21,7 @@ export const masterLimits = {
     value: 32 * 1024 * 1024, // parsing and encoding take several times as much memory
     unit: 'bytes',
     what: 'forwarded responses that are being received or sent, besides the oldest',
-    over: 'the others are not read until there is room; after 9 s, such a call is rejected with -32005',
+    over: 'the others are not read until there is room; after 9 s, when geth gives up on a response, its call is repeated',
   },
   ...nodeLimits,
   clientStallTimeoutMs: {

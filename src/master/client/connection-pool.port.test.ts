@@ -117,7 +117,7 @@ for (const scheme of ['ipc', 'ws', 'http'] as const) {
     const paused = Promise.withResolvers<void>()
     const throttle = () => (paused.resolve(), new Promise<void>(() => {}))
     const failed = assert.rejects(node.pool.request('txpool_content', [MIB], { throttle }), {
-      code: 'master/client-busy',
+      code: 'master/response-dropped',
     })
     await paused.promise
     await node.clock.advance(9_000)

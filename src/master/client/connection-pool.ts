@@ -54,7 +54,7 @@ export class ConnectionPool {
   /**
    * Makes a call on an idle or a new connection.
    *
-   * @throws Fault master/call-unsent if the call was not sent, master/client-busy if its response was paused
+   * @throws Fault master/call-unsent if the call was not sent, master/response-dropped if its response was paused
    *   for too long, net/response-too-large, and as `ExecutionClient.request` does
    */
   async request(method: string, params: readonly unknown[], call: PooledCall = {}): Promise<RpcOutcome> {
@@ -64,7 +64,7 @@ export class ConnectionPool {
     const connection = this.#idle.pop() ?? (await this.#connect())
     const cancel = (): void => this.#drop(connection, this.#lost('the call was cancelled'))
     const giveUp = (): void =>
-      this.#drop(connection, new Fault('master/client-busy', 'too many large responses are waiting'))
+      this.#drop(connection, new Fault('master/response-dropped', 'too many large responses are waiting'))
     let [received, isReusable] = [0, false]
     let paused: Timer | undefined
     connection.idleTimer?.cancel()

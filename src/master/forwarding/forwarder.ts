@@ -266,6 +266,7 @@ function responseToFailure(error: unknown, { weight, isSent }: Call): RpcRespons
   if (code === undefined) throw error
   if (code === 'net/response-too-large') return failure(TOO_LARGE)
   if (isRefusedAsTooLarge(error)) return failure(REQUEST_TOO_LARGE)
+  if (code === 'master/response-dropped') return retryLater('deferred', messageOf(error))
   // A heavy call that is lost goes to no other node, so it counts as lost only if it may be the cause.
   if (weight > 0 && code === 'master/client-busy') return retryLater('refused', messageOf(error))
   return retryLater(weight > 0 && (!isSent || isUnsent(error)) ? 'deferred' : 'lost', messageOf(error))
