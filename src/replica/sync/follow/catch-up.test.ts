@@ -477,13 +477,20 @@ test('a store catches up when its branch grows and is then replaced by a shorter
   assert.equal(openStore(kv, { compress: stored }).snapshot().heads.head.number, 9)
 })
 
-test('catch-up prunes the blocks that leave the block history window', async () => {
+test('catch-up prunes the blocks that leave the block history window, even below the disk floor', async () => {
   const [feed, kv] = [new Feed(), memoryKeyValue()]
   await feed.begin()
   for (const one of feed.branch(undefined, 'k', 200))
     await feed.publish('m1', ...partsOf(one), headAt(one, one))
   const blockWindow = () => ({ kind: 'blocks', blocks: 128 }) as const
-  await runReplica(feed, kv, { batchBlocks: 20, blocksMin: 1 }, { blockWindow })
+  const write: typeof kv.write = (change, space) =>
+    kv.write((tx) => {
+      const oldest = () => tx.seek('headers', new Uint8Array(1))?.key.join()
+      const [before, result] = [oldest(), change(tx)]
+      if (before !== undefined && before !== oldest()) assert.equal(space, 'reserve')
+      return result
+    })
+  await runReplica(feed, { ...kv, write }, { batchBlocks: 20, blocksMin: 1 }, { blockWindow })
   const { chainFrom, heads } = openStore(kv, { compress: stored }).snapshot()
   assert.deepEqual([chainFrom, heads.head.number], [196 - 128, 200])
 })

@@ -160,7 +160,7 @@ function pruneBlocks({ store, blockWindow, sharedStatus }: CatchUpDeps): void {
     const below = inSnapshot(store, (snapshot) => blocksToPrune(blockWindow?.(), snapshot, store))
     if (below === undefined) return
     sharedStatus.setSequence(inSnapshot(store, ({ sequence }) => sequence + 1))
-    store.commit((writer) => writer.pruneBlocks(below, PRUNED_BLOCK_ROWS_MAX))
+    store.commit((writer) => writer.pruneBlocks(below, PRUNED_BLOCK_ROWS_MAX), 'reserve')
   }
 }
 

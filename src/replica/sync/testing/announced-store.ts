@@ -14,9 +14,9 @@ export function announcedStore(store: Store, sharedStatus: SharedStatus): Store 
   }
   return {
     ...store,
-    commit(change) {
+    commit(change, space) {
       check()
-      return store.commit(change)
+      return store.commit(change, space)
     },
     bulk(bytesMax) {
       const bulk = store.bulk(bytesMax)
