@@ -7,7 +7,7 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import { type Block, refOf } from '#chain/block/frame.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { assert } from '#lib/assert.ts'
-import { bigintTo, toHex, utf8 } from '#lib/bytes.ts'
+import { bigintTo, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Compressor } from '#io/compress.ts'
 import { type KeyValue, reading, type WriteTx } from '#io/storage/key-value.ts'
@@ -18,8 +18,8 @@ import { putBlock, putHash, putHeader, readHeader, sinkInto } from './rows/chain
 import type { FeedCursor, StoreStartBlock, StoreIdentity } from './identity.ts'
 import {
   FORKS_KEY,
-  IDENTITY_KEY,
   INITIALISING_KEY,
+  markInitialising,
   putHasPartialState,
   putIdentity,
   putMachine,
@@ -35,7 +35,7 @@ import {
 } from './meta.ts'
 import { DiffLayerCache } from './diff-layers/diff-layers.ts'
 import { removeValues } from './diff-layers/diff-layer.ts'
-import { putParts, removeParts } from './parts.ts'
+import { putParts } from './parts.ts'
 import { PreimageWriter } from './preimages.ts'
 import { CHAIN_TABLES, readRetained, retainBlocks, settleRetained } from './retained-blocks.ts'
 import { encodeAccount, encodeSlot } from './rows/rows.ts'
@@ -219,10 +219,7 @@ export function buildFullTrie(kv: KeyValue): void {
 
 /** Writes the initialisation marker and removes everything else. */
 export function emptyStore(kv: KeyValue): void {
-  kv.write((tx) => {
-    removeParts(tx, 'meta', IDENTITY_KEY)
-    tx.put('meta', INITIALISING_KEY, utf8('the first state is being written'))
-  })
+  kv.write(markInitialising)
   emptyTables(kv, INITIALISING_KEY)
 }
 

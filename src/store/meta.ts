@@ -136,18 +136,29 @@ function unsupportedSchema(version: unknown): Fault<'store/schema'> {
 }
 
 export function putIdentity(tx: WriteTx, identity: StoreIdentity): void {
-  replaceParts(tx, 'meta', IDENTITY_KEY, encodeIdentity(identity, SCHEMA))
+  replaceParts(tx, 'meta', IDENTITY_KEY, encodeIdentity(identity, schemaOf(tx)))
+}
+
+/** Replaces the identity with the initialisation marker. It keeps the schema, which decides the default block history. */
+export function markInitialising(tx: WriteTx): void {
+  tx.put('meta', INITIALISING_KEY, Uint8Array.of(schemaOf(tx)))
+  removeParts(tx, 'meta', IDENTITY_KEY)
+}
+
+function schemaOf(tx: Pick<ReadTx, 'get'>): number {
+  return predatesRetention(tx) ? UNPRUNED_SCHEMA : SCHEMA
 }
 
 /** Reports whether a release that kept all blocks has created the store, and none has been pruned since. */
 export function predatesRetention(tx: Pick<ReadTx, 'get'>): boolean {
   const row = getParts(tx, 'meta', IDENTITY_KEY)
-  return row !== undefined && JSON.parse(fromUtf8(row)).version === UNPRUNED_SCHEMA
+  const version = row ? JSON.parse(fromUtf8(row)).version : tx.get('meta', INITIALISING_KEY)?.[0]
+  return version === UNPRUNED_SCHEMA
 }
 
 /** Raises the store's schema, because an older release would report pruned blocks as absent. */
 export function upgradeSchema(tx: WriteTx): void {
-  putIdentity(tx, readIdentity(tx) as StoreIdentity)
+  replaceParts(tx, 'meta', IDENTITY_KEY, encodeIdentity(readIdentity(tx) as StoreIdentity, SCHEMA))
 }
 
 export function encodeIdentity(identity: StoreIdentity, version = UNPRUNED_SCHEMA): Uint8Array {

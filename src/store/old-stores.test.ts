@@ -19,6 +19,7 @@ import { IDENTITY_KEY, SCHEMA } from './meta.ts'
 import { getParts } from './parts.ts'
 import type { Snapshot } from './snapshot.ts'
 import { inSnapshot, type Store } from './store.ts'
+import { emptyStore } from './initialise.ts'
 import { openStore } from './open-store.ts'
 import { dumpRows } from './testing/dump.ts'
 import { createChainBuilder, makeAddress } from './testing/frame-builder.ts'
@@ -116,6 +117,16 @@ for (const name of readdirSync(FOLDER)) {
     for (let i = 0; i < 4; i++) store.commit((writer) => void writer.undo())
     const { history, changes, postings, storage } = dumpRows(kv)
     assert.deepEqual([history, changes, postings, storage], [[], [], [], []])
+  })
+
+  test(`${name} keeps its default window when its contents are replaced, even at the second attempt`, () => {
+    const kv = load(readFileSync(new URL(name, FOLDER), 'utf8'))
+    const store = openStore(kv, { compress: stored })
+    emptyStore(kv)
+    assert.equal(store.predatesRetention(), name === 'store-2.txt')
+    const { identity, genesis } = createChainBuilder()
+    store.initialise(identity, genesis)
+    assert.equal(store.predatesRetention(), name === 'store-2.txt')
   })
 
   test(`${name} has the newest schema once a block has been pruned`, () => {

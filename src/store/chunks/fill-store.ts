@@ -15,7 +15,7 @@ import {
   putFeedCursor,
   buildFullTrie,
 } from '#store/initialise.ts'
-import { INITIALISING_KEY, putIdentity, putStatus, readStatus } from '#store/meta.ts'
+import { INITIALISING_KEY, putIdentity, putStatus, readStatus, upgradeSchema } from '#store/meta.ts'
 import { putParts } from '#store/parts.ts'
 import { PreimageWriter } from '#store/preimages.ts'
 import { putBlock, readHeader, sinkInto } from '#store/rows/chain-rows.ts'
@@ -74,6 +74,7 @@ export async function fillFromSnapshot(
   if (trie) buildFullTrie(kv)
   kv.write((tx) => {
     putIdentity(tx, point.identity)
+    if (readStatus(tx).hasPrunedBlocks) upgradeSchema(tx)
     tx.remove('meta', INITIALISING_KEY)
   })
 }
