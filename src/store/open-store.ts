@@ -244,7 +244,7 @@ function bindSnapshot(
   const hashAt = (number: number): BlockHash | undefined => {
     const hash = hasHeader(number) ? readBlockHash(tx, number) : undefined
     if (hash !== undefined) return hashText(hash)
-    const isParent = number >= 0 && number === chainFrom - 1 && status.olderBlocks > 0
+    const isParent = number >= 0 && number === chainFrom - 1 && status.olderBlocks !== 0
     return isParent ? readHeader(tx, chainFrom)?.parentHash : undefined
   }
   let blocks: DiffLayers | undefined

@@ -11,6 +11,7 @@ import { openLmdb } from '#store/lmdb/key-value.ts'
 import type { DiskFile } from '#io/storage/disk.ts'
 import type { OptionTable } from '#lib/options.ts'
 import { readFileBlocks, decodeFileHeader } from '#master/import/chain-file.ts'
+import { earliestNumber } from '#replica/rpc/view/rpc-context.ts'
 import { openStore } from '#store/open-store.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { defineCommand } from '#cli/shared/command.ts'
@@ -57,7 +58,7 @@ export const exportCommand = defineCommand({
       await file.truncate(resume.end)
       const progress = startProgress(process.stderr)
       const startedMs = performance.now()
-      const from = resume.number === undefined ? first + 1 : resume.number + 1
+      const from = resume.number === undefined ? first : resume.number + 1
       let offset = resume.end
       for (let number = from; number <= to; ) {
         const blocks = readBlocks(store, number, Math.min(to, number + BATCH_BLOCKS - 1))
@@ -80,10 +81,14 @@ export const exportCommand = defineCommand({
   },
 })
 
-function blockRange(store: Store): { first: number; head: number } {
+/** Returns the blocks that can be exported. A chain file leaves out the genesis block. */
+export function blockRange(store: Store): { first: number; head: number } {
   const snapshot = store.snapshot()
   try {
-    return { first: snapshot.chainFrom, head: snapshot.heads.head.number }
+    return {
+      first: Math.max(snapshot.chainFrom, earliestNumber(snapshot) + 1),
+      head: snapshot.heads.head.number,
+    }
   } finally {
     snapshot.release()
   }

@@ -4,6 +4,7 @@ import test from 'node:test'
 import '#test/support/wasm.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import { Lookup } from '#chain/state-view.ts'
+import { blockRange } from '#cli/replica/export.ts'
 import { parseHorizon } from '#cli/shared/options/units.ts'
 import { silent } from '#io/logger.ts'
 import { collectBody } from '#io/net/http.ts'
@@ -16,6 +17,7 @@ import { createRevisionReader } from '#replica/rpc/view/fork-choice-state.ts'
 import { openRenewingSnapshot } from '#replica/rpc/view/renewing-snapshot.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { HeadUnavailable, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
+import { requireDumpBlock } from '#replica/state-sync/import/dump-block.ts'
 import { blockWindowOf, wantsBackfill } from '#replica/sync/backfill/options.ts'
 import { oldestWanted } from '#replica/sync/follow/block-history.ts'
 import { Compactor } from '#replica/sync/follow/compaction.ts'
@@ -72,8 +74,15 @@ function replica({ start = 0, state = '128', finalityLag = 2 } = {}) {
     while (compactor.step(store.commit));
   }
   const fill = (window: string): void => {
-    while (oldest() > inSnapshot(store, (view) => oldestWanted(horizon(window), view, store)))
-      store.commit((writer) => writer.prepend(blockAt(oldest() - 1)))
+    while (oldest() > inSnapshot(store, (view) => oldestWanted(horizon(window), view, store))) {
+      const number = oldest() - 1
+      // Backfill and restores check each block against this hash.
+      assert.equal(
+        inSnapshot(store, (view) => view.hashAt(number)),
+        refAt(number).hash,
+      )
+      store.commit((writer) => writer.prepend(blockAt(number)))
+    }
   }
   return { kv, copy, store, oldest, follow, fill }
 }
@@ -127,6 +136,42 @@ test('a widened window is filled with blocks that pruning keeps, and each log is
       0,
     )
     assert.equal(postingDigits / 16, 601 - filled)
+  }
+})
+
+test('a window can be widened beyond the hashes that pruning keeps', () => {
+  const one = replica({ start: 20 })
+  one.follow(2_300, '128')
+  one.fill('2290')
+  assert.equal(one.oldest(), 10)
+})
+
+test('a gap is backfilled although the blocks below it take up the size of the window', () => {
+  const one = replica({ start: 20 })
+  one.follow(400, '300')
+  const window = `${one.store.blockBytes()}B`
+  one.store.commit((writer) => writer.restartAt(startAt(420)))
+  one.store.finishRestart()
+  one.follow(430, window)
+  one.fill(window)
+  assert.equal(one.oldest(), 100)
+})
+
+test('a dump of a pruned block is rejected as too old', () => {
+  const one = replica({ start: 20 })
+  one.follow(200, '128')
+  assert.throws(() => requireDumpBlock(one.store, 50), /too old.* from block 72 on/)
+})
+
+test('an export starts at the oldest stored block other than the genesis', () => {
+  for (const [start, window, first] of [
+    [0, 'all', 1],
+    [0, '128', 72],
+    [20, 'all', 21],
+  ] as const) {
+    const one = replica({ start })
+    one.follow(200, window)
+    assert.equal(blockRange(one.store).first, first)
   }
 })
 

@@ -71,8 +71,11 @@ export function requireDumpBlock(store: Pick<Store, 'snapshot'>, number: number)
   })
 }
 
-/** A replica needs every change since the dump's block, and cannot mix the dump with newer synced state. */
+/** A replica needs the dump's header and every later change, and cannot mix the dump with newer synced state. */
 function usableBlocks(snapshot: Snapshot) {
-  const oldest = (snapshot.stateSyncMarker()?.since ?? snapshot.first()).number
+  const oldest = Math.max(
+    (snapshot.stateSyncMarker()?.since ?? snapshot.first()).number,
+    snapshot.prunedBelow,
+  )
   return { oldest, head: snapshot.heads.head.number, settled: settledNumber(snapshot) }
 }

@@ -38,10 +38,12 @@ export function oldestWanted(window: Horizon, snapshot: Snapshot, store: Sized):
     head + 1 - Math.ceil(((head + 1 - oldest) * limit) / Math.max(1, used))
   const secondsAt = (number: number): number => snapshot.header(number)?.timestamp ?? 0
   const bytesMax = sizeLimitOf(window)
+  // The blocks below a gap count towards the size, but can be read only once the gap is closed.
+  const belowGap = snapshot.retainedTo() ?? Number.POSITIVE_INFINITY
   return Math.max(
     0,
     window.kind === 'blocks' ? head - window.blocks : 0,
     window.kind === 'time' ? extrapolate(secondsAt(head) - secondsAt(oldest), window.seconds) : 0,
-    bytesMax === undefined ? 0 : extrapolate(store.blockBytes(), FILLED_SHARE * bytesMax),
+    bytesMax === undefined ? 0 : Math.min(belowGap, extrapolate(store.blockBytes(), FILLED_SHARE * bytesMax)),
   )
 }
