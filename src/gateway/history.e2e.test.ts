@@ -138,6 +138,7 @@ async function rig(count = 1, oldestBlocks = [FEED_FROM]) {
       chainFrom,
     })),
     masters: Array(count).fill(() => undefined),
+    forwardMethods: ['unboundedCalls'], // so that every method reaches the cache
   })
   const nodes = stage.masters.map(() => new Node())
   const masters = nodes.map((node) => masterOf(node, stage.clock))

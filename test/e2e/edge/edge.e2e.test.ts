@@ -83,6 +83,7 @@ test('an edge gateway in front of partial replicas', {
         '--log-level',
         'debug',
       ],
+      ...['--forward-methods', 'unboundedCalls'], // its upstream serves the struct logs of blocks
       ...[
         '--https-cert',
         files.cert,
