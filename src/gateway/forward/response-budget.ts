@@ -3,7 +3,7 @@
  * one arrives. Once a node has lost a heavy call of the body, no further one is sent.
  */
 import { gatewayLimits } from '#gateway/limits.ts'
-import type { Reply } from '#gateway/routing/route-loop.ts'
+import type { CallLimits, Reply } from '#gateway/routing/route-loop.ts'
 import type { MemoryGuard } from '#io/memory-guard.ts'
 import { collectBody } from '#io/net/http.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
@@ -13,6 +13,7 @@ import type { ResponseItem, ResponseText } from '#rpc/response.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import { type Ask, type ForwardResponse, gatewayError, HEAVY_CALL_LOST, TOO_LARGE } from './master-request.ts'
 import { isHeavy } from '#rpc/node-load/workload.ts'
+import { anySignal } from '#lib/abort.ts'
 
 const BYTES_MAX = gatewayLimits.forwardedBytesMax.value
 /** A body that holds more than this gives up under memory pressure, which frees it. Any other waits. */
@@ -22,6 +23,7 @@ export const OUT_OF_MEMORY = gatewayError(retryError('low_memory'))
 export class ResponseBudget {
   bytes = 0
   hasLostNode = false
+  #spent: AbortController | undefined
   readonly #isShort: MemoryGuard['isShort']
 
   constructor(isShort: MemoryGuard['isShort']) {
@@ -35,7 +37,8 @@ export class ResponseBudget {
       if (this.hasLostNode && isHeavy(call)) return { kind: 'answer', value: HEAVY_CALL_LOST }
       if (this.#isShort())
         return { kind: this.bytes > WAITING_BYTES_MAX ? 'answer' : 'deferred', value: OUT_OF_MEMORY }
-      const reply = await ask(call, limits)
+      const reply = await ask(call, isHeavy(call) ? this.#untilSpent(limits) : limits)
+      if (this.isSpent()) return { kind: 'answer', value: TOO_LARGE }
       // A response that was dropped under memory pressure must not look as if the source had failed.
       const isLost = reply.kind === 'lost' || reply.value === HEAVY_CALL_LOST
       const mayBeDropped = isLost && methodOf(call.method)?.repeatable === true
@@ -43,8 +46,17 @@ export class ResponseBudget {
         return { kind: 'answer', value: OUT_OF_MEMORY }
       this.hasLostNode ||= reply.value === HEAVY_CALL_LOST
       this.bytes += reply.value?.json.length ?? 0
-      return this.isSpent() ? { kind: 'answer', value: TOO_LARGE } : reply
+      if (!this.isSpent()) return reply
+      this.#spent?.abort()
+      this.#spent = undefined // a rebind returns the budget
+      return { kind: 'answer', value: TOO_LARGE }
     }
+  }
+
+  /** Cancels a call once there is no room for its response, so that no node builds it and no master reads it. */
+  #untilSpent({ untilMs, caller }: CallLimits): CallLimits {
+    this.#spent ??= new AbortController()
+    return { untilMs, caller: { ...caller, signal: anySignal(caller.signal, this.#spent.signal) } }
   }
 
   isSpent(): boolean {

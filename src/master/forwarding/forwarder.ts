@@ -18,7 +18,7 @@ import type { Caller } from '#link/requests.ts'
 import type { LinkHandler } from '#link/server-deps.ts'
 import type { RetryItem, RpcResponse } from '#rpc/response.ts'
 import { CODE, errorText, RpcFailure } from '#rpc/errors.ts'
-import { isSend } from '#rpc/method-table.ts'
+import { isSend, methodOf } from '#rpc/method-table.ts'
 import { hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
 import type { NamedHash } from '#rpc/need.ts'
 import { lookUp, mayRevealBlock, type Outcome } from '#rpc/revealed-head.ts'
@@ -195,7 +195,9 @@ export function createForwarder(
     if (typeof from !== 'number' || !(await mayRevealBlock({ method, params, from }, outcome, request)))
       return response
     const block = await readHead()
-    return block ? { ...response, block } : retryLater('lost', 'it reports no head')
+    return block
+      ? { ...response, block }
+      : retryLater(call.weight > 0 && methodOf(method) ? 'refused' : 'lost', 'it reports no head')
   }
 
   const send = async (call: Call, caller: Caller, read?: Read): Promise<RpcResponse> => {
