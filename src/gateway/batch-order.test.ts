@@ -56,12 +56,21 @@ class Client {
   }
 }
 
-async function rig({ masters = 1, outside }: { masters?: number; outside?: 'upstream' | 'relay' } = {}) {
+async function rig({
+  masters = 1,
+  outside,
+  idempotentSends = false,
+}: {
+  masters?: number
+  idempotentSends?: boolean
+  outside?: 'upstream' | 'relay'
+} = {}) {
   const server = new Client()
   const stage = await openHarness({
     replicas: [{ respond: () => undefined, chainFrom: FEED_FROM }],
     masters: Array(masters).fill(() => undefined),
     forwardMethods: NAMED,
+    sends: { idempotentSends },
     ...(outside && {
       [outside]: [
         (method: string, params: readonly unknown[]) =>
@@ -264,8 +273,8 @@ test('a response from a branch that is not served yet waits for the reorg, also 
   assert.equal(stage.client.received(PENDING_NONCE.method).length, 2)
 })
 
-test('a resent transaction that the client has in a block gets its hash at once, or its receipt when it is served', async () => {
-  await using stage = await rig()
+test('with idempotent sends, a resent transaction that is in a block gets its hash at once, or its receipt when it is served', async () => {
+  await using stage = await rig({ idempotentSends: true })
   stage.client.answer = () => failure('nonce too low')
   stage.client.receipt = { blockNumber: quantityText(NEXT.number) }
   stage.chain.includedIn = NEXT.number
@@ -341,7 +350,7 @@ test('the reads of a batch move to the block that it reveals, unless they would 
 
 test('neither a resent transaction nor a filter keeps the receipt from a batch with `nonce too low`', async () => {
   for (const effect of [rpc(SEND, [RAW]), rpc('eth_newBlockFilter')]) {
-    await using stage = await rig()
+    await using stage = await rig({ idempotentSends: true })
     stage.client.answer = () => failure('nonce too low')
     stage.client.receipt = { blockNumber: quantityText(NEXT.number) }
     stage.chain.includedIn = NEXT.number

@@ -93,6 +93,7 @@ import { Shutdown } from './shutdown.ts'
 import type { Tracking } from './transactions/tracker.ts'
 import { startTransactions } from './transactions/transactions.ts'
 import { denialOf } from './forward/policy.ts'
+import type { SendOptions } from './transactions/send.ts'
 
 /** Response buffers of 32 KiB kept for reuse (16 MiB). */
 const POOLED_CHUNKS_MAX = 512
@@ -186,12 +187,11 @@ export interface GatewaySettings
       | 'lenientParams'
       | 'messageBytesMax'
     >,
-    ForwardLists {
+    ForwardLists,
+    SendOptions {
   readonly id: string
   /** Size of the response cache. Undefined disables it. */
   readonly cacheBytes?: number
-  /** Whether receipts are returned before their block is served. */
-  readonly preconfirmations?: boolean
   /** The lag beyond which `/ready` fails. */
   readonly maxLag?: MaxLag | undefined
   readonly lenientParams?: boolean
@@ -366,10 +366,9 @@ function startServices(context: Context, cluster: Layers['cluster'], routing: La
   const { router, reader } = served
   const request = reader.requester({ timeMaxMs: options.requestTimeMaxMs, isShared: true }, clock)
   const events = createChainEvents({ request, clock, log, metrics: monitoring.eventMetrics }, scope)
-  const { preconfirmations } = options
   const [tracking, stopping] = [deps.worker?.tracking, monitoring.shutdown.signal]
   const transactions = startTransactions(
-    { preconfirmations, tracking, masters, relays, forward, router, reader, clock, metrics, stopping },
+    { options, tracking, masters, relays, forward, router, reader, clock, metrics, stopping },
     scope,
   )
   const pins = new FreshnessChecker({

@@ -160,7 +160,7 @@ export function createGatewayMetrics(meter: Meter) {
     ),
     transactionsRebroadcast: meter.counter(
       'drover_gateway_transactions_rebroadcast_total',
-      'Rebroadcast transactions: those sent again because no block has included them yet.',
+      'Rebroadcast transactions: those offered to the masters or relays again because no block has included them yet.',
     ),
   }
 }

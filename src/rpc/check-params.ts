@@ -32,7 +32,13 @@ import {
 } from './decode/params.ts'
 import { checkSimulationSize, simulationRequest } from './decode/simulation.ts'
 import { traceCallConfig, traceConfig } from './decode/trace-config.ts'
-import { callsWithTypes, traceFilter, traceIndexes, traceTypes } from './decode/trace-filter.ts'
+import {
+  callsWithTypes,
+  traceBlockSelector,
+  traceFilter,
+  traceIndexes,
+  traceTypes,
+} from './decode/trace-filter.ts'
 import { tracedBlock } from './decode/traced-block.ts'
 import { type Method, METHODS } from './method-table.ts'
 import { signatureOf } from './signature.ts'
@@ -69,6 +75,7 @@ const READERS: Readonly<Record<string, Read>> = {
   traceFilter,
   types: traceTypes,
 }
+const TRACE_READERS = { ...READERS, block: traceBlockSelector }
 
 /** Returns true if only the execution client can check a call: bor accepts a third parameter for a block. */
 export function hasClientParams({
@@ -101,7 +108,10 @@ const OWN_CHECKS: Readonly<Record<string, Check>> = {
 const CHECKS: ReadonlyMap<string, Check> = new Map(
   Object.entries<Method>(METHODS)
     .filter(([, { where }]) => where === 'replica')
-    .map(([name, method]) => [name, OWN_CHECKS[name] ?? bySignature(method)]),
+    .map(([name, method]) => [
+      name,
+      OWN_CHECKS[name] ?? bySignature(method, name.startsWith('trace_') ? TRACE_READERS : READERS),
+    ]),
 )
 
 /**
@@ -129,9 +139,9 @@ export function isValidCall(method: string, params: unknown): boolean {
   return paramsErrorOf(method, params) === undefined
 }
 
-function bySignature(method: Method): Check {
+function bySignature(method: Method, readers: typeof READERS): Check {
   const shape = signatureOf(method).params.map(({ name, type, isList, mayBeNull }) => {
-    const read = READERS[isList || type === 'object' ? name : type] as Read
+    const read = readers[isList || type === 'object' ? name : type] as Read
     return mayBeNull ? optional(read, undefined) : required(read)
   })
   return (params) => readParams(params, ...shape)

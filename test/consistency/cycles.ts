@@ -176,8 +176,10 @@ async function runCycle(
   ) as [Query, Query]
 
   let first: Observation | undefined
-  while (first === undefined && !run.isOver) [first] = await ask(send(own))
-  if (first?.of === 'send' && first.error !== null)
+  let attempts = 0
+  for (; first === undefined && !run.isOver; attempts++) [first] = await ask(send(own))
+  const isDuplicate = (error: string): boolean => attempts > 1 && /^(already known|nonce too low)/.test(error)
+  if (first?.of === 'send' && first.error !== null && !isDuplicate(first.error))
     throw new Error(`a transaction was rejected: ${first.error}`)
   for (let isIncluded = false; !isIncluded && !run.isOver; ) {
     await sleep(prng.between(...PAUSE_MS))

@@ -47,6 +47,7 @@ import { defineCommand } from '#cli/shared/command.ts'
 import { lockLocalChunks, locationKind, usesSnapshots } from '#cli/snapshot/support/locations.ts'
 import { baseOptions, GOSSIP_LOCATION } from '#snapshot/options.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
+import { clientVersionOf } from '#rpc/dialect/geth-version.ts'
 
 /** Shutdown timeout. Most of it is for flushing the store to disk, without which a reboot loses the store. */
 const STOP_MS = storeLimits.closeTimeoutMs.value + 6_000
@@ -153,7 +154,7 @@ export const replicaCommand = defineCommand({
       const threads = await startReplicaThreads(
         {
           replica,
-          clientVersion: `drover/v${ownRelease()}`,
+          clientVersion: clientVersionOf(ownRelease()),
           port: claim,
           internalPort: port,
           memory,

@@ -74,6 +74,8 @@ export interface ForwardResponse {
   readonly clientHead?: BlockRef | undefined
   /** The response is the hash of a transaction that a block already included when it was sent. */
   readonly wasIncluded?: true
+  /** The response rejects a transaction that an earlier request has delivered to the same execution client. */
+  readonly isDuplicate?: true
 }
 
 /** Returns true for a forwarded response, and false for a replica's response object. */
@@ -152,13 +154,14 @@ export function wellFormed(json: string): string {
 
 /** Decodes the response object of a master or replica to a call with id 1. */
 export function readResponse(text: string): ForwardResponse {
-  const { kind, json = '', history, errorKind } = readMasterResponse(text) ?? {}
+  const { kind, json = '', history, errorKind, isDuplicate } = readMasterResponse(text) ?? {}
   return {
     ...(kind === 'result'
       ? { kind, json }
       : kind && errorKind
         ? { kind, json, errorKind }
         : toForwardResponse(JSON.parse(text))),
+    ...(isDuplicate && { isDuplicate }),
     ...(history !== undefined && { isHistory: true }),
     ...(history === 'cached' && { isShared: true }),
     ...(history === 'incomplete' && { isIncomplete: true }),

@@ -1,6 +1,9 @@
 /** Routing options of a gateway: upstreams, private relays, forwarded methods and the response cache. */
 import type { OptionTable } from '#lib/options.ts'
 
+/** geth's `--rpc.txsync.defaulttimeout` and `--rpc.txsync.maxtimeout`. */
+export const TX_SYNC_SECONDS = { default: 20, max: 60 } as const
+
 export const routeOptions = {
   upstreams: {
     flag: 'upstreams',
@@ -43,6 +46,28 @@ export const routeOptions = {
     type: 'switch',
     group: 'Routing',
     help: 'Return a receipt as soon as the execution client has it, as from a flashblock. Its block may then be unknown to the next request, or never exist',
+  },
+  idempotentSends: {
+    flag: 'idempotent-sends',
+    type: 'switch',
+    group: 'Routing',
+    help: "Return the hash of a transaction that the execution client already has, in its pool or in a block, instead of the client's error. Two callers that sign the same payment then both see a success",
+  },
+  txSyncTimeoutMs: {
+    flag: 'txsync-default-timeout',
+    type: 'duration',
+    default: `${TX_SYNC_SECONDS.default}s`,
+    group: 'Routing',
+    help: 'Time for which eth_sendRawTransactionSync waits for a receipt if the call has no timeout',
+    over: 'error 4, with the hash as its data',
+  },
+  txSyncTimeoutMaxMs: {
+    flag: 'txsync-max-timeout',
+    type: 'duration',
+    default: `${TX_SYNC_SECONDS.max}s`,
+    group: 'Routing',
+    help: 'Longest timeout that a call of eth_sendRawTransactionSync may ask for',
+    over: 'this timeout applies',
   },
   cacheBytes: {
     flag: 'cache-size',

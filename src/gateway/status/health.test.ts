@@ -100,8 +100,20 @@ test('/ready stays 200 while the client is down or syncs again, and eth_syncing 
   }
 })
 
-test('eth_syncing reports a head that no replica has, although the client is not ahead', async () => {
+test('eth_syncing is false on a quiet chain, also while its next block is on the way', async () => {
   await using stage = await cluster()
+  stage.replica.conditions = ['head/stale']
+  await stage.clock.advance(60_000)
+  assert.equal(await stage.syncing(), false)
+  await stage.clientAt(106)
+  assert.equal(await stage.syncing(), false)
+  await stage.clock.advance(13_000)
+  assert.equal((await stage.syncing()).highestBlock, '0x6a')
+})
+
+test('eth_syncing reports a head that neither a replica nor a connected client has', async () => {
+  await using stage = await cluster()
+  await stage.clientAt(105, 'unreachable')
   await stage.replica.port.close()
   await stage.clock.advance(10_000)
   assert.equal(await stage.syncing(), false)

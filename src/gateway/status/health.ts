@@ -64,6 +64,8 @@ export class Health {
   #isDraining = false
   /** Since when no replica has had the served head, if none has. */
   #unheld: { readonly number: number; readonly sinceMs: number } | undefined
+  /** The last served head that a working execution client shared, and until when. */
+  #quiet: { readonly number: number; readonly atMs: number } | undefined
 
   constructor(maxLag: MaxLag | undefined, deps: HealthDeps) {
     this.#maxLag = maxLag
@@ -201,7 +203,10 @@ export class Health {
     )
   }
 
-  /** Returns true if the served head is too old or has no replica, or all execution clients are syncing. */
+  /**
+   * Returns true if the served head is too old or has no replica, or all execution clients are syncing. A head that
+   * a working client shares has not stopped, however old it is: the chain is quiet.
+   */
   #hasStopped(served: number): boolean {
     const statusesOf = (role: 'replica' | 'master') =>
       this.#responsive(role).flatMap((link) => link.lastStatus()?.status ?? [])
@@ -214,6 +219,18 @@ export class Health {
     const nowMs = this.#deps.clock.nowMs()
     if (holders.length > 0) this.#unheld = undefined
     else if (this.#unheld?.number !== served) this.#unheld = { number: served, sinceMs: nowMs }
+    const isQuiet = statusesOf('master').some(
+      (status) =>
+        status.kind === 'masterStatus' &&
+        status.client.state === 'connected' &&
+        status.client.number === served &&
+        !status.conditions?.includes('master/client-syncing'),
+    )
+    if (isQuiet) this.#quiet = { number: served, atMs: nowMs }
+    // The first block after a pause takes a moment like any other.
+    const isResuming =
+      this.#unserved.length > 0 && this.#quiet?.number === served && nowMs - this.#quiet.atMs < LAG_MS_MAX
+    if (isQuiet || isResuming) return false
     return (
       nowMs - (this.#unheld?.sinceMs ?? nowMs) >= UNHELD_MS_MAX ||
       areAllIn('head/stale', holders) ||

@@ -17,6 +17,7 @@ import type { GroupStore } from '#gateway/group/store.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import { startStubMaster, type StubMaster } from './stub-master.ts'
 import { headAt, SECRET, type StubReplica, startStubReplica } from './stub-replica.ts'
+import type { SendOptions } from '#gateway/transactions/send.ts'
 
 /**
  * Handles a call at a stub. Returning undefined makes a replica refer the call to others, and any other
@@ -32,6 +33,7 @@ interface HarnessOptions {
   /** Returns the client subscriptions of the master with this index. */
   readonly subscribeAt?: (index: number, clock: Clock) => Subscribe
   readonly preconfirmations?: boolean
+  readonly sends?: SendOptions
   readonly upstream?: readonly StubHandler[]
   readonly relay?: readonly StubHandler[]
   readonly cacheBytes?: number
@@ -130,6 +132,7 @@ export async function openHarness(config: HarnessOptions) {
       requestTimeMaxMs: config.timeoutMs ?? LIMITS.requestTimeMaxMs,
       cacheBytes: config.cacheBytes ?? 0,
       maxLag: config.maxLag,
+      ...config.sends,
       preconfirmations: config.preconfirmations ?? false,
       lenientParams: config.lenientParams ?? false,
       forwardMethods: config.forwardMethods,

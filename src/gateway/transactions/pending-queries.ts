@@ -6,25 +6,34 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Hex } from '#lib/bytes.ts'
 import type { ForwardResponse } from '#gateway/forward/master-request.ts'
 import type { Forwarder } from '#gateway/forward/forward.ts'
-import { atServedHead, type SearchedRange } from '#gateway/forward/transaction-lookup.ts'
+import { atServedHead, isAbsent, type SearchedRange } from '#gateway/forward/transaction-lookup.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import type { CallLimits } from '#gateway/routing/route-loop.ts'
 import { isUnmined, type ReceiptPollDeps } from './receipt-polls.ts'
-import type { Tracking, TransactionTracker } from './tracker.ts'
+import { resendOne } from './rebroadcast.ts'
+import type { Submit } from './submit.ts'
+import type { PendingEntry, Tracking, TransactionTracker, Visibility } from './tracker.ts'
+import type { MasterSelector } from '#gateway/forward/master-selector.ts'
+
+/** How often polls for the status of a transaction check that a pool still has it. */
+const STATUS_CHECK_MS = 12_000
 
 interface Deps extends Tracking, ReceiptPollDeps {
   readonly forward: Forwarder
+  readonly masters: MasterSelector
+  readonly lanes: Readonly<Record<Visibility, Submit>>
 }
 
 /**
  * Returns the highest `pending` nonce of all execution clients at the head, advanced past any consecutive
- * transactions in the tracker.
+ * transactions in the tracker that the clients have not dropped.
  */
 export async function pendingNonce(
   address: string,
   limits: CallLimits,
-  { forward, tracker, sync }: Deps,
+  deps: Deps,
 ): Promise<ForwardResponse | undefined> {
+  const { forward, tracker, sync } = deps
   if (sync !== undefined) await sync()
   const responses = await forward.requestAll(
     { method: 'eth_getTransactionCount', params: [address, 'pending'], reportHeadFrom: 0 },
@@ -33,9 +42,29 @@ export async function pendingNonce(
   const nonces = responses.flatMap(({ kind, json }) => (kind === 'result' ? Number(JSON.parse(json)) : []))
   const nonce = Math.max(...nonces)
   if (!Number.isSafeInteger(nonce)) return responses[0]
-  const next = tracker.nextNonce({ from: address.toLowerCase() as Hex, nonce }, limits.caller.client)
+  const free = { from: address.toLowerCase() as Hex, nonce }
+  const uncounted = tracker.pendingAt(free)
+  if (uncounted !== undefined) await checkDropped(uncounted, limits, deps)
+  const next = tracker.nextNonce(free, limits.caller.client)
   const source = responses.find(({ kind, json }) => kind === 'result' && Number(JSON.parse(json)) === nonce)
   return { ...result(quantityText(next)), clientHead: source?.clientHead }
+}
+
+/** Stops tracking a public transaction that the execution clients have had, and that none of them has any more. */
+async function checkDropped(one: PendingEntry, limits: CallLimits, deps: Deps): Promise<void> {
+  if (one.lane !== 'public' || one.rejection !== undefined) return
+  one.checkedMs = deps.clock.nowMs()
+  // A client that has just restarted lacks the transaction without having dropped it.
+  await resendOne(one, one, deps)
+  const clients = Math.max(1, deps.masters.atHead().length)
+  const responses = await deps.forward.requestAll(
+    { method: 'eth_getTransactionByHash', params: [one.hash] },
+    limits,
+  )
+  const isGone =
+    responses.length >= clients && responses.every((reply) => reply.kind === 'result' && isAbsent(reply))
+  const isUnchanged = one.rejection === undefined && deps.tracker.find(one.hash, one.client) === one
+  if (isGone && isUnchanged) await deps.commit({ kind: 'end', hash: one.hash, status: 'dropped' })
 }
 
 /**
@@ -50,7 +79,13 @@ export async function transactionStatus(
   const { forward, tracker, sync } = deps
   if (sync !== undefined) await sync()
   const find = () => tracker.find(hash.toLowerCase(), limits.caller.client)
-  // No pool changes these two statuses, so only an old block could.
+  const tracked = find()
+  if (
+    tracked?.status === 'pending' &&
+    deps.clock.nowMs() - (tracked.checkedMs ?? tracked.sinceMs) >= STATUS_CHECK_MS
+  )
+    await checkDropped(tracked, limits, deps)
+  // Only an old block could change these two statuses now.
   const isDecided = (own = find()): boolean => own?.status === 'pending' || own?.replacedBy !== undefined
   const responses =
     isDecided() && (await isUnmined([hash], { ...limits, searched }, deps)) && isDecided()

@@ -1,7 +1,7 @@
 /**
  * Rebroadcasts pending transactions as the head moves, public ones to masters and private ones to relays,
- * until a served block includes the transaction or another one with its nonce. So an execution client that
- * restarted, was down, or evicted them from a full pool receives them again. Each round checks all of them,
+ * until a served block includes the transaction or another one with its nonce. A master passes one on only if
+ * its client has not had it, as after an outage or a restart. Each round checks all of them,
  * because otherwise mined transactions would fill the tracker and displace pending ones.
  */
 import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
@@ -121,12 +121,21 @@ function chooseDue(open: readonly PendingEntry[], nowMs: number): PendingEntry[]
   return due.filter((one) => chosen.has(one))
 }
 
-async function resendOne(one: PendingEntry, batch: object, { lanes, commit, clock }: Deps): Promise<void> {
-  const transaction = { hash: one.hash, senderNonce: one.senderNonce }
-  const response = await lanes[one.lane]([one.raw], clock.nowMs() + ROUND_MS, { batch, transaction })
+/** Offers a tracked transaction to its servers again, and records their rejection if none has had it or takes it. */
+export async function resendOne(
+  one: PendingEntry,
+  batch: object,
+  { lanes, commit, clock }: Pick<Deps, 'lanes' | 'commit' | 'clock'>,
+): Promise<void> {
+  const transaction = { hash: one.hash, senderNonce: one.senderNonce, isRebroadcast: true } as const
+  const response = await lanes[one.lane]([one.raw], clock.nowMs() + ROUND_MS, {
+    batch,
+    transaction,
+    isIdempotent: true,
+  })
   if (response === undefined || response === RELAYS_UNREACHABLE) return
   const rejection = errorMessageOf(response)?.slice(0, REJECTION_CHARACTERS_MAX)
-  if (rejection !== one.rejection) void commit({ kind: 'rebroadcast', hash: one.hash, rejection })
+  if (rejection !== one.rejection) await commit({ kind: 'rebroadcast', hash: one.hash, rejection })
 }
 
 /** Looks up the outcome of each transaction at the served head. Returns undefined if no replica responds. */

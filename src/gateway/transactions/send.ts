@@ -21,12 +21,9 @@ import type { InternalReader } from '#gateway/forward/internal-reads.ts'
 import { firstBlockOf } from '#gateway/routing/stored-data.ts'
 import type { Tracking, Visibility } from './tracker.ts'
 import { identifyTransaction, transactionHash } from './raw-transaction.ts'
-import type { Submit } from './submit.ts'
+import { isKnown, type Submit } from './submit.ts'
+import { TX_SYNC_SECONDS } from '#gateway/forward/options.ts'
 
-/** geth's default timeout for `eth_sendRawTransactionSync`. */
-const TIMEOUT_MS = 20_000
-/** The part of the request timeout that is reserved for sending the response. */
-const SPARE_MS = 1_000
 /** geth's error code for a transaction that was not included in time. */
 const NOT_IN_TIME = 4
 /** Intervals at which a client is asked for a preconfirmed receipt. It has a new flashblock about every 200 ms. */
@@ -35,10 +32,18 @@ const RECEIPT_POLL = { minMs: 20, maxMs: 100 }
 /** The response to a submission, with the client's receipt if the transaction was already in a block. */
 type Sent = ForwardResponse & { readonly receipt?: ForwardResponse }
 
+/** See `routeOptions`. */
+export interface SendOptions {
+  readonly preconfirmations?: boolean
+  readonly idempotentSends?: boolean
+  readonly txSyncTimeoutMs?: number
+  readonly txSyncTimeoutMaxMs?: number
+}
+
 export interface TransactionSender {
   /**
    * Submits a transaction and returns its hash, or an execution client's rejection. Returns undefined if no
-   * master is available. A transaction that a client already has in a block counts as accepted.
+   * master is available. With `idempotentSends`, one that a client has in its pool or in a block counts as accepted.
    *
    * @param method a conditional variant. Such a transaction is not tracked: its sender decides whether to repeat it.
    */
@@ -55,7 +60,7 @@ export interface TransactionSender {
 }
 
 export function createTransactionSender(deps: {
-  readonly preconfirmations?: boolean | undefined
+  readonly options: SendOptions
   readonly lanes: Readonly<Record<Visibility, Submit>>
   readonly commit: Tracking['commit']
   readonly router: Pick<Router, 'head'>
@@ -66,7 +71,12 @@ export function createTransactionSender(deps: {
   /** Ends all waits for receipts. */
   readonly stopping: AbortSignal
 }): TransactionSender {
-  const { clock, router, preconfirmations } = deps
+  const { clock, router, options } = deps
+  const { preconfirmations, idempotentSends: isIdempotent } = options
+  const {
+    txSyncTimeoutMs = TX_SYNC_SECONDS.default * 1_000,
+    txSyncTimeoutMaxMs = TX_SYNC_SECONDS.max * 1_000,
+  } = options
 
   /** Returns the hash and the receipt of a transaction whose nonce is used, if it has used that nonce itself. */
   const findIncluded = async (params: unknown, limits: CallLimits): Promise<Sent | undefined> => {
@@ -88,24 +98,23 @@ export function createTransactionSender(deps: {
     const transaction = identifyTransaction(params)
     // A WebSocket may pass one batch on in several parts, which share their burst.
     const sender = { client, explain, batch: caller.burst ?? caller, reportHeadFrom: 0, method, transaction }
-    const reply = await deps.lanes[lane](params, untilMs, sender)
-    const included = reply?.errorKind === 'nonceTooLow' ? await findIncluded(params, limits) : undefined
+    const reply = await deps.lanes[lane](params, untilMs, { ...sender, isIdempotent })
+    const mayBeIncluded = reply?.errorKind === 'nonceTooLow' && (isIdempotent || reply.mayBeSent)
+    const included = mayBeIncluded ? await findIncluded(params, limits) : undefined
     const response = included ?? reply
     const outcome =
       response === undefined ? 'unavailable' : response.kind === 'result' ? 'accepted' : 'rejected'
     deps.metrics.transactionsSent.add(1, { outcome })
     const raw: unknown = Array.isArray(params) ? params[0] : undefined
-    if (
-      method === undefined &&
-      included === undefined &&
-      response?.kind === 'result' &&
-      typeof raw === 'string'
-    ) {
-      const hash = String(JSON.parse(response.json)).toLowerCase()
+    // The first response to a known transaction may have been lost, so other clients may still need it.
+    const known = reply && isKnown(reply) ? transactionHash(params) : undefined
+    const hash = reply?.kind === 'result' ? String(JSON.parse(reply.json)).toLowerCase() : known
+    if (method === undefined && hash !== undefined && typeof raw === 'string') {
       const accepted = { hash, senderNonce: transaction?.senderNonce, lane, client }
       await deps.commit({ kind: 'accept', accepted, raw })
     }
-    return response
+    // That the pool has a transaction reveals no block.
+    return known && reply ? { ...reply, clientHead: undefined } : response
   }
   const send = (params: unknown, limits: CallLimits, method?: string): Promise<Sent | undefined> =>
     sendIn(limits.caller.isPrivate ? 'private' : 'public', params, limits, method)
@@ -151,7 +160,7 @@ export function createTransactionSender(deps: {
       const response = await send((params as unknown[]).slice(0, 1), { untilMs, caller })
       if (response?.kind !== 'result') return response
       const startMs = clock.nowMs()
-      const timeoutMs = Math.max(0, Math.min(wanted, untilMs - SPARE_MS - startMs))
+      const timeoutMs = wanted === 0 ? txSyncTimeoutMs : Math.min(wanted, txSyncTimeoutMaxMs)
       const hash = JSON.parse(response.json) as string
       const receipt = await orAborted(
         receiptOf(response, { untilMs: startMs + timeoutMs, caller }),
@@ -159,13 +168,19 @@ export function createTransactionSender(deps: {
       )
       if (receipt !== undefined) return { kind: 'result', json: receipt }
       const waitedMs = Math.min(timeoutMs, Math.ceil(clock.nowMs() - startMs))
-      const message = `The transaction was added to the transaction pool but wasn't processed in ${waitedMs / 1_000}s`
+      const message = `The transaction was added to the transaction pool but wasn't processed in ${goDuration(waitedMs)}`
       return gatewayError({ code: NOT_IN_TIME, message, data: hash })
     },
   }
 }
 
-/** Parses the timeout parameter in milliseconds, or returns the error for invalid parameters. */
+/** Formats whole milliseconds as Go does below an hour: `250ms`, `1.5s` or `1m0s`. */
+function goDuration(ms: number): string {
+  if (ms > 0 && ms < 1_000) return `${ms}ms`
+  return `${ms >= 60_000 ? `${Math.floor(ms / 60_000)}m` : ''}${(ms % 60_000) / 1_000}s`
+}
+
+/** Parses the timeout parameter in milliseconds, which is 0 if it is absent, or returns the error for invalid parameters. */
 function timeoutIn(params: unknown): number | RpcError {
   try {
     const [, timeoutMs] = readParams(
@@ -173,7 +188,7 @@ function timeoutIn(params: unknown): number | RpcError {
       required((value, index) => anyBytes(value, { index, type: 'hexutil.Bytes' })),
       optional(wholeNumber, 0),
     )
-    return timeoutMs === 0 ? TIMEOUT_MS : timeoutMs
+    return timeoutMs
   } catch (error) {
     if (error instanceof RpcFailure) return error.error
     throw error

@@ -2,6 +2,9 @@
  * Broadcasts a raw transaction to the execution client of every live master, because any of them may build
  * the next block. The clients at the head determine the response. A lagging client accepts nonces that are
  * already used, so its acceptance counts only if no client at the head responds.
+ *
+ * A caller's duplicate gets the client's error. Duplicates also arise within one request, by a retry or by gossip
+ * between the clients, and those count as accepted (decision 81).
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Clock } from '#io/clock.ts'
@@ -33,15 +36,13 @@ const NO_RELAY = gatewayError({
   message: 'this gateway has no private relay (--private-relays): the transaction was not sent',
 })
 
-/**
- * Submits a transaction. Resolves to undefined if no master is available or the outcome is unknown. An
- * already known transaction counts as accepted.
- */
-export type Submit = (
-  params: unknown,
-  untilMs: number,
-  sender: Sender,
-) => Promise<ForwardResponse | undefined>
+interface Submitted extends ForwardResponse {
+  /** Set if a client has not responded, so that this very request may have used the nonce. */
+  readonly mayBeSent?: boolean
+}
+
+/** Submits a transaction. Resolves to undefined if no master is available or the outcome is unknown. */
+export type Submit = (params: unknown, untilMs: number, sender: Sender) => Promise<Submitted | undefined>
 
 export interface Sender extends Pick<Caller, 'client' | 'explain'> {
   /** Identifies the transactions that each server must receive in order. */
@@ -52,6 +53,8 @@ export interface Sender extends Pick<Caller, 'client' | 'explain'> {
   readonly reportHeadFrom?: number
   /** Default: `eth_sendRawTransaction`. */
   readonly method?: string | undefined
+  /** Set if `already known` always counts as an acceptance. */
+  readonly isIdempotent?: boolean | undefined
 }
 
 interface SubmitDeps {
@@ -69,11 +72,11 @@ export function createSubmit(deps: SubmitDeps): Submit {
   return (params, untilMs, sender) => {
     const limits = { untilMs, caller: { signal: new AbortController().signal, client: sender.client } }
     let mayBeSent = false
-    return deps.forward.toAllNodes<ForwardResponse>(async () => {
-      const outcome = await broadcast(params, untilMs, sender)
+    return deps.forward.toAllNodes<Submitted>(async () => {
+      const outcome = await broadcast(params, untilMs, mayBeSent ? { ...sender, isIdempotent: true } : sender)
       // The client may have passed the transaction on before it went down.
       if (!Array.isArray(outcome))
-        return { kind: 'answer', value: mayBeSent && !isFinal(outcome) ? undefined : outcome }
+        return { kind: 'answer', value: mayBeSent ? afterLoss(outcome, params) : outcome }
       mayBeSent ||= outcome.length > 0
       return { kind: outcome.length > 0 ? 'lost' : 'deferred' }
     }, limits)
@@ -87,10 +90,9 @@ function createBroadcast({ masters, clock }: SubmitDeps) {
     params: unknown,
     untilMs: number,
     sender: Sender,
-  ): Promise<ForwardResponse | Link[] | undefined> => {
+  ): Promise<Submitted | Link[] | undefined> => {
     const { client, explain, batch, reportHeadFrom, transaction, method = SEND } = sender
     const leading = masters.atHead()
-    const [first] = leading
     const links = [...leading, ...masters.alive().filter((link) => !leading.includes(link))]
     const body = encodeCall(method, params, { reportHeadFrom, transaction })
     for (const { member } of links) explain?.(`sent to the execution client of ${member.name}`)
@@ -109,7 +111,7 @@ function createBroadcast({ masters, clock }: SubmitDeps) {
       const finish = ({ kind, value: reply }: Reply<ForwardResponse>): void => {
         if (kind === 'deferred') reached.delete(link)
         unfinished.delete(link)
-        responses[i] = reply && knownIsAccepted(reply, params)
+        responses[i] = reply && sender.isIdempotent ? knownIsAccepted(reply, params) : reply
         open--
         if (i < leading.length) leadingOpen--
         for (const check of changed) check()
@@ -117,30 +119,39 @@ function createBroadcast({ masters, clock }: SubmitDeps) {
       unfinished.set(link, request.then(finish))
     }
 
-    /** Returns the best response of the execution clients at the head: an acceptance if there is one. */
-    const ofLeading = (): ForwardResponse | undefined => best(responses.slice(0, leading.length))
-    // Reads of `pending` go to the first master, so wait for it: a caller that has the hash must find the
-    // transaction counted there. A batch waits for a slow master only once.
-    if (first !== undefined && !order.isBehind(batch, first)) {
-      const isAcceptedByFirst = (): boolean => responses[0]?.kind === 'result'
-      await until(() => open === 0 || isAcceptedByFirst(), { changed, clock, timeMs: slowAfterMs(links) })
+    const responseOf = (link: Link): ForwardResponse | undefined => responses[links.indexOf(link)]
+    // Concurrent duplicates may each be the first at another client, so all gateways let the same one decide.
+    const byName = leading.toSorted((a, b) => (a.member.name < b.member.name ? -1 : 1))
+    /** Returns the response of the execution clients at the head: an acceptance, unless the caller sent a duplicate. */
+    const ofLeading = (): ForwardResponse | undefined => {
+      const deciding = byName.map(responseOf).find((reply) => reply && (isFinal(reply) || isKnown(reply)))
+      return deciding?.isDuplicate ? deciding : best(leading.map(responseOf))
     }
+    // Reads of `pending` go to the first master, so wait for it too: a caller that has the hash must find the
+    // transaction counted there. A batch waits for a slow master only once.
+    const awaited = [...leading.slice(0, 1), ...byName.slice(0, 1)].filter(
+      (link) => !order.isBehind(batch, link),
+    )
+    const haveAccepted = (): boolean => awaited.every((link) => responseOf(link)?.kind === 'result')
+    await until(() => open === 0 || haveAccepted(), { changed, clock, timeMs: slowAfterMs(links) })
     // A rejection waits for the other clients at the head: a caller that receives it must not find the
     // transaction in a block later.
     const isDecided = (): boolean => {
       const response = ofLeading()
       if (response === undefined) return open === 0 || best(responses)?.kind === 'result'
-      return response.kind === 'result' || leadingOpen === 0 || isNonceUsed(response)
+      return leadingOpen === 0 || isFinal(response) || isKnown(response)
     }
     await until(isDecided, { changed, clock, timeMs: Math.max(0, untilMs - clock.nowMs()) })
     if (open === 0 && best(responses) === undefined) return [...reached]
     for (const [link, request] of unfinished) order.precede(batch, link, request)
     const response = ofLeading() ?? best(responses)
+    if (response?.isDuplicate && (isKnown(response) || isNonceUsed(response))) return response
+    // A client that is behind may have passed the transaction on.
+    if (response && isKnown(response) && best(responses)?.kind === 'result') return best(responses)
     // A client at the head whose response was lost may have accepted it, and a caller that receives a
     // rejection may sign another transaction. If no client is at the head, that holds for all.
     const deciding = leading.length > 0 ? leading : [...reached]
-    const isOpen = deciding.some((link) => responses[links.indexOf(link)] === undefined)
-    return isOpen && !isFinal(response) ? undefined : response
+    return deciding.every(responseOf) ? response : afterLoss(response, params)
   }
 }
 
@@ -159,7 +170,7 @@ export function createPrivateSubmit(
   return async (
     params,
     untilMs,
-    { client, explain, batch, reportHeadFrom: from, transaction, method = SEND },
+    { client, explain, batch, reportHeadFrom: from, transaction, isIdempotent, method = SEND },
   ) => {
     if (relays.length === 0) return NO_RELAY
     if (transaction === undefined) return UNSIGNED
@@ -174,7 +185,7 @@ export function createPrivateSubmit(
     )
     const responses = requests.map(async (request) => {
       const response = await request
-      const reply = response && knownIsAccepted(response, params)
+      const reply = response && isIdempotent ? knownIsAccepted(response, params) : response
       if (reply?.kind !== 'result') return reply
       if (reply.json.toLowerCase() !== hash) return undefined
       accepted.resolve(reply)
@@ -183,7 +194,9 @@ export function createPrivateSubmit(
     const all = await Promise.race([accepted.promise.then((reply) => [reply]), Promise.all(responses)])
     for (const [i, relay] of relays.entries()) order.precede(batch, relay, requests[i] as Promise<unknown>)
     await recorded
-    const response = best(all) ?? RELAYS_UNREACHABLE
+    const found = best(all) ?? RELAYS_UNREACHABLE
+    // A relay whose response was lost may have passed the transaction on.
+    const response = all.every(Boolean) ? found : knownIsAccepted(found, params)
     const relay = relays[all.indexOf(response)]
     if (response.kind === 'result' || relay === undefined || from === undefined) return response
     // Many relays serve no blocks. The head of the cluster's own clients is then the best estimate of theirs.
@@ -196,14 +209,26 @@ export function createPrivateSubmit(
 function best(responses: readonly (ForwardResponse | undefined)[]): ForwardResponse | undefined {
   const rank = (reply: ForwardResponse): number => {
     if (reply.kind === 'result') return 0
-    return isNonceUsed(reply) ? 1 : CLIENT_SPECIFIC.includes(reply.errorKind) ? 3 : 2
+    if (isKnown(reply)) return 1
+    return isNonceUsed(reply) ? 2 : CLIENT_SPECIFIC.includes(reply.errorKind) ? 4 : 3
   }
   return responses.filter((reply) => reply !== undefined).sort((a, b) => rank(a) - rank(b))[0]
 }
 
+/** Returns what a response means if a client may have accepted the same request without responding. */
+function afterLoss(reply: ForwardResponse | undefined, params: unknown): Submitted | undefined {
+  const response = reply && knownIsAccepted(reply, params)
+  return response && isFinal(response) ? { ...response, mayBeSent: true } : undefined
+}
+
 /** Returns true for a response that holds whatever another client has done with the transaction. */
-function isFinal(response: ForwardResponse | undefined): boolean {
-  return response !== undefined && (response.kind === 'result' || isNonceUsed(response))
+function isFinal(response: ForwardResponse): boolean {
+  return response.kind === 'result' || isNonceUsed(response)
+}
+
+/** Returns true for the rejection of a transaction that is in the pool already. */
+export function isKnown({ errorKind }: ForwardResponse): boolean {
+  return errorKind === 'alreadyKnown'
 }
 
 /** Returns true for the only final rejection: a block includes this transaction, or another one with its nonce. */
@@ -234,6 +259,6 @@ async function until(
 }
 
 function knownIsAccepted(reply: ForwardResponse, params: unknown): ForwardResponse {
-  const hash = reply.errorKind === 'alreadyKnown' ? transactionHash(params) : undefined
+  const hash = isKnown(reply) ? transactionHash(params) : undefined
   return hash === undefined ? reply : { kind: 'result', json: JSON.stringify(hash) }
 }

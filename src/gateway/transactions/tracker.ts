@@ -28,6 +28,8 @@ export interface PendingEntry extends Accepted {
   readonly raw: string
   readonly sinceMs: number
   sentMs: number
+  /** When this process last looked for it in the pools. */
+  checkedMs?: number
   /** The error message, if the last broadcast was rejected. */
   rejection: string | undefined
 }
@@ -142,6 +144,10 @@ export class TransactionTracker {
     this.#trim()
     const one = this.#pending.get(hash) ?? this.#ended.get(hash)
     return one && isVisibleTo(one, client) ? one : undefined
+  }
+
+  pendingAt(senderNonce: SenderNonce): PendingEntry | undefined {
+    return this.#bySenderNonce.get(keyOf(senderNonce))
   }
 
   /**

@@ -56,7 +56,12 @@ async function rig(masters: StubHandler[], relay: StubHandler[] = []) {
 }
 
 test('the pending nonce is the highest of all pools, and counts tracked transactions up to the first gap', async () => {
-  await using stage = await rig([forgetful([], '0x1'), forgetful([], '0x3')])
+  // geth counts a transaction only a moment after it has accepted it.
+  const slow: StubHandler = (method, params) =>
+    method === 'eth_getTransactionByHash'
+      ? { result: { blockNumber: null } }
+      : forgetful([], '0x3')(method, params)
+  await using stage = await rig([forgetful([], '0x1'), slow])
   assert.equal(await stage.nonce(), '0x3')
   for (const nonce of [3, 4, 6]) await stage.call('eth_sendRawTransaction', [await signed(nonce)])
   assert.equal(await stage.nonce(), '0x5')

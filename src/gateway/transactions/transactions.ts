@@ -20,7 +20,7 @@ import { pendingNonce, requestClientHead, transactionStatus } from './pending-qu
 import { type Tracking, TransactionTracker } from './tracker.ts'
 import { createRebroadcast } from './rebroadcast.ts'
 import { isUnmined, recordAtMasters } from './receipt-polls.ts'
-import { createTransactionSender } from './send.ts'
+import { createTransactionSender, type SendOptions } from './send.ts'
 import { createPrivateSubmit, createSubmit } from './submit.ts'
 
 const SEARCHES_MAX = gatewayLimits.txPoolSearchesMax.value
@@ -29,7 +29,7 @@ export type Transactions = ReturnType<typeof startTransactions>
 
 export function startTransactions(
   deps: {
-    readonly preconfirmations?: boolean | undefined
+    readonly options: SendOptions
     readonly masters: MasterSelector
     readonly relays: readonly Endpoint[]
     readonly forward: Forwarder

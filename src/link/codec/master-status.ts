@@ -205,19 +205,27 @@ export interface MasterResponse {
   readonly json: string
   readonly errorKind?: ErrorKind | undefined
   readonly history?: HistoryMark | undefined
+  /** Set on the rejection of a transaction that an earlier request has delivered to the execution client. */
+  readonly isDuplicate?: true | undefined
 }
 
 const RESPONSE_PREFIX =
-  /^\{"jsonrpc":"2\.0","id":1,(?:"history":"(\w+)",)?(?:"errorKind":"(\w+)",)?"(result|error)":/
+  /^\{"jsonrpc":"2\.0","id":1,(?:"history":"(\w+)",)?(?:"errorKind":"(\w+)",)?("isDuplicate":true,)?"(result|error)":/
 
 /** Writes a master's JSON-RPC response. Its members have a fixed order, so that a gateway need not parse it. */
-export function writeMasterResponse({ kind, json, history, errorKind }: MasterResponse): string {
-  return `${JSON.stringify({ jsonrpc: '2.0', id: 1, history, errorKind }).slice(0, -1)},"${kind}":${json}}`
+export function writeMasterResponse({ kind, json, history, errorKind, isDuplicate }: MasterResponse): string {
+  return `${JSON.stringify({ jsonrpc: '2.0', id: 1, history, errorKind, isDuplicate }).slice(0, -1)},"${kind}":${json}}`
 }
 
 /** Reads what `writeMasterResponse` has written. Returns undefined for any other text. */
 export function readMasterResponse(text: string): MasterResponse | undefined {
-  const [prefix, history, errorKind, kind] = RESPONSE_PREFIX.exec(text) ?? []
+  const [prefix, history, errorKind, duplicate, kind] = RESPONSE_PREFIX.exec(text) ?? []
   if (prefix === undefined) return undefined
-  return { kind, json: text.slice(prefix.length, -1), history, errorKind } as MasterResponse
+  return {
+    kind,
+    json: text.slice(prefix.length, -1),
+    history,
+    errorKind,
+    ...(duplicate && { isDuplicate: true }),
+  } as MasterResponse
 }

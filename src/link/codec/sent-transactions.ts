@@ -16,6 +16,8 @@ export interface SentTransaction {
   readonly hash: string
   /** Undefined for a transaction type that this release cannot decode. */
   readonly senderNonce: SenderNonce | undefined
+  /** Set if no caller has sent it this time. A client that has had it since it connected does not get it again. */
+  readonly isRebroadcast?: true
 }
 
 /** Records a transaction that a relay gets instead of the execution client. It has no parameters, and returns true. */

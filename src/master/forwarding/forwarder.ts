@@ -42,7 +42,7 @@ import { diagnoseError } from './diagnose-error.ts'
 import { createHeadReader } from './head-reader.ts'
 import { type HistoryCache, type Read, toLinkResponse } from './history-cache.ts'
 import { ForwardPermits } from './forward-permits.ts'
-import { type ChainView, SentTransactions } from './sent-transactions.ts'
+import { type ChainView, type Delivery, SentTransactions } from './sent-transactions.ts'
 import {
   type AbsenceQuery,
   PROVE_ABSENCE,
@@ -86,8 +86,8 @@ interface Call extends Omit<Body, keyof GatedCall>, GatedCall {
   readonly throttle: Throttle
   /** False while only the calls that prepare it have been made. */
   isSent: boolean
-  /** Called if the client has the transaction that the call sends. */
-  readonly onAccepted: (() => void) | undefined
+  /** Set if the call sends a transaction. */
+  readonly delivery?: Delivery
 }
 
 export function createForwarder(
@@ -123,6 +123,7 @@ export function createForwarder(
   const readHead = createHeadReader(client)
   const sent = new SentTransactions({
     chain: () => deps.chain?.(),
+    connectionId: deps.connectionId,
     async request(method, params, caller) {
       const release = await permits.acquire({ method }, caller, new AbortController().signal)
       try {
@@ -176,7 +177,7 @@ export function createForwarder(
     const { error } = outcome
     if (error !== undefined && ['overloaded', 'unavailable'].includes(classifyError(error)))
       return retryLater('refused', error.message)
-    if (error === undefined || classifyError(error) === 'alreadyKnown') call.onAccepted?.()
+    if (error === undefined || classifyError(error) === 'alreadyKnown') call.delivery?.onAccepted()
     const request = onceEach(client)
     // The lookup would otherwise follow in `mayRevealBlock`.
     const find = typeof from === 'number' ? (named: NamedHash) => lookUp(named, request) : undefined
@@ -187,7 +188,8 @@ export function createForwarder(
       errorKind: error && classifyError(error),
     } as const
     const settled = read && history?.settle(read, outcome, own)
-    const response = toLinkResponse({ ...own, history: settled?.mark })
+    const isDuplicate = (error && call.delivery?.isDuplicate) || undefined
+    const response = toLinkResponse({ ...own, history: settled?.mark, isDuplicate })
     if (settled?.isFinal) return response
     // The hash has turned out not to be in a finalized block, so the call needs both checks after all.
     if (isUnchecked && !wasLocated && at !== undefined) return respond(call, signal, undefined)
@@ -216,6 +218,17 @@ export function createForwarder(
     } finally {
       release()
     }
+  }
+
+  /** Like `send`, but a client that has had a transaction gets it again only from a caller. */
+  const sendOrDeliver = (call: Call, caller: Caller): Promise<RpcResponse> => {
+    const { transaction } = call
+    if (transaction === undefined) return send(call, caller)
+    return sent.deliver(transaction, caller.client, async (delivery) =>
+      transaction.isRebroadcast && delivery.isDuplicate
+        ? toLinkResponse({ kind: 'result', json: JSON.stringify(transaction.hash) })
+        : send({ ...call, delivery }, caller),
+    )
   }
 
   return async (body, work) => {
@@ -247,11 +260,11 @@ export function createForwarder(
     work.holdPermit(release)
     try {
       const gated = gate.classify(method, list, { isTrusted: given.isTrusted === true })
-      const call = { ...given, ...gated, onAccepted: checkSent, throttle, isSent: false }
+      const call = { ...given, ...gated, throttle, isSent: false }
       const read = typeof finalized === 'number' ? history?.open({ ...call, finalized }) : undefined
       const response = await (history && read
         ? history.serve(read, work, (caller) => send(call, caller, read))
-        : send(call, work))
+        : sendOrDeliver(call, work))
       const [item] = response.items
       if (item?.kind === 'responded') await beforeSending(item.json.length, work.signal)
       return response

@@ -9,6 +9,9 @@
  *
  * That the client accepts a transaction proves nothing: it may have passed it on to a sequencer unchecked, and some
  * clients report a mined one as already known.
+ *
+ * The record also says whether the client has had a transaction, which tells a caller's duplicate from one that came
+ * by gossip, and keeps a rebroadcast from reviving what the client has dropped.
  */
 import { LRUCache } from 'lru-cache'
 import type { BlockRef } from '#chain/block/block-ref.ts'
@@ -38,6 +41,8 @@ export interface ChainView {
 
 interface Deps {
   readonly chain: () => ChainView | undefined
+  /** Changes with each reconnect, and so with each restart of the client. */
+  readonly connectionId?: (() => number | undefined) | undefined
   /** Resolves to undefined if the client is unavailable. */
   readonly request: (method: string, params: unknown[], caller: CallerKey) => Promise<RpcOutcome | undefined>
 }
@@ -48,6 +53,18 @@ interface Entry extends SentTransaction {
   absentUpTo: number
   /** The check that began when the transaction was sent, while it is in flight. */
   checking?: Promise<unknown> | undefined
+  /** The connection over which the client last accepted it. */
+  deliveredOn?: number
+  /** Resolves when all deliveries that have begun are over. */
+  delivering?: Promise<unknown>
+}
+
+/** One attempt to send a transaction to the client. */
+export interface Delivery {
+  /** True if the client has had the transaction since it connected. */
+  readonly isDuplicate: boolean
+  /** Call this if the client has the transaction now. */
+  readonly onAccepted: () => void
 }
 
 /** A block, and the number of an ancestor that is never undone. */
@@ -94,6 +111,27 @@ export class SentTransactions {
         : this.#checkPool(entry, anchor)
       entry.checking = check.finally(() => (entry.checking = undefined))
     }
+  }
+
+  /** Records a transaction and runs `send`. Deliveries of one transaction take turns, so that exactly one is the first. */
+  deliver<T>(
+    transaction: SentTransaction,
+    caller: CallerKey,
+    send: (delivery: Delivery) => Promise<T>,
+  ): Promise<T> {
+    const check = this.record(transaction, caller)
+    const entry = this.#entries.get(transaction.hash) as Entry
+    const run = (): Promise<T> => {
+      const connection = this.#deps.connectionId?.() ?? 0
+      const onAccepted = (): void => {
+        entry.deliveredOn = connection
+        check()
+      }
+      return send({ isDuplicate: entry.deliveredOn === connection, onAccepted })
+    }
+    const outcome = entry.delivering?.then(run) ?? run()
+    entry.delivering = Promise.allSettled([outcome]).then(() => undefined)
+    return outcome
   }
 
   /** Returns true if a recorded transaction is proven to be in no block below `chainFrom`. */

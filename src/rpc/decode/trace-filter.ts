@@ -3,7 +3,29 @@ import { callObject } from './call-object.ts'
 import { failed } from '#rpc/errors.ts'
 import { cannotUnmarshal, goKind } from './geth-hex.ts'
 import { objectOf, listOf, unmarshal } from './go-struct.ts'
-import { address, LATEST, type NumberSelector, numberSelector, strings } from './params.ts'
+import {
+  address,
+  type BlockSelector,
+  blockSelector,
+  LATEST,
+  type NumberSelector,
+  numberSelector,
+  strings,
+} from './params.ts'
+
+/** Converts a block that is a JSON number into a quantity. Erigon's trace_* accepts both, and Ape sends a number. */
+export function toBlockQuantity(value: unknown): unknown {
+  return Number.isSafeInteger(value) && Number(value) >= 0 ? `0x${Number(value).toString(16)}` : value
+}
+
+/**
+ * Decodes parameter `index` as a block, which may be a JSON number.
+ *
+ * @throws RpcFailure
+ */
+export function traceBlockSelector(value: unknown, index: number): BlockSelector {
+  return blockSelector(toBlockQuantity(value), index)
+}
 
 export interface TraceFilter {
   readonly from: NumberSelector
@@ -35,8 +57,8 @@ export function traceFilter(value: unknown, index: number): TraceFilter {
     if (mode !== 'union' && mode !== 'intersection')
       throw failed('invalidParams', `invalid argument ${index}: mode must be union or intersection`)
     return {
-      from: numberSelector(json['fromBlock'] ?? '0x0', index),
-      to: numberSelector(json['toBlock'] ?? LATEST.tag, index),
+      from: numberSelector(toBlockQuantity(json['fromBlock']) ?? '0x0', index),
+      to: numberSelector(toBlockQuantity(json['toBlock']) ?? LATEST.tag, index),
       fromAddresses: addresses('fromAddress'),
       toAddresses: addresses('toAddress'),
       mode,

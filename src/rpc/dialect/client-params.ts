@@ -11,6 +11,7 @@ import { type Method, METHODS } from '#rpc/method-table.ts'
 import { signatureOf } from '#rpc/signature.ts'
 import { canonicalParams } from './lenient-params.ts'
 import { createParamRewrites, type Rewrite, unchanged, type ValueRewrites } from './param-shapes.ts'
+import { toBlockQuantity } from '#rpc/decode/trace-filter.ts'
 
 /** Returns the parameters of a call in a form that all clients read alike. */
 export function toClientParams(method: string, params: unknown): unknown {
@@ -66,6 +67,11 @@ const VALUES: ValueRewrites = {
   struct,
 }
 const rewriteOfRead = createParamRewrites({ ...VALUES, struct: structWithOneInput })
+const rewriteOfTrace = createParamRewrites({
+  ...VALUES,
+  blockNumber: (value) => hex(toBlockQuantity(value)),
+  struct: structWithOneInput,
+})
 /** For a method that builds a transaction, and for `eth_callMany`, a replica too rejects differing `input` and `data`. */
 const rewriteOfTransaction = createParamRewrites(VALUES)
 
@@ -82,7 +88,11 @@ const TRACE_FILTER = ['fromBlock', 'toBlock', 'fromAddress', 'toAddress', 'mode'
 
 const REWRITES: ReadonlyMap<string, readonly Rewrite[]> = new Map(
   Object.entries<Method>(METHODS).map(([name, method]) => {
-    const rewriteOf = /Transaction$|^eth_callMany$/.test(name) ? rewriteOfTransaction : rewriteOfRead
+    const rewriteOf = name.startsWith('trace_')
+      ? rewriteOfTrace
+      : /Transaction$|^eth_callMany$/.test(name)
+        ? rewriteOfTransaction
+        : rewriteOfRead
     const rewrites = signatureOf(method).params.map((param): Rewrite => {
       const rewrite = rewriteOf(param)
       // A replica matches the names of a bundle and of a trace filter exactly.

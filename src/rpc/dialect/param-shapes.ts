@@ -33,6 +33,7 @@ export function createParamRewrites(values: ValueRewrites): (param: Signature['p
   const { quantity, bytes, address, hash, slot, paddedSlot, blockNumber, struct } = values
   const eip1898 = struct({ blockNumber, blockHash: hash, requireCanonical: unchanged })
   const block: Rewrite = (value) => {
+    if (typeof value === 'number') return blockNumber(value)
     if (typeof value !== 'string') return eip1898(value)
     return value.length === 66 ? hash(value) : blockNumber(value)
   }

@@ -65,6 +65,8 @@ export function gatewayProgram({
         requestsInFlightMax: IN_FLIGHT_MAX,
         requestsQueuedMax: QUEUED_MAX,
         cacheBytes: CACHE_BYTES,
+        // Users send only transactions that a block already has.
+        idempotentSends: true,
         callerRequestsMax: CALLER_REQUESTS_MAX,
         ...(isProduction && PRODUCTION_LIMITS),
       },

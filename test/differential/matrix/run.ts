@@ -106,9 +106,8 @@ async function runCell(
     for (let i = 0; i < cell.sequences; i++) {
       const prng = createPrng(`${cell.seed}/sequence ${i}`)
       const options = { hasBlobs: cell.sequences >= BLOBS_FROM_SEQUENCES, mines: !setup.losesReplicas }
-      const { requested, resent, difference } = await compareSequence(bed, cluster, prng, options)
+      const { requested, difference } = await compareSequence(bed, cluster, prng, options)
       report.requested += requested
-      allow('resend', resent)
       if (difference === undefined) continue
       report.different++
       log(`sequence ${i} of the seed: ${difference}\n`)

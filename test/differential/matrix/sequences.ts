@@ -19,8 +19,6 @@ import { type Bed, untilServed } from './bed.ts'
 
 export interface SequenceReport {
   readonly requested: number
-  /** How many transactions were sent again, and got their hash instead of geth's error. */
-  readonly resent: number
   /** The first difference, followed by the calls that led to it. */
   readonly difference?: string
 }
@@ -95,7 +93,6 @@ class Sequence {
   #minedNonce = 0
   #nextNonce = 0
   #requested = 0
-  #resent = 0
 
   constructor(bed: Bed, cluster: Cluster, prng: Prng, wallet: Wallet, sendsBlobs: boolean) {
     this.#bed = bed
@@ -106,7 +103,7 @@ class Sequence {
   }
 
   report(difference?: string): SequenceReport {
-    const counts = { requested: this.#requested, resent: this.#resent }
+    const counts = { requested: this.#requested }
     if (difference === undefined) return counts
     return { ...counts, difference: [difference, ...this.#transcript].join('\n  ') }
   }
@@ -300,19 +297,10 @@ class Sequence {
       if (call.sends !== undefined && geth?.error === undefined) this.#pool.set(call.sends.nonce, call.sends)
       if (call.creates !== undefined && typeof ours?.result === 'string')
         this.#filters.push(Object.assign(call.creates, { twin: geth?.result, gateway: ours.result }))
-      else if (await this.#isResent(call, geth, ours)) this.#resent++
       else if (differenceOf(geth, ours) !== undefined && !(await this.#agreesLater(call, geth, ours)))
         throw differs(call, geth, ours)
     }
     return own
-  }
-
-  /** A gateway returns the hash of a transaction that the node already has, in its pool or in a block. */
-  async #isResent({ sends }: Call, geth?: RpcReply, ours?: RpcReply): Promise<boolean> {
-    if (sends === undefined || ours?.result !== hashOf(sends)) return false
-    const message = geth?.error?.message ?? ''
-    if (!message.startsWith('nonce too low')) return message === 'already known'
-    return (await this.#bed.twin.rpc('eth_getTransactionReceipt', ours.result)) !== null
   }
 
   /** Repeats a read of something that geth updates in the background. The changes of a filter add up. */

@@ -3,7 +3,7 @@
  * lag, and a drain on SIGTERM. All cases but the last share one cluster.
  */
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
+import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -57,6 +57,27 @@ test('a gateway beside geth can be compared, checked and drained', OPTIONS, asyn
     const { code, output } = await DroverProcess.run('compare', ...both)
     assert.match(output, /--gateway is the execution client "Geth/)
     assert.equal(code, 2)
+  })
+  await t.test(
+    'the version names geth, and a block can be traced by a JSON number, as Ape expects',
+    async () => {
+      assert.match(String(await result(url, 'web3_clientVersion')), /^drover\/v\S+ \(Geth\/v[\d.]+\)$/)
+      const head = await result(url, 'eth_blockNumber')
+      const trace = (block: unknown) => result(url, 'trace_replayBlockTransactions', [block, ['trace']])
+      assert.deepEqual(await trace(Number(head)), await trace(head))
+    },
+  )
+  await t.test("the guide covers each flag of geth's RPC server", () => {
+    const guide = readFileSync('docs/production/move-traffic.md', 'utf8')
+    const help = spawnSync(GETH, ['--help'], { encoding: 'utf8' }).stdout
+    const flags = help.match(/(?<=^ {4})--(rpc|http|ws|graphql)\b[\w.-]*/gm) ?? assert.fail(help)
+    const prefixes = guide.match(/--[\w.]+(?=\*`)/g) ?? []
+    const isCovered = (flag: string) =>
+      guide.includes(`\`${flag}\``) || prefixes.some((one) => flag.startsWith(one))
+    assert.deepEqual(
+      flags.filter((flag) => !isCovered(flag)),
+      [],
+    )
   })
   await t.test('a paused feed shows in eth_syncing, the status and /ready?max-lag', () =>
     pauseFeed(rig, cluster),

@@ -42,7 +42,7 @@ test('a gateway keeps the order of geth, and reveals no block early', {
     ends.defer(() => transport.close())
     await t.test(`a batch over ${name} takes effect in order`, () => checkOrder(rig, batchOver(transport)))
   }
-  await t.test('a resent transaction gets its hash, and a rival waits for its block', () =>
+  await t.test('a resent transaction gets the error of geth, which waits for its block', () =>
     checkResend(rig, batchOver(transports.HTTP)),
   )
   await t.test(
@@ -122,9 +122,9 @@ async function checkOrder(rig: AttachedGeth, batch: Batch): Promise<void> {
 async function checkResend(rig: AttachedGeth, batch: Batch): Promise<void> {
   const wallet = rig.wallets.pop() as Wallet
   const raw = await wallet.sign({ to: wallet.address })
-  const rival = await wallet.sign({ to: wallet.address, nonce: 0, value: 1n })
   const receipt: Call = ['eth_getTransactionReceipt', keccak256(raw)]
-  await batch([SEND, raw])
+  const equal = await Promise.all([raw, raw, raw].map((same) => batch([SEND, same])))
+  assert.deepEqual(equal.flat().sort(), [keccak256(raw), 'already known', 'already known'])
   let rejection: Promise<unknown[]>
   rig.cluster.feed.signal('SIGSTOP')
   try {
@@ -135,8 +135,7 @@ async function checkResend(rig: AttachedGeth, batch: Batch): Promise<void> {
         (error) => /nonce too low/.test(String(error)) || undefined,
       ),
     )
-    assert.deepEqual(await batch([SEND, raw], receipt), [keccak256(raw), null])
-    rejection = batch([SEND, rival], receipt)
+    rejection = batch([SEND, raw], receipt)
     assert.equal(await Promise.race([rejection, sleep(300, 'held')]), 'held')
   } finally {
     rig.cluster.feed.signal('SIGCONT')
@@ -181,7 +180,7 @@ async function checkFeedDown(rig: AttachedGeth, batch: Batch): Promise<void> {
   assert.match(String(message), /^nonce too low/)
   assert.deepEqual(
     [hash, resent, before, (receipt as { blockNumber: string } | null)?.blockNumber],
-    [keccak256(inBatch), keccak256(raw), after, after],
+    [keccak256(inBatch), message, after, after],
   )
 }
 

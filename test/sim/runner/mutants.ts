@@ -495,7 +495,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'a transaction that the execution client already knows is rejected',
     file: 'src/gateway/transactions/submit.ts',
-    find: "reply.errorKind === 'alreadyKnown'",
+    find: "errorKind === 'alreadyKnown'",
     replace: 'false',
     caughtBy: ['P4'],
     scenario: 'calm',

@@ -14,17 +14,10 @@ import { isActive } from '#chain/fork/rules.ts'
 import { toHex } from '#lib/bytes.ts'
 import { type CallObject, callObject } from '#rpc/decode/call-object.ts'
 import { blockOverrides, stateOverrides } from '#rpc/decode/overrides.ts'
-import {
-  type BlockSelector,
-  blockSelector,
-  hash32,
-  LATEST,
-  optional,
-  readParams,
-  required,
-} from '#rpc/decode/params.ts'
+import { type BlockSelector, hash32, LATEST, optional, readParams, required } from '#rpc/decode/params.ts'
 import {
   callsWithTypes,
+  traceBlockSelector,
   type TraceFilter,
   traceFilter,
   traceIndexes,
@@ -56,7 +49,7 @@ import { traceRangeTooLarge } from '#rpc/size-errors.ts'
 
 /** A turn of trace_filter also ends every so many blocks, because the time to fetch state is limited for each turn. */
 const BLOCKS_PER_TURN = 16
-const AT = optional<BlockSelector>(blockSelector, LATEST)
+const AT = optional<BlockSelector>(traceBlockSelector, LATEST)
 const TYPES = required(traceTypes)
 const OVERRIDES = [
   optional<StateOverrides>(stateOverrides, new Map()),
@@ -80,7 +73,7 @@ export function parityMethods() {
   const runner = createCallRunner()
   return {
     trace_block: (params, context) => {
-      const [where] = readParams(params, required(blockSelector))
+      const [where] = readParams(params, required(traceBlockSelector))
       return withSourceAt(context, where, (source) => tracesOf(source, requireBlock(source, where)))
     },
     trace_transaction: (params, context) =>
@@ -105,7 +98,7 @@ export function parityMethods() {
       })
     },
     trace_replayBlockTransactions: (params, context) => {
-      const [where, types] = readParams(params, required(blockSelector), TYPES)
+      const [where, types] = readParams(params, required(traceBlockSelector), TYPES)
       return withSourceAt(context, where, (source) => {
         const number = source.findBlock(where)
         if (number === undefined) return null

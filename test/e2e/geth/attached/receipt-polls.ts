@@ -80,7 +80,7 @@ async function sendAndPoll(rig: AttachedRig, urls: readonly [string, string], pr
   assert.ok(count('eth_getTransactionCount') < hashes.length, summary)
 
   const old = rawOf(10).at(-1) as Hex
-  assert.equal(await result(sender, SEND, [old]), keccak256(old))
+  await assert.rejects(result(sender, SEND, [old]), /nonce too low/)
   const receipt = await result(rig.twin, RECEIPT, [keccak256(old)])
   assert.notEqual(receipt, null)
   assert.deepEqual(await result(poller, RECEIPT, [keccak256(old)]), receipt)
