@@ -214,7 +214,14 @@ const NAMES_NO_BLOCK =
   eth_blobBaseFee eth_fillTransaction debug_traceBlock debug_traceBadBlock drover_transactionStatus`.split(
     /\s+/,
   )
-const NEVER_CACHED = ['eth_createAccessList', 'eth_feeHistory', 'eth_callBundle', 'debug_stateSize']
+const NEVER_CACHED = [
+  'eth_createAccessList',
+  'eth_feeHistory',
+  'eth_callBundle',
+  'debug_stateSize',
+  'eth_getBlobSidecars',
+  'eth_getBlobSidecarByTxHash',
+]
 
 test('each method that names a finalized block costs two clients one call, and then none', async () => {
   await using stage = await rig(2)

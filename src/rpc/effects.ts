@@ -18,6 +18,7 @@ export const SUBSCRIPTIONS: ReadonlyMap<string, Effect> = new Map(
     'eth_subscribe:syncing': { also: ['eth_syncing'] },
     'debug_subscribe:traceChain': { also: ['trace_filter'] },
     'eth_subscribe:pendingLogs': { also: ['eth_getLogs'] },
+    'eth_subscribe:newFinalizedHeaders': { also: ['eth_newBlockFilter'] },
   }),
 )
 

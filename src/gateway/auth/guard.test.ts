@@ -321,7 +321,11 @@ test('for each pair with the same effect, denying one denies the other, in each 
         for (const body of name.includes(':') ? [] : [callOf(name), [callOf(name)]])
           responses.push(fromUtf8(bodyToBytes(await edge.send(body))))
         for (const text of responses)
-          assert.match(text, /-32601.*(is not allowed|is denied|pendingLogs)/, `${list} ${denied}: ${name}`)
+          assert.match(
+            text,
+            /-32601.*(is not allowed|is denied|pendingLogs|newFinalizedHeaders)/,
+            `${list} ${denied}: ${name}`,
+          )
         pairs++
       }
       assert.deepEqual([edge.replicas[0]?.received, edge.masters[0]?.received], [[], []])

@@ -84,6 +84,18 @@ async function rig(...nodes: readonly ReturnType<typeof createNode>[]) {
   return { ...harness, connect }
 }
 
+test("BNB Smart Chain's subscriptions are relayed by default", async () => {
+  const node = createNode('accepts')
+  await using cluster = await rig(node)
+  for (const name of ['newFinalizedHeaders', 'newVotes']) {
+    const caller = cluster.connect()
+    await caller.call('eth_subscribe', name)
+    node.publish(name, name)
+    await cluster.clock.advance(10)
+    assert.deepEqual(caller.results(), ['hello', name])
+  }
+})
+
 test('callers with equal parameters share a subscription, which ends with the last of them', async () => {
   const node = createNode('accepts')
   await using cluster = await rig(node)

@@ -32,6 +32,7 @@ const FORBIDDEN: readonly (readonly [reason: string, names: RegExp])[] = [
     'controls the node',
     /Compact$|^debug_(sync|verbosity|vmodule|backtraceAt|replayBlock)$|^reth_(jit|newPayload|forkchoice)|_get(VoteOnHash|Work)$/i,
   ],
+  ['decides which block the node produces', /^mev_sendBid/i],
   ['keeps state in one connection to the node', /subscribe|_new\w*Filter$/i],
 ]
 

@@ -27,7 +27,7 @@ function pin(method: string, params: unknown, only?: BlockParam) {
   }
 }
 
-test('every method of geth and reth is listed, needs its exact name, or is refused', () => {
+test('every method of geth, reth and BSC is listed, needs its exact name, or is refused', () => {
   const text = readFileSync(new URL('./testdata/client-methods.txt', import.meta.url), 'utf8')
   const sections = [...text.matchAll(/^\[([\w-]+)\]\n([^[]+)/gm)]
   assert.equal(sections.length, 3)

@@ -65,8 +65,8 @@ export interface PassThroughMethod extends Classified {
   readonly clients: string
   /** The parameters that select a block. */
   readonly blocks: readonly BlockParam[]
-  /** Set if it reads receipts, logs or the transaction pool rather than state. */
-  readonly data?: 'receipts' | 'pool'
+  /** Set if it reads blocks, receipts, logs or the transaction pool rather than state. */
+  readonly data?: 'blocks' | 'receipts' | 'pool'
   /** These five are traits of method-table.ts. */
   readonly readsHead?: true
   readonly readsPool?: true
@@ -124,6 +124,7 @@ const like = (other: string, method: PassThroughMethod): PassThroughMethod => ({
 })
 const pool = (clients: string): PassThroughMethod => ({ ...atHead(clients), data: 'pool' })
 const accessList = (clients: string): PassThroughMethod => ({ ...read(clients, block(0)), everyBlock: true })
+const blockData = (method: PassThroughMethod): PassThroughMethod => ({ ...method, data: 'blocks' })
 const receipts = (method: PassThroughMethod): PassThroughMethod => ({ ...method, data: 'receipts' })
 const logs = (method: PassThroughMethod): PassThroughMethod => like('eth_getLogs', receipts(method))
 const impermanent = (method: PassThroughMethod): PassThroughMethod => ({ ...method, impermanent: true })
@@ -134,10 +135,10 @@ const database = (clients: string): PassThroughMethod => ({
 })
 
 const TABLE: Readonly<Record<string, PassThroughMethod>> = {
-  eth_coinbase: read('reth, Erigon, bor'),
-  eth_etherbase: { ...read('bor'), ...sameAs('eth_coinbase') },
+  eth_coinbase: read('reth, Erigon, bor, BSC'),
+  eth_etherbase: { ...read('bor, BSC'), ...sameAs('eth_coinbase') },
   eth_hashrate: read('reth, Erigon, bor'),
-  eth_mining: read('reth, Erigon, bor'),
+  eth_mining: read('reth, Erigon, bor, BSC'),
   eth_protocolVersion: read('reth, Erigon, Nethermind, Besu'),
   // reth takes one object, and Erigon a list of transaction hashes and a block.
   eth_callBundle: like(
@@ -168,37 +169,37 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
 
   debug_accountAt: like('eth_getAccountInfo', replay('reth, Erigon, Besu', block(0))),
   debug_accountInfoAt: like('eth_getAccountInfo', replay('reth', block(0))),
-  debug_accountRange: impermanent(range('geth, Erigon, Besu, bor', block(0))),
+  debug_accountRange: impermanent(range('geth, Erigon, Besu, bor, BSC', block(0))),
   debug_chainConfig: read('reth'),
-  debug_chaindbProperty: database('geth, bor'),
+  debug_chaindbProperty: database('geth, bor, BSC'),
   debug_codeByHash: like('eth_getCode', read('reth', latest(1))),
   debug_config: read('Nethermind'),
-  debug_dbAncient: database('geth, bor'),
-  debug_dbAncients: database('geth, bor'),
-  debug_dbGet: database('geth, reth, bor'),
-  debug_dumpBlock: impermanent(range('geth, bor', block(0))),
-  debug_executionWitness: witness('geth, reth, Erigon, Nethermind, bor', block(0)),
+  debug_dbAncient: database('geth, bor, BSC'),
+  debug_dbAncients: database('geth, bor, BSC'),
+  debug_dbGet: database('geth, reth, bor, BSC'),
+  debug_dumpBlock: impermanent(range('geth, bor, BSC', block(0))),
+  debug_executionWitness: witness('geth, reth, Erigon, Nethermind, bor, BSC', block(0)),
   debug_executionWitnessByBlockHash: { ...witness('reth', block(0)), ...sameAs('debug_executionWitness') },
   debug_executionWitnessByHash: { ...witness('bor', block(0)), ...sameAs('debug_executionWitness') },
   debug_getAccessibleState: impermanent(
-    range('geth, bor', { ...block(0), ignoresTags: true }, { ...block(1), ignoresTags: true }),
+    range('geth, bor, BSC', { ...block(0), ignoresTags: true }, { ...block(1), ignoresTags: true }),
   ),
   // geth and Nethermind take the name of a file to write.
-  debug_getBadBlocks: { ...dump('geth, reth, Erigon, Nethermind, Besu, bor'), paramsMax: 0 },
+  debug_getBadBlocks: { ...dump('geth, reth, Erigon, Nethermind, Besu, bor, BSC'), paramsMax: 0 },
   debug_getChainLevel: { ...database('Nethermind'), blocks: [block(0)] },
   debug_getModifiedAccountsByHash: {
-    ...range('geth, Erigon, bor', hash(0), hash(1)),
+    ...range('geth, Erigon, bor, BSC', hash(0), hash(1)),
     ...sameAs('debug_getModifiedAccountsByNumber'),
   },
-  debug_getModifiedAccountsByNumber: range('geth, Erigon, bor', block(0), block(1)),
+  debug_getModifiedAccountsByNumber: range('geth, Erigon, bor, BSC', block(0), block(1)),
   debug_getRawBlockAccessList: {
     ...read('reth, Erigon, Nethermind, Besu', block(0)),
     raw: true,
     ...sameAs('eth_getBlockAccessList'),
   },
   debug_getRawTransactions: like('eth_getBlockByNumber', read('reth', block(0))),
-  debug_preimage: database('geth, bor'),
-  debug_printBlock: like('eth_getBlockByNumber', read('geth, bor', block(0))),
+  debug_preimage: database('geth, bor, BSC'),
+  debug_printBlock: like('eth_getBlockByNumber', read('geth, bor, BSC', block(0))),
   debug_replayBadBlock: dump('geth'),
   debug_simulateV1: {
     ...unbounded('Nethermind', latest(1)),
@@ -206,10 +207,10 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
     ...alsoDoes('eth_simulateV1', 'debug_traceCall'),
   },
   debug_stateRootWithUpdates: witness('reth', latest(1)),
-  debug_stateSize: impermanent(read('bor', latest(0))),
+  debug_stateSize: impermanent(read('bor, BSC', latest(0))),
   debug_storageRangeAt: like(
     'drover_getStorageRange',
-    impermanent(range('geth, Erigon, Nethermind, Besu, bor', block(0))),
+    impermanent(range('geth, Erigon, Nethermind, Besu, bor, BSC', block(0))),
   ),
   debug_traceCallMany: like('debug_traceCall', {
     ...unbounded('reth, Erigon, Nethermind', STATE_CONTEXT),
@@ -316,6 +317,41 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   bor_getWitnessByBlockNumberOrHash: { ...witness('bor', block(0)), ...sameAs('debug_executionWitness') },
   bor_getWitnessByHash: { ...witness('bor', block(0)), ...sameAs('debug_executionWitness') },
   bor_getWitnessByNumber: { ...witness('bor', block(0)), ...sameAs('debug_executionWitness') },
+
+  // The client deletes sidecars long before their blocks.
+  eth_getBlobSidecarByTxHash: {
+    ...impermanent(blockData(read('BSC', TRANSACTION))),
+    ...sameAs('eth_getBlobSidecars'),
+  },
+  eth_getBlobSidecars: impermanent(blockData(read('BSC', block(0)))),
+  eth_getBlockMevInfo: blockData(read('BSC', block(0))),
+  eth_getDiffAccounts: replay('BSC', block(0)),
+  // It reads each of the caller's accounts after each transaction.
+  eth_getDiffAccountsWithScope: like('eth_getDiffAccounts', unbounded('BSC', block(0))),
+  // The first parameter of these two is a number of validators, and the result may be the head itself.
+  eth_getFinalizedBlock: like('eth_getBlockByNumber', blockData(atHead('BSC'))),
+  eth_getFinalizedHeader: like('eth_getHeaderByNumber', blockData(atHead('BSC'))),
+  eth_getTransactionDataAndReceipt: {
+    ...receipts(read('BSC', TRANSACTION)),
+    ...alsoDoes('eth_getTransactionByHash', 'eth_getTransactionReceipt'),
+  },
+  eth_getTransactionReceiptsByBlockNumber: like('eth_getBlockReceipts', receipts(read('BSC', block(0)))),
+  eth_getTransactionsByBlockNumber: like('eth_getBlockByNumber', {
+    ...blockData(read('BSC', block(0))),
+    everyBlock: true,
+  }),
+  eth_health: read('BSC'),
+  mev_getBidBlockPermission: atHead('BSC'),
+  mev_hasBuilder: read('BSC'),
+  mev_params: read('BSC'),
+  mev_running: read('BSC'),
+  parlia_getFinalizedNumber: blockData(read('BSC', latest(0))),
+  parlia_getJustifiedNumber: blockData(read('BSC', latest(0))),
+  parlia_getSnapshot: like('parlia_getValidators', blockData(read('BSC', latest(0)))),
+  parlia_getSnapshotAtHash: { ...blockData(read('BSC', hash(0))), ...sameAs('parlia_getSnapshot') },
+  parlia_getTurnLength: blockData(read('BSC', latest(0))),
+  parlia_getValidators: blockData(read('BSC', latest(0))),
+  parlia_getValidatorsAtHash: { ...blockData(read('BSC', hash(0))), ...sameAs('parlia_getValidators') },
 }
 
 export const PASS_THROUGH: ReadonlyMap<string, PassThroughMethod> = new Map(Object.entries(TABLE))
@@ -357,31 +393,33 @@ export interface ClientTracer {
   readonly isJavaScript?: true
 }
 
-const script: ClientTracer = { clients: 'geth, Erigon, bor', isJavaScript: true }
+const script: ClientTracer = { clients: 'geth, Erigon, bor, BSC', isJavaScript: true }
 
 /** The built-in tracers that only clients have. A client evaluates any name that it lacks as JavaScript. */
 export const CLIENT_TRACERS: ReadonlyMap<string, ClientTracer> = new Map(
   Object.entries({
     stateGasTracer: { clients: 'Nethermind' },
     '4byteTracerLegacy': script,
-    bigramTracer: { ...script, clients: 'geth, bor' },
+    bigramTracer: { ...script, clients: 'geth, bor, BSC' },
     callTracerLegacy: script,
     evmdisTracer: script,
     noopTracerLegacy: script,
     opcountTracer: script,
     prestateTracerLegacy: script,
-    trigramTracer: { ...script, clients: 'geth, bor' },
+    trigramTracer: { ...script, clients: 'geth, bor, BSC' },
     unigramTracer: script,
   }),
 )
 
-/** The subscriptions of `eth_subscribe` that only clients have, with those clients. None names a finished block. */
+/** The subscriptions of `eth_subscribe` that only clients have, with those clients. They do not wait for the served head. */
 export const CLIENT_SUBSCRIPTIONS: ReadonlyMap<string, string> = new Map(
   Object.entries({
     newFlashblocks: 'base-reth',
     newFlashblockTransactions: 'base-reth',
     pendingLogs: 'base-reth',
     newDeposits: 'bor',
+    newFinalizedHeaders: 'BSC',
+    newVotes: 'BSC',
     droppedPendingTransactions: 'Nethermind, Besu',
   }),
 )
