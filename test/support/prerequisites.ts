@@ -34,6 +34,7 @@ export const PROXYD = process.env['DROVER_PROXYD'] ? resolve(process.env['DROVER
 
 const SUITES = [
   'bor-devnet',
+  'bsc-devnet',
   'etcd-raft',
   'execution-apis',
   'execution-apis-schema',

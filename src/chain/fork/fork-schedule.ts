@@ -168,7 +168,8 @@ function familyOf(json: JsonObject): ChainFamily {
   return FAMILIES[familyKey(json) ?? ''] ?? ethereumFamily
 }
 
-function otherChain(json: JsonObject): string | undefined {
+/** Returns why no config can give this chain rules, or undefined if it is not known to need another rule set. */
+export function otherChain(json: JsonObject): string | undefined {
   for (const [key, name] of Object.entries(OTHER_RULES)) {
     if (json[key] === undefined || json[key] === null || json[key] === false) continue
     if (key === 'clique' && schedulesMerge(json)) continue // it only describes the chain's past

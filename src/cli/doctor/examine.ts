@@ -30,6 +30,7 @@ import { checkChangeSources } from './change-sources.ts'
 import { checkDiskSpace, type DiskPlan } from './disk-space.ts'
 import { checkHeadAge } from './head-age.ts'
 import { describeLocalProving } from './local-proving.ts'
+import { describeMissingRules } from './missing-rules.ts'
 import { checkPeerPort } from './peer-port.ts'
 import { requireClient } from './require-client.ts'
 import { describeUntrustedForks } from './untrusted-forks.ts'
@@ -151,11 +152,10 @@ async function checkRules(
       text: `${text}; ${why}`,
       remedy,
     })
-    if (noRules !== undefined || verdict.confirmedBy === 'nothing')
-      return limited(
-        `${noRules ?? describeRejections(verdict)}, so the client would serve all calls`,
-        "if drover supports this chain, pass the client's config or genesis file (--chain FILE)",
-      )
+    if (noRules !== undefined || verdict.confirmedBy === 'nothing') {
+      const { text: why, remedy } = await describeMissingRules(client, verdict)
+      return limited(why, remedy)
+    }
     if (forks) return limited(forks.text, forks.remedy)
     if (missing)
       return limited(

@@ -5,7 +5,7 @@
  */
 import { type FeedRules, forksToAnnounce, mismatchFrom } from '#chain/fork/announced-forks.ts'
 import { forksIn } from '#chain/fork/fork-keys.ts'
-import { lacksRules, nearestConfig } from '#chain/fork/fork-schedule.ts'
+import { lacksRules, nearestConfig, otherChain } from '#chain/fork/fork-schedule.ts'
 import { configText, isUnnamed, UNNAMED_FORK_KEYS } from '#chain/fork/later-forks.ts'
 import { reportedSince } from '#chain/fork/reported-rules.ts'
 import {
@@ -218,7 +218,8 @@ class Tracker implements RulesTracker {
     if (head === undefined || rules === undefined || rules.kind === 'trusted') return undefined
     const { reason } = rules
     if (rules.kind === 'none') {
-      const isReadable = this.#rules.source === 'client config'
+      const isReadable =
+        this.#rules.source === 'client config' || otherChain(this.#rules.config.json) !== undefined
       return { reason, remedy: isReadable ? 'upgrade drover once it supports this chain' : PASS_CONFIG }
     }
     if (this.#mismatchAt(head) !== undefined) return { reason, remedy: PASS_CONFIG }
