@@ -88,6 +88,7 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/chains/next-fork.e2e.test.ts',
   'test/e2e/chains/other-configs.e2e.test.ts',
   'test/e2e/cli/bad-input.e2e.test.ts',
+  'test/e2e/cli/doctor-pruned.e2e.test.ts',
   'test/e2e/cli/cluster-file.e2e.test.ts',
   'test/e2e/cli/dashboard.e2e.test.ts',
   'test/e2e/cli/dev-interrupt.e2e.test.ts',

@@ -21,8 +21,13 @@ export function checkBlockHistory(
   const topic = 'retention'
   const start = 'replicas prune the blocks outside --block-history (default: 30d), and the node'
   if (prunes(blocks) || prunes(storedReceipts)) {
-    const text = `${start} prunes blocks or receipts too: a read of those that neither has gets error 4444, and a lookup by hash finds nothing`
-    const remedy = 'if callers need them, set --block-history all on two replicas, or add an upstream'
+    const isUncertain = !prunes(blocks) && storedReceipts.kind === 'offered' && storedReceipts.isLowerBound
+    const what = isUncertain
+      ? 'may prune receipts too (the old blocks that were sampled have too few transactions to tell)'
+      : 'prunes blocks or receipts too'
+    const text = `${start} ${what}: a read of those that neither has gets error 4444, and a lookup by hash finds nothing`
+    const remedy =
+      'if callers need them, set --block-history all on two replicas, and add an upstream for what the node has already pruned'
     return [{ topic, status: 'limited', text, remedy }]
   }
   // geth does this by default.

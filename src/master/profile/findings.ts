@@ -32,8 +32,7 @@ export function findingsOf(
   master: { readonly hasStore: boolean; readonly hasChangeSource?: boolean },
 ): Finding[] {
   const ok = (topic: string, text: string): Finding => ({ topic, status: 'ok', text })
-  if (master.hasStore)
-    return [heads(profile), ok('verification', "on the master's own state (--genesis)"), history(profile)]
+  if (master.hasStore) return [heads(profile), fromGenesis(profile), history(profile)]
   if (profile.isDev)
     return [
       heads(profile),
@@ -159,8 +158,31 @@ function state(profile: ClientProfile): Finding {
   return { topic, status: 'limited', text: `${text}: ${effect}`, remedy: remedyFor('state', profile) }
 }
 
-function history({ blocks, receipts, head }: ClientProfile): Finding {
-  const text = `blocks: ${describeRetention(blocks, head)}; receipts: ${describeRetention(receipts, head)}`
+function fromGenesis({ blocks, head }: ClientProfile): Finding {
+  const topic = 'verification'
+  const text = "on the master's own state (--genesis)"
+  if (oldestAt(blocks, head) <= 1) return { topic, status: 'ok', text }
+  return {
+    topic,
+    status: 'limited',
+    text: `${text}, but the client lacks the first blocks, so a new cluster cannot execute the chain`,
+    remedy: 'leave out --genesis to start at a recent block; or use a node that has all blocks',
+  }
+}
+
+/** Shows `storedReceipts`, because geth's claim for `receipts` ends where its transaction index does. */
+function history({ blocks, receipts, storedReceipts, tx, logs, head }: ClientProfile): Finding {
+  const part = (name: string, retention: Retention | Refusal) =>
+    `${name}: ${describeRetention(retention, head)}`
+  const index = (name: string, retention: Retention | Refusal) =>
+    oldestAt(retention, head) > oldestAt(blocks, head) ? [part(name, retention)] : []
+  const text = [
+    part('blocks', blocks),
+    part('receipts', storedReceipts),
+    ...index('transaction index', tx),
+    // The probe substitutes `receipts` if the client makes no claim for its logs.
+    ...(logs === receipts ? [] : index('log index', logs)),
+  ].join('; ')
   if (receipts.kind === 'offered') return { topic: 'history', status: 'ok', text }
   return { topic: 'history', status: 'limited', text: `${text}, so --block-history cannot backfill` }
 }
@@ -181,7 +203,9 @@ function isDeepEnough(retention: Retention | Refusal, head: number): boolean {
 function describeRetention(retention: Retention | Refusal, head: number): string {
   if (retention.kind === 'refused') return `not served (${retention.reason})`
   const oldest = oldestAt(retention, head)
-  if (retention.window !== undefined && (oldest === 0 || oldest <= head - retention.window + 1))
-    return `${retention.window === 0 ? 'only ' : ''}for ${describeDepth(retention.window)}`
-  return oldest === 0 ? 'for all blocks' : `from block ${oldest}`
+  const { window, isLowerBound } = retention
+  if (window === undefined) return oldest === 0 ? 'for all blocks' : `from block ${oldest}`
+  const depth = `${isLowerBound ? 'at least ' : window === 0 ? 'only ' : ''}for ${describeDepth(window)}`
+  // A node that has just synced has not filled its window yet.
+  return oldest === 0 || oldest <= head - window + 1 ? depth : `from block ${oldest}, and later ${depth}`
 }

@@ -208,7 +208,7 @@ async function probeStoredReceipts(
     if (isComplete === false) return pruned
     if (isComplete) complete++
   }
-  return complete >= COMPLETE_SAMPLES_MIN ? blocks : pruned
+  return complete >= COMPLETE_SAMPLES_MIN ? blocks : { ...pruned, isLowerBound: true }
 }
 
 /**

@@ -34,6 +34,8 @@ export interface Retention {
   readonly oldest: number
   /** How many blocks below its head the client keeps. Undefined if it is not known to delete any. */
   readonly window?: number | undefined
+  /** Set if the probe could not tell whether the client has older blocks too. */
+  readonly isLowerBound?: true
 }
 
 export interface Refusal {
