@@ -28,10 +28,12 @@ export interface StateView {
    */
   hasStorage?(address: Address): boolean
   /**
-   * Lists the account's non-zero slots by hash, and by plain key too if the view knows it. Only a full state can. A
-   * delta needs them if its block destroys an account with storage and creates it again.
+   * Lists the account's non-zero slots by hash, and by plain key too if the view knows it. A delta needs them if its
+   * block destroys an account with storage and creates it again. Returns undefined unless the view has all of them.
    */
-  slotKeys?(address: Address): Iterable<{ readonly hash: Hash32; readonly key?: Hash32 }>
+  slotKeys?(address: Address): Iterable<{ readonly hash: Hash32; readonly key?: Hash32 }> | undefined
+  /** Reads by hashed address and slot, for the previous values of a delta without preimages. */
+  readonly byHash?: HashedReads
   /** Returns the code with this hash, or undefined if it is not available locally (missing). */
   code(codeHash: Hash32): Uint8Array | undefined
   /**
@@ -39,6 +41,12 @@ export interface StateView {
    * back (8,191 by EIP-2935).
    */
   blockHash(number: number, out: Uint8Array): Lookup
+}
+
+/** Reads like a {@link StateView}, but takes the hashes of addresses and slots. */
+export interface HashedReads {
+  account(hash: Hash32, out: Uint8Array): Lookup
+  slot(accountHash: Hash32, hash: Hash32, out: Uint8Array): Lookup
 }
 
 /** keccak-256 of no bytes: the code hash of an account without code. */

@@ -8,7 +8,7 @@ import { wordKey } from '#chain/codec/map-key.ts'
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpBytes } from '#chain/codec/rlp-fields.ts'
 import type { Delta } from '#chain/delta/delta.ts'
-import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
+import { ACCOUNT_BYTES, Lookup, type HashedReads, type StateView } from '#chain/state-view.ts'
 import { accountRlp, groupByAccount } from '#chain/trie/state-trie.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { keccak256 } from '#wasm/keccak.ts'
@@ -68,30 +68,32 @@ export class ProvenState implements StateView {
   }
 
   account(address: Address, out: Uint8Array): Lookup {
-    return orMissing(() => {
-      const { leaf } = this.#account(address)
-      if (leaf === undefined) return Lookup.absent
-      out.fill(0, 0, BALANCE_END)
-      out.set(leaf.nonce, NONCE_END - leaf.nonce.length)
-      out.set(leaf.balance, BALANCE_END - leaf.balance.length)
-      out.set(leaf.codeHash, BALANCE_END)
-      return Lookup.found
-    })
+    return orMissing(() => writeAccount(this.#account(address), out))
   }
 
   slot(address: Address, slot: Hash32, out: Uint8Array): Lookup {
-    return orMissing(() => {
-      const { value } = this.#slot(this.#account(address), slot)
-      out.fill(0, 0, 32)
-      if (value === undefined) return Lookup.absent
-      out.set(value, 32 - value.length)
-      return Lookup.found
-    })
+    return orMissing(() => writeSlot(this.#slot(this.#account(address), slot), out))
+  }
+
+  readonly byHash: HashedReads = {
+    account: (hash, out) => orMissing(() => writeAccount(this.#accountByHash(hash), out)),
+    slot: (account, hash, out) =>
+      orMissing(() => writeSlot(slotIn(this.#accountByHash(account).storage, hash), out)),
   }
 
   /** Call it only for an account that has been read. */
   hasStorage(address: Address): boolean {
     return !equalBytes(this.#account(address).leaf?.storageRoot ?? EMPTY_ROOT, EMPTY_ROOT)
+  }
+
+  /** Lists the slots if the witness has the account's whole storage trie. */
+  slotKeys(address: Address): { hash: Hash32 }[] | undefined {
+    try {
+      return Array.from(this.#account(address).storage.keys(), (hash) => ({ hash }))
+    } catch (error) {
+      if (error instanceof MissingNode) return undefined
+      throw error
+    }
   }
 
   code(codeHash: Hash32): Uint8Array | undefined {
@@ -172,13 +174,30 @@ export class ProvenState implements StateView {
   #slot({ storage, slots }: Account, key: Hash32): Slot {
     const text = toHex(key)
     let slot = slots.get(text)
-    if (slot === undefined) {
-      const rlp = storage.get(keccak256(key))
-      slot = { value: rlp && rlpBytes(decodeRlp(rlp), 'a slot') }
-      slots.set(text, slot)
-    }
+    if (slot === undefined) slots.set(text, (slot = slotIn(storage, keccak256(key))))
     return slot
   }
+}
+
+function slotIn(storage: PartialTrie, hash: Hash32): Slot {
+  const rlp = storage.get(hash)
+  return { value: rlp && rlpBytes(decodeRlp(rlp), 'a slot') }
+}
+
+function writeAccount({ leaf }: Account, out: Uint8Array): Lookup {
+  if (leaf === undefined) return Lookup.absent
+  out.fill(0, 0, BALANCE_END)
+  out.set(leaf.nonce, NONCE_END - leaf.nonce.length)
+  out.set(leaf.balance, BALANCE_END - leaf.balance.length)
+  out.set(leaf.codeHash, BALANCE_END)
+  return Lookup.found
+}
+
+function writeSlot({ value }: Slot, out: Uint8Array): Lookup {
+  out.fill(0, 0, 32)
+  if (value === undefined) return Lookup.absent
+  out.set(value, 32 - value.length)
+  return Lookup.found
 }
 
 function orMissing(read: () => Lookup): Lookup {

@@ -4,21 +4,21 @@
  */
 import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
 import { readAccount } from '#chain/delta/delta-builder.ts'
-import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
+import { ACCOUNT_BYTES, Lookup, type HashedReads, type StateView } from '#chain/state-view.ts'
 import { decodeRlp } from '#chain/codec/rlp.ts'
 import { rlpBytes, rlpList } from '#chain/codec/rlp-fields.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { equalBytes } from '#lib/bytes.ts'
-import { leafValue } from './leaves.ts'
+import { leafValue, leavesFrom } from './leaves.ts'
 import { leafValueOf } from './reference.ts'
 import { ACCOUNTS, rootKey, storageOwner, type TrieReader, type TrieRows } from './rows.ts'
 import { accountRlp, groupByAccount, slotLeaf, storageRootIn, updateHashedState } from './state-trie.ts'
 
 /** Returns the state in a trie. It is several times slower than the flat state, which must supply the rest. */
 export function leafState(rows: TrieReader, rest: Pick<StateView, 'code' | 'blockHash'>): StateView {
-  return {
-    account(address, out) {
-      const leaf = leafValue(rows, ACCOUNTS, keccak256(address))
+  const byHash: HashedReads = {
+    account(hash, out) {
+      const leaf = leafValue(rows, ACCOUNTS, hash)
       if (leaf === undefined) return Lookup.absent
       const fields = rlpList(decodeRlp(leaf), 'an account')
       const [nonce, balance] = [rlpBytes(fields[0], 'nonce'), rlpBytes(fields[1], 'balance')]
@@ -28,13 +28,22 @@ export function leafState(rows: TrieReader, rest: Pick<StateView, 'code' | 'bloc
       out.set(rlpBytes(fields[3], 'codeHash'), 40)
       return Lookup.found
     },
-    slot(address, slot, out) {
-      const leaf = leafValue(rows, storageOwner(keccak256(address)), keccak256(slot))
+    slot(account, hash, out) {
+      const leaf = leafValue(rows, storageOwner(account), hash)
       out.fill(0, 0, 32)
       if (leaf === undefined) return Lookup.absent
       const value = rlpBytes(decodeRlp(leaf), 'a slot')
       out.set(value, 32 - value.length)
       return Lookup.found
+    },
+  }
+  return {
+    byHash,
+    account: (address, out) => byHash.account(keccak256(address), out),
+    slot: (address, slot, out) => byHash.slot(keccak256(address), keccak256(slot), out),
+    *slotKeys(address) {
+      for (const { key } of leavesFrom(rows, storageOwner(keccak256(address)), new Uint8Array(32)))
+        yield { hash: key.slice() }
     },
     hasStorage: (address) => rows.get(rootKey(storageOwner(keccak256(address)))) !== undefined,
     code: (hash) => rest.code(hash),

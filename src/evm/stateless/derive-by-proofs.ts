@@ -4,6 +4,7 @@
  */
 import type { Block, Frame } from '#chain/block/frame.ts'
 import type { Witness } from '#chain/block/witness.ts'
+import { valuesBefore } from '#chain/delta/values-before.ts'
 import type { Rules } from '#chain/fork/rules.ts'
 import { nodesBeforeCollapse } from '#chain/proof/collapsed-nodes.ts'
 import type { ProvenState } from '#chain/proof/proven-state.ts'
@@ -45,13 +46,14 @@ export function deriveByProofs(
   const { parent, view } = begun
   const speculative = new SpeculativeState(view)
   const checked = checkBlock(block, rules, { parent, view: speculative })
-  const frame =
-    checked.kind === 'different' ? undefined : frameOf(block, checked, { view: speculative, source })
+  // The frame also needs the replaced values, so record those that are missing.
+  if (checked.kind !== 'different' && checked.delta.preimages) valuesBefore(checked.delta, speculative)
   const missing = speculative.missing()
   if (missing !== undefined) return { missing }
   if (checked.kind === 'different') return { difference: checked.difference }
+  const frame = frameOf(block, checked, { view, source })
   const difference = rootDifference(block, view, checked.delta)
-  if (difference === undefined) return withdrawalsDifference(block, rules, view) ?? { frame: frame as Frame }
+  if (difference === undefined) return withdrawalsDifference(block, rules, view) ?? { frame }
   const removed = deletedKeysWithUnknownSibling(view)
   if (after === undefined && removed.size > 0) return { missing: { keys: new KeySet(), codes: [], removed } }
   return { difference, deltaHash: checked.deltaHash }

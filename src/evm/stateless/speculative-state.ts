@@ -24,6 +24,7 @@ const CODE_HASH_AT = 40
 
 export class SpeculativeState implements StateView {
   readonly hasStorage?: NonNullable<StateView['hasStorage']>
+  readonly slotKeys?: NonNullable<StateView['slotKeys']>
   readonly #known: StateView
   readonly #keys = new KeySet()
   readonly #codes = new Set<Hex>()
@@ -34,6 +35,7 @@ export class SpeculativeState implements StateView {
   constructor(known: StateView) {
     this.#known = known
     if (known.hasStorage) this.hasStorage = known.hasStorage.bind(known)
+    if (known.slotKeys) this.slotKeys = known.slotKeys.bind(known)
   }
 
   /** Returns the missing state, or undefined if every read succeeded. */

@@ -6,7 +6,8 @@
  * over it in memory, as geth does with its diff layers.
  *
  * Blocks are executed on the flat state, which no root covers. A block that fails there is executed again on the
- * trie's own leaves, so a wrong account or slot in the flat state only costs time.
+ * trie's own leaves, so a wrong account or slot in the flat state only costs time. The leaves also supply the old
+ * slots of a contract that the block destroys and creates again.
  *
  * Invariant: a frame is returned only if its previous values are leaves of the parent's trie, and its delta turns
  * that trie into the state root of its header.
@@ -61,6 +62,10 @@ type Failure = { readonly difference: Difference } | StoreObstacle
 type Proof = { readonly frame: Frame; readonly isFlatStateWrong: boolean } | Failure
 
 const WRONG_BEFORE = { field: 'before', expected: 'the leaves of the trie', computed: 'other values' }
+const UNLISTED_SLOTS: StoreObstacle = {
+  obstacle: 'block',
+  reason: 'the block destroys a large contract and creates it again',
+}
 
 export class LocalProver {
   readonly #store: Pick<Store, 'snapshot'>
@@ -90,16 +95,15 @@ export class LocalProver {
       const trie = 'obstacle' in below ? below : trieAfter(below, branch.layers)
       if ('obstacle' in trie) return trie
       const stored = snapshot.stateAt(branch.ancestor)
-      const view = branch.layers.length === 0 ? stored : stateAfter(stored, branch.layers, unpaced)
-      const flat = proveOn(block, rules, { parent, trie, view: withVerifiedCode(view, trie) })
+      const layered = branch.layers.length === 0 ? stored : stateAfter(stored, branch.layers, unpaced)
+      const view = withVerifiedCode(layered, trie)
+      const flat = proveOn(block, rules, { parent, trie, view })
       const proof =
-        'frame' in flat
-          ? flat
-          : proveOn(block, rules, { parent, trie, view: withVerifiedCode(leafState(trie, view), trie) })
+        'frame' in flat ? flat : proveOn(block, rules, { parent, trie, view: leafState(trie, view) })
       if (!('frame' in proof)) return proof
       const { frame, rows } = proof
       this.#keep({ block: { header: block.header }, delta: frame.delta, rows })
-      return { frame, isFlatStateWrong: proof !== flat }
+      return { frame, isFlatStateWrong: proof !== flat && flat !== UNLISTED_SLOTS }
     })
   }
 
@@ -171,12 +175,16 @@ function proveOn(
   rules: Rules,
   state: { readonly parent: BlockRef; readonly view: StateView; readonly trie: TrieReader },
 ): { readonly frame: Frame; readonly rows: StagedTries } | Failure {
-  let recreatesStorage = false
-  const slotKeys = (): never[] => ((recreatesStorage = true), [])
+  let lacksSlots = false
+  const slotKeys: StateView['slotKeys'] = (address) => {
+    const all = state.view.slotKeys?.(address)
+    const keys = []
+    for (const key of all ?? []) if (keys.push(key) === LAYER_CHANGES_MAX) break
+    lacksSlots = all === undefined || keys.length === LAYER_CHANGES_MAX
+    return lacksSlots ? undefined : keys
+  }
   const checked = checkBlock(block, rules, { ...state, view: { ...state.view, slotKeys } })
-  // Its delta must list the contract's old slots, which the store has only by hash.
-  if (recreatesStorage)
-    return { obstacle: 'block', reason: 'the block destroys a contract and creates it again' }
+  if (lacksSlots) return UNLISTED_SLOTS
   if (checked.kind === 'different') {
     if (checked.missing === undefined) return { difference: checked.difference }
     return { obstacle: 'block', reason: 'the store lacks state that the block reads' }

@@ -337,7 +337,7 @@ function copyOf(state: MapState): MapState {
 }
 
 /** Wraps `state` in a view that records every account read through it, for the block's witness. */
-function recordReads(state: Required<StateView>): {
+function recordReads(state: MapState): {
   readonly view: StateView
   readonly reads: ReadonlySet<Hex>
 } {

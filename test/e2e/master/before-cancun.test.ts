@@ -1,6 +1,6 @@
 /**
  * Draws blocks in which contracts are destroyed and created again, as is possible before Cancun. Execution must give
- * the delta that a comparison of the two states gives, and a local prover must give it too or decline the block.
+ * the delta that a comparison of the two states gives, whether on flat state, a local store, a witness or proofs.
  */
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
@@ -8,10 +8,12 @@ import test from 'node:test'
 import { refOf } from '#chain/block/frame.ts'
 import { type AccountDiff, deltaFromDiffs } from '#chain/delta/state-diff.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
+import { deriveBlock } from '#evm/block/derive-block.ts'
 import { executeBlock } from '#evm/block/execute-block.ts'
+import { deriveByProofs } from '#evm/stateless/derive-by-proofs.ts'
 import { code, deploying } from '#evm/testing/bytecode.ts'
 import type { MapState } from '#evm/testing/map-state.ts'
-import { sealBlock } from '#evm/testing/witness.ts'
+import { fullWitness, sealBlock } from '#evm/testing/witness.ts'
 import { address, createWorld, nextBlock, type World, type WorldTransaction } from '#evm/testing/world.ts'
 import { bigintTo, concatBytes, fromHex, toHex } from '#lib/bytes.ts'
 import { createPrng, type Prng } from '#lib/prng.ts'
@@ -37,8 +39,8 @@ const CONTRACTS = INITS.map((init) =>
   keccak256(concatBytes(Uint8Array.of(0xff), FACTORY, ZERO, keccak256(init))).slice(12),
 )
 
-test('before Cancun, execution and local proving give the delta of the two states', () => {
-  const seen = { cleared: 0, declined: 0 }
+test('before Cancun, every way of executing a block gives the delta of the two states', () => {
+  const seen = { cleared: 0, hashed: 0 }
   for (let seed = 0; seed < sized(4, 100); seed++) {
     const prng = createPrng(seed)
     const factory = code('CALLDATASIZE 0 0 CALLDATACOPY 0 CALLDATASIZE 0 0 CREATE2 STOP')
@@ -49,30 +51,29 @@ test('before Cancun, execution and local proving give the delta of the two state
       const transactions = [0, 1, 2, 3, 4].map((i) => ({ from: SENDER, nonce: nonce + i, ...drawCall(prng) }))
       const [unsealed, before] = [nextBlock(world, transactions), copyOf(world.view)]
       const executed = executeBlock(unsealed, world.rules, world.view)
+      const witness = fullWitness(world.header, world.view)
       const block = sealBlock(unsealed, world)
       const expected = deltaFromDiffs(diffsOf(before, world.view))
       assert.deepEqual(executed.kind === 'executed' && executed.delta, expected.delta, `seed ${seed}`)
       const proof = prover.prove(block, world.rules, refOf(world.header))
-      if ('frame' in proof) {
-        assert.deepEqual(
-          [proof.frame.delta, proof.frame.before],
-          [expected.delta, expected.before],
-          `seed ${seed}`,
-        )
-        assert.equal(proof.isFlatStateWrong, false)
-        seen.cleared += expected.delta.cleared.length
-      } else {
-        assert.deepEqual(proof, {
-          obstacle: 'block',
-          reason: 'the block destroys a contract and creates it again',
-        })
-        prover.remember({ ...createChainBuilder().next({}), ...expected, block })
-        seen.declined++
+      assert.ok('frame' in proof && !proof.isFlatStateWrong, `seed ${seed}`)
+      for (const derived of [
+        proof,
+        deriveBlock(block, world.rules, witness),
+        deriveByProofs(block, world.rules, witness),
+      ]) {
+        assert.ok('frame' in derived, `seed ${seed}`)
+        const { delta, before: replaced } = derived.frame
+        // A trie has only the hashes of the slots that a recreated contract has lost.
+        const completed = { preimages: expected.delta.preimages, ...delta }
+        assert.deepEqual([completed, replaced], [expected.delta, expected.before], `seed ${seed}`)
+        if (delta.preimages === undefined) seen.hashed++
       }
+      seen.cleared += expected.delta.cleared.length
       world = { ...world, header: block.header }
     }
   }
-  assert.ok(seen.cleared > 0 && seen.declined > 0)
+  assert.ok(seen.cleared > 0 && seen.hashed > 0)
 })
 
 function drawCall(prng: Prng): Pick<WorldTransaction, 'to' | 'data' | 'value'> {
