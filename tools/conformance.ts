@@ -14,6 +14,8 @@
  *   --traces DIR       geth's tracer test vectors, in this process
  *   --blocks DIR       recorded blocks, executed in this process and compared with their headers
  *   --precompiles DIR  precompile vectors and --inputs N mutations of them, with and without native code
+ *   --state-tests DIR  Ethereum's official tests, on both builds of the EVM or on --evm native|wasm;
+ *                      --every N runs only every Nth test
  *   --raft DIR         the data-driven tests of etcd-io/raft, on the control store's state machine
  *   --streams DIR      recorded scenarios, played to a gateway that follows a geth;
  *                      --subject gateway|replica|geth selects the server under test
@@ -21,6 +23,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { methodOf } from '#rpc/method-table.ts'
+import { addon, withNewInstances } from '#test/support/evm-builds.ts'
 import { needs, type Suite, testData } from '#test/support/prerequisites.ts'
 import { runBlocks } from '#test/conformance/runner/blocks.ts'
 import { startSuiteCluster, startSuiteClusterOnGeth } from '#test/conformance/runner/cluster.ts'
@@ -30,6 +33,8 @@ import { blockFiles } from '#test/conformance/runner/recorded-block.ts'
 import { judgeRaftFile, raftFiles } from '#test/conformance/runner/raft/run.ts'
 import { readResultSchemas } from '#test/conformance/runner/result-schemas.ts'
 import { type Counts, runSuite, type Verdict } from '#test/conformance/runner/run.ts'
+import { fixtureFiles, readFixtures } from '#test/conformance/runner/state-tests/fixtures.ts'
+import { runStateTests } from '#test/conformance/runner/state-tests/run.ts'
 import { suiteFiles } from '#test/conformance/runner/suite.ts'
 import { playScenario, scenarioFiles, SUBJECTS } from '#test/conformance/runner/streams/run.ts'
 import { runTraces, traceFiles } from '#test/conformance/runner/traces.ts'
@@ -45,6 +50,9 @@ const values = readFlags('conformance', {
   blocks: { type: 'string' },
   precompiles: { type: 'string' },
   inputs: { type: 'string' },
+  'state-tests': { type: 'string' },
+  evm: { type: 'string' },
+  every: { type: 'string' },
   raft: { type: 'string' },
   streams: { type: 'string' },
   subject: { type: 'string' },
@@ -70,6 +78,10 @@ if (values.precompiles !== undefined) {
       printVerdict,
     ),
   )
+  process.exit()
+}
+if (values['state-tests'] !== undefined) {
+  runOnEvmBuilds(selectFiles('state-tests', values['state-tests'], fixtureFiles, '.jsonl.zst'))
   process.exit()
 }
 if (values.raft !== undefined) {
@@ -112,6 +124,23 @@ function selectFiles(flag: string, folder: string, list: (dir: string) => readon
   const files = list(dir).filter((file) => file.includes(values.only))
   if (files.length === 0) exitWithError('conformance', `--${flag}: no ${kind} file in ${dir}`)
   return { dir, files }
+}
+
+function runOnEvmBuilds(selected: ReturnType<typeof selectFiles>): void {
+  const every = integerFlag(values, 'every', 1)
+  const builds = ['native', 'wasm'] as const
+  const chosen = choiceFlag(values, 'evm', builds)
+  if (chosen !== 'wasm' && addon === undefined)
+    exitWithError('conformance', 'this platform has no native addon: pass --evm wasm')
+  const counts = { passed: 0, failed: 0, skipped: 0 }
+  for (const build of chosen === undefined ? builds : [chosen])
+    withNewInstances(build === 'native' ? addon : undefined, () =>
+      runStateTests(readFixtures({ ...selected, every }), (name, verdict) => {
+        counts[verdict.kind]++
+        printVerdict(`${name} (${build})`, verdict)
+      }),
+    )
+  report(counts)
 }
 
 function runRaft({ dir, files }: ReturnType<typeof selectFiles>): void {

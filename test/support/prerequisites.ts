@@ -44,6 +44,7 @@ const SUITES = [
   'porcupine',
   'precompiles',
   'reth',
+  'state-tests',
 ] as const
 export type Suite = (typeof SUITES)[number]
 
