@@ -45,6 +45,7 @@ const SUITES = [
   'porcupine',
   'precompiles',
   'reth',
+  'state-tests',
 ] as const
 export type Suite = (typeof SUITES)[number]
 
