@@ -1,14 +1,35 @@
-/** Decides whether a call may be sent to a production node, and pins it to one block. */
+/** The calls of a comparison: whether one may be sent to a production node, and how it is pinned to one block. */
 import { runsWithNearestRules } from '#rpc/decode/nearest-rules.ts'
 import { hasTrait, methodOf } from '#rpc/method-table.ts'
 import { hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
 import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import { isPlainObject } from '#rpc/decode/go-struct.ts'
 import { needOf, withoutTags } from '#rpc/need.ts'
-import type { Call } from './endpoint.ts'
+import type { RpcError } from '#rpc/errors.ts'
+import { traceOptionsOf } from '#rpc/node-load/trace-options.ts'
+
+/** The code of a reply that stands for a failure of the transport. */
+export const NO_RESPONSE = 0
+
+export interface Call {
+  readonly method: string
+  readonly params: unknown
+}
+
+/** One call, or a batch. */
+export interface Request {
+  readonly calls: readonly Call[]
+  readonly isBatch: boolean
+}
+
+export interface Reply {
+  readonly result?: unknown
+  readonly error?: RpcError
+}
 
 /** Other methods whose result depends on the moment or the server, whatever the parameters are. */
-const UNPINNABLE = /^(net_(peerCount|listening)$|rpc[_.]|eth_(blockNumber|syncing|fillTransaction|accounts)$)/
+const UNPINNABLE =
+  /^(net_(peerCount|listening)$|rpc[_.]|txpool_|debug_printBlock$|eth_(blockNumber|syncing|fillTransaction|accounts)$)/
 
 /** The block numbers, as quantities, that replace the tags. A tag that is absent is left as it is. */
 export type Tags = Readonly<Partial<Record<'latest' | 'safe' | 'finalized', string>>>
@@ -16,6 +37,8 @@ export type Tags = Readonly<Partial<Record<'latest' | 'safe' | 'finalized', stri
 export interface Mode {
   readonly sendsTransactions: boolean
   readonly untrustedRules?: boolean
+  /** Set if no caller has made the requests, so that a gateway may refuse what is off by default. */
+  readonly isGenerated?: boolean
 }
 
 /** Returns true if the method submits a signed transaction to a node's pool. */
@@ -30,7 +53,8 @@ export function isSubmission(method: string): boolean {
 /** Returns why a call is not sent, or undefined if it is. Only methods that are known to be reads are sent. */
 export function whyNotSent({ method, params }: Call, allowed: Mode): string | undefined {
   if (allowed.untrustedRules && !runsWithNearestRules(method)) return '--untrusted-rules compares only calls'
-  if (isSubmission(method)) return allowed.sendsTransactions ? undefined : 'it needs --send-transactions'
+  if (isSubmission(method))
+    return allowed.sendsTransactions ? undefined : 'it needs --file and --send-transactions'
   const known = methodOf(method)
   if (known?.where === 'filter' || /_(un)?subscribe$/.test(method)) return 'it keeps state in the server'
   if (hasTrait(method, 'signs')) return "it uses the node's keys, which a gateway never does"
@@ -62,4 +86,18 @@ export function pinCall({ method, params }: Call, tags: Tags): Call {
     return value !== 'earliest' && (isWritten || isLeftOut)
   })
   return { method, params: withoutTags(params, { ...need, blocks }) }
+}
+
+/** Returns a call's method, and its tracer or trace types if it has any, as in `debug_traceCall:callTracer`. */
+export function nameOf(call: Call): string {
+  const options = traceOptionsOf(call)
+  const types = /^trace_(call$|replay)/.test(call.method) && [call.params].flat()[1]
+  const tracers = [options === undefined ? types : (options.tracer ?? 'structLogs')].flat().slice(0, 3)
+  const names = tracers.filter((name) => typeof name === 'string' && /^\w{1,64}$/.test(name))
+  return names.length === 0 ? call.method : `${call.method}:${names.join('+')}`
+}
+
+/** Formats a number as a JSON-RPC quantity. */
+export function quantity(number: number): string {
+  return `0x${number.toString(16)}`
 }

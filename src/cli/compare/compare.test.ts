@@ -1,9 +1,8 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { METHODS } from '#rpc/method-table.ts'
-import { pinCall, whyNotSent } from './calls.ts'
+import { NO_RESPONSE, pinCall, type Reply, whyNotSent } from './calls.ts'
 import { parseRequest } from './captured-requests.ts'
-import { NO_RESPONSE, type Reply } from './endpoint.ts'
 import { firstDifference, judge } from './judge.ts'
 
 const error = (code: number, message: string): Reply => ({ error: { code, message } })
@@ -46,6 +45,9 @@ test('judge tells differences from refusals, known differences and replies that 
     ['eth_call', one, one, 'same'],
     ['eth_call', one, { result: '0x2' }, 'different'],
     ['eth_call', one, error(3, 'execution reverted'), 'different'],
+    ['eth_call', one, error(3, 'execution reverted: use --force'), 'different'],
+    ['eth_mining', error(-32601, 'method not found'), error(-32601, 'method not found'), 'skipped'],
+    ['txpool_status', one, { result: '0x2' }, 'skipped'],
     ['eth_call', error(-32000, 'out of gas'), one, 'different'],
     ['eth_getTransactionReceipt', { result: {} }, { result: null }, 'different'],
     ['eth_call', one, error(-32005, 'too many requests, try again'), 'refused'],

@@ -3,10 +3,13 @@ import { defineCommand } from '#cli/shared/command.ts'
 import { Fault } from '#lib/fault.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { createPrng } from '#lib/prng.ts'
+import { isHeavy } from '#rpc/node-load/workload.ts'
+import type { Request } from './calls.ts'
 import { readCapturedRequests } from './captured-requests.ts'
 import { Comparison, type Pair } from './comparison.ts'
-import { Endpoint, type Request } from './endpoint.ts'
-import { generateCalls, generateRequests } from './generated-requests.ts'
+import { Coverage } from './coverage.ts'
+import { Endpoint } from './endpoint.ts'
+import { generateCalls, generateRequests, sampleBlocks } from './generated-requests.ts'
 import { CLIENT_FAILED } from './judge.ts'
 import { ruleProbes } from './rule-probes.ts'
 import { renderSummary, Report } from './report.ts'
@@ -15,6 +18,8 @@ import { renderSummary, Report } from './report.ts'
 const CLIENT_FAILURES_MAX = 20
 /** Nearly all of `ruleProbes`. */
 const EVIDENCE_CALLS_MIN = 500
+
+type Requests = Generator<Request> | AsyncGenerator<Request>
 
 const options = {
   clientUrl: {
@@ -40,7 +45,7 @@ const options = {
     flag: 'file',
     type: 'text',
     value: 'file',
-    help: 'Replay the requests in this file, one JSON-RPC body per line; - reads standard input (default: generate requests from recent blocks)',
+    help: 'Replay the requests in this file, one JSON-RPC body per line; - reads standard input (default: generate requests for every method and tracer from recent blocks)',
   },
   requestsMax: {
     flag: 'requests',
@@ -82,7 +87,7 @@ const options = {
 export const compareCommand = defineCommand({
   name: 'compare',
   description:
-    'Sends the same requests to an execution client and a gateway at the same block, and prints differences, refusals and latency by method. Only reads are sent. Exits with 1 if the gateway differs or refuses, or if nothing could be compared.',
+    'Sends the same requests to an execution client and a gateway at the same block, and prints differences, refusals and latency by method, and what it did not compare. Only reads are sent. Exits with 1 if the gateway differs or refuses, or if nothing could be compared.',
   examples: [
     'drover compare --client ipc:/tmp/geth.ipc --gateway http://127.0.0.1:8545',
     'drover compare --client http://node:8545 --gateway http://gateway:8545 \\\n    --file requests.jsonl --requests 100000',
@@ -138,12 +143,17 @@ async function runComparison(values: OptionValues<typeof options>) {
   // Transactions must keep their order.
   const pairs = Array.from({ length: values.sendsTransactions ? 1 : values.concurrency }, connect)
   const first = pairs[0] as Pair
-  const report = new Report()
+  const isGenerated = path === undefined && !values.untrustedRules
+  const coverage = new Coverage(
+    isGenerated ? 'the run ended first, or recent blocks lack the data for a request' : 'no request used it',
+  )
+  const report = new Report(coverage)
   const notes: string[] = []
   const invalid = { count: 0, firstLine: 0 }
   let [requests, clientFailures] = [0, 0]
   let abortReason: string | undefined
-  const comparison = new Comparison(values, {
+  const mode = { ...values, isGenerated }
+  const comparison = new Comparison(mode, {
     latency: (...sample) => report.latency(...sample),
     verdict(call, verdict, request) {
       report.verdict(call, verdict, request)
@@ -153,13 +163,17 @@ async function runComparison(values: OptionValues<typeof options>) {
         abortReason ??= `the client failed ${clientFailures} requests in a row`
     },
   })
-  let source: AsyncGenerator<Request> | undefined
+  let source: Requests | undefined
+  let lastHeavy = Promise.resolve()
   const work = async (pair: Pair): Promise<void> => {
     while (requests < requestsMax && abortReason === undefined) {
       requests++
       const next = await source?.next()
       if (next?.done !== false) return void requests--
-      await comparison.compare(next.value, pair).catch((error: unknown) => {
+      const compare = () => comparison.compare(next.value, pair)
+      // Generated heavy calls run one at a time.
+      const isQueued = isGenerated && next.value.calls.some(isHeavy)
+      await (isQueued ? (lastHeavy = lastHeavy.then(compare)) : compare()).catch((error: unknown) => {
         if (!(error instanceof Fault)) throw error
         abortReason ??= error.message
       })
@@ -170,13 +184,11 @@ async function runComparison(values: OptionValues<typeof options>) {
     const block = await comparison.commonBlock(first)
     await requireGateway(first)
     if (block.lag > 2) notes.push(`The gateway was ${block.lag} blocks behind the client.`)
+    coverage.addModules((await first.client.call('rpc_modules')).result)
+    const sample = path === undefined ? await sampleBlocks(first.client, block.number) : undefined
     const given =
       path === undefined
-        ? (values.untrustedRules ? generateCalls : generateRequests)(
-            first.client,
-            block.number,
-            createPrng(block.hash),
-          )
+        ? sample && (values.untrustedRules ? generateCalls : generateRequests)(sample, createPrng(block.hash))
         : readCapturedRequests(path, (line) => invalid.count++ === 0 && (invalid.firstLine = line))
     source = values.untrustedRules ? withProbes(given) : given
     await Promise.all(pairs.map(work))
@@ -200,9 +212,9 @@ async function runComparison(values: OptionValues<typeof options>) {
   }
 }
 
-async function* withProbes(requests: AsyncGenerator<Request>): AsyncGenerator<Request> {
+async function* withProbes(requests: Requests | undefined): AsyncGenerator<Request> {
   for (const call of ruleProbes()) yield { isBatch: false, calls: [call] }
-  yield* requests
+  yield* requests ?? []
 }
 
 /**

@@ -8,10 +8,19 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault } from '#lib/fault.ts'
 import { CODE } from '#rpc/errors.ts'
-import { isSubmission, type Mode, pinCall, type Tags, whyNotSent } from './calls.ts'
-import type { Call, Endpoint, Reply, Request } from './endpoint.ts'
-import { quantity } from './generated-requests.ts'
-import { judge, type Verdict } from './judge.ts'
+import {
+  type Call,
+  isSubmission,
+  type Mode,
+  pinCall,
+  quantity,
+  type Reply,
+  type Request,
+  type Tags,
+  whyNotSent,
+} from './calls.ts'
+import type { Endpoint } from './endpoint.ts'
+import { judge, judgeGenerated, type Verdict } from './judge.ts'
 
 /** The common block is looked up again after this long, so that the client never prunes its state. */
 const BLOCK_AGE_MS_MAX = 1_000
@@ -91,7 +100,7 @@ export class Comparison {
         })
       const outcomes = request.calls.map((call, i) => {
         const replies = [client.replies[i], gateway.replies[i]] as [Reply, Reply]
-        return { call, replies, verdict: judge(call, ...replies) }
+        return { call, replies, verdict: (this.#mode.isGenerated ? judgeGenerated : judge)(call, ...replies) }
       })
       const mismatches = outcomes.filter(({ verdict }) => verdict.kind === 'different')
       const cause = mismatches.length === 0 ? undefined : await this.#explain(mismatches, block, pair)

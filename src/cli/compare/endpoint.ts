@@ -4,27 +4,9 @@ import type { WebSocketConnection } from '#io/net/web-socket.ts'
 import { createHttpClient } from '#io/node/http/client.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
-import type { RpcError } from '#rpc/errors.ts'
+import { NO_RESPONSE, type Reply, type Request } from './calls.ts'
 
 const RESPONSE_BYTES_MAX = 256 * 1024 * 1024
-/** The code of a reply that stands for a failure of the transport. */
-export const NO_RESPONSE = 0
-
-export interface Call {
-  readonly method: string
-  readonly params: unknown
-}
-
-/** One call, or a batch. */
-export interface Request {
-  readonly calls: readonly Call[]
-  readonly isBatch: boolean
-}
-
-export interface Reply {
-  readonly result?: unknown
-  readonly error?: RpcError
-}
 
 export class Endpoint {
   readonly #url: string

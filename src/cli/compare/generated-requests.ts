@@ -1,45 +1,67 @@
 /** Generates read requests about the blocks, transactions and accounts that the chain has recently seen. */
 import type { Prng } from '#lib/prng.ts'
-import type { Call, Endpoint, Request } from './endpoint.ts'
+import { methodOf, METHODS } from '#rpc/method-table.ts'
+import { isHeavy } from '#rpc/node-load/workload.ts'
+import { type Call, isUnpinnable, quantity, type Reply, type Request } from './calls.ts'
+import { type Block, exampleCalls, METHOD_NAMES, type Transaction } from './example-calls.ts'
 
 /** How far below the head the sampled blocks are. The older ones are likely to predate the feed. */
 const DEPTHS = [0, 1, 2, 3, 4, 5, 6, 7, 12, 20, 32, 48, 64, 100, 250, 1_000]
+/** To trace an older block, a node may have to regenerate its state. */
+const TRACED_DEPTH_MAX = 64
 const BATCH_SHARE = 0.05
-const LOG_RANGE_BLOCKS = 10
+const HEAVY_SHARE = 0.04
+/** The heavy methods that are drawn again after their first examples. None executes a whole block. */
+const HEAVY_METHODS = ['debug_traceTransaction', 'trace_transaction', 'eth_getLogs']
 
-interface Transaction {
-  readonly hash: string
-  readonly from: string
-  readonly to?: string | null
-  readonly input?: string
-  readonly value?: string
-  readonly gas?: string
-  readonly transactionIndex: string
+export interface Sample {
+  readonly blocks: readonly Block[]
+  /** The blocks that may be traced, newest first. They have transactions, unless no recent block has. */
+  readonly recent: readonly [Block, ...Block[]]
 }
 
-interface Block {
-  readonly number: string
-  readonly hash: string
-  readonly miner: string
-  readonly transactions: readonly Transaction[]
-}
-
-/** Yields requests without end, or none if the client returns no block. */
-export async function* generateRequests(client: Endpoint, head: number, prng: Prng): AsyncGenerator<Request> {
-  const blocks = await sampleBlocks(client, head)
-  const draw = (): Call => {
-    const [method, ...params] = prng.pick(callsAbout(prng.pick(blocks), prng))
-    return { method, params }
+/** Reads the blocks that requests are about. Returns undefined if the client returns no recent one. */
+export async function sampleBlocks(
+  client: { call(method: string, ...params: unknown[]): Promise<Reply> },
+  head: number,
+): Promise<Sample | undefined> {
+  const blocks: Block[] = []
+  for (const depth of DEPTHS.filter((depth) => depth <= head)) {
+    const { result } = await client.call('eth_getBlockByNumber', quantity(head - depth), true)
+    if (Array.isArray((result as Block | null | undefined)?.transactions)) blocks.push(result as Block)
   }
-  while (blocks.length > 0) {
+  const recent = blocks.filter(({ number }) => head - Number(number) <= TRACED_DEPTH_MAX)
+  const [first = recent[0], ...others] = recent.filter(({ transactions }) => transactions.length > 0)
+  if (first === undefined) return undefined
+  const { result } = await client.call('debug_getRawBlock', first.hash)
+  return { blocks, recent: [{ ...first, rlp: result ?? undefined }, ...others] }
+}
+
+/** Yields the examples of every method and tracer once, and then random reads that replicas serve, without end. */
+export function* generateRequests({ blocks, recent }: Sample, prng: Prng): Generator<Request> {
+  const examples = (method: string, block: Block): Call[] =>
+    exampleCalls(method, block, prng).filter(({ params }) => !params.includes(undefined))
+  const all = METHOD_NAMES.flatMap((method) => examples(method, recent[0]))
+  for (const call of all) yield { isBatch: false, calls: [call] }
+  const light = all
+    .filter(({ method }) => method in METHODS && methodOf(method)?.data !== 'server')
+    .filter((call) => !isHeavy(call) && !isUnpinnable(call))
+  const drawLight = (): Call[] =>
+    examples(prng.pick(light).method, prng.pick(blocks)).filter((call) => !isHeavy(call))
+  for (;;) {
     const isBatch = prng.chance(BATCH_SHARE)
-    yield { isBatch, calls: Array.from({ length: isBatch ? prng.between(2, 8) : 1 }, draw) }
+    const choices =
+      !isBatch && prng.chance(HEAVY_SHARE)
+        ? [examples(prng.pick(HEAVY_METHODS), prng.pick(recent))]
+        : Array.from({ length: isBatch ? prng.between(2, 8) : 1 }, drawLight)
+    const calls = choices.flatMap((some) => (some.length === 0 ? [] : [prng.pick(some)]))
+    if (calls.length > 0) yield { isBatch, calls }
   }
 }
 
 /** Yields each transaction of the sampled blocks as a call at the latest block, in random order. */
-export async function* generateCalls(client: Endpoint, head: number, prng: Prng): AsyncGenerator<Request> {
-  const left = (await sampleBlocks(client, head)).flatMap(({ transactions }) => transactions)
+export function* generateCalls({ blocks }: Sample, prng: Prng): Generator<Request> {
+  const left = blocks.flatMap(({ transactions }) => transactions)
   while (left.length > 0) {
     const [{ from, to, input, value, gas }] = left.splice(prng.between(0, left.length - 1), 1) as [
       Transaction,
@@ -49,55 +71,4 @@ export async function* generateCalls(client: Endpoint, head: number, prng: Prng)
       calls: [{ method: 'eth_call', params: [{ from, to, input, value, gas }, 'latest'] }],
     }
   }
-}
-
-async function sampleBlocks(client: Endpoint, head: number): Promise<Block[]> {
-  const blocks: Block[] = []
-  for (const depth of DEPTHS.filter((depth) => depth <= head)) {
-    const { result } = await client.call('eth_getBlockByNumber', quantity(head - depth), true)
-    if (Array.isArray((result as Block | null | undefined)?.transactions)) blocks.push(result as Block)
-  }
-  return blocks
-}
-
-/** Lists calls that are cheap for a node. The only trace is that of one transaction. */
-function callsAbout(block: Block, prng: Prng): (readonly [method: string, ...params: unknown[]])[] {
-  const { number, hash, miner, transactions } = block
-  const transaction = transactions.length === 0 ? undefined : prng.pick(transactions)
-  const contract = transaction?.to ?? miner
-  const account = prng.pick([transaction?.from ?? miner, contract, miner])
-  const at = prng.pick(['latest', 'latest', number, { blockHash: hash }])
-  const fromBlock = quantity(Math.max(0, Number(number) - LOG_RANGE_BLOCKS + 1))
-  const ofBlock = [
-    ['eth_chainId'],
-    ['eth_getBlockByNumber', prng.pick([number, 'latest']), prng.chance(0.5)],
-    ['eth_getBlockByHash', hash, prng.chance(0.5)],
-    ['eth_getBlockTransactionCountByNumber', number],
-    ['eth_getBlockReceipts', number],
-    ['eth_feeHistory', '0x4', number, [25, 75]],
-    ['eth_getLogs', { blockHash: hash }],
-    ['eth_getLogs', { fromBlock, toBlock: number, address: contract }],
-    ['eth_getBalance', account, at],
-    ['eth_getTransactionCount', account, at],
-    ['eth_getCode', contract, at],
-    ['eth_getStorageAt', contract, quantity(prng.between(0, 7)), at],
-    ['eth_getProof', contract, ['0x0'], 'latest'],
-  ] as const
-  if (transaction === undefined) return [...ofBlock]
-  const { from, to, input, value, gas } = transaction
-  return [
-    ...ofBlock,
-    ['eth_getTransactionByHash', transaction.hash],
-    ['eth_getTransactionByBlockNumberAndIndex', number, transaction.transactionIndex],
-    ['eth_getTransactionReceipt', transaction.hash],
-    ['eth_call', { from, to, input, value, gas }, at],
-    ['eth_call', { from, to, input, value, gas }, 'latest'],
-    ['eth_estimateGas', { from, to, input, value }, 'latest'],
-    ['debug_traceTransaction', transaction.hash, { tracer: 'callTracer' }],
-  ]
-}
-
-/** Formats a number as a JSON-RPC quantity. */
-export function quantity(number: number): string {
-  return `0x${number.toString(16)}`
 }

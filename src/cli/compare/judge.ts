@@ -4,9 +4,10 @@ import { toGethResult } from '#rpc/dialect/client-results.ts'
 import type { ErrorKind } from '#rpc/dialect/error-table.ts'
 import { KNOWN_DIFFERENCES } from '#rpc/dialect/known-differences.ts'
 import { CODE, NEEDS_CLIENT, type RpcError } from '#rpc/errors.ts'
+import { boundOf } from '#rpc/node-load/bounds.ts'
+import { clientTracersOf } from '#rpc/pass-through/tracers.ts'
 import { isSizeError } from '#rpc/size-errors.ts'
-import { isSubmission, isUnpinnable } from './calls.ts'
-import { type Call, NO_RESPONSE, type Reply } from './endpoint.ts'
+import { type Call, isSubmission, isUnpinnable, NO_RESPONSE, type Reply } from './calls.ts'
 
 export interface Difference {
   /** Where the replies first differ, such as `result.logs[2].data`. */
@@ -16,12 +17,13 @@ export interface Difference {
 }
 
 export type Verdict =
-  | { readonly kind: 'same' }
+  /** `isEmpty` is set if the client returned an error, null, no bytes or an empty list. */
+  | { readonly kind: 'same'; readonly isEmpty?: true }
   | ({ readonly kind: 'different' } & Difference)
   /** The gateway does not serve a call that the client serves. */
   | { readonly kind: 'refused'; readonly reason: string }
   /** A documented difference, by its name. */
-  | { readonly kind: 'known'; readonly reason: string }
+  | { readonly kind: 'known'; readonly reason: string; readonly isEmpty?: true }
   /** The call was not sent, or its replies prove nothing. */
   | { readonly kind: 'skipped'; readonly reason: string }
 
@@ -33,9 +35,13 @@ const REFUSALS: readonly ErrorKind[] = [...TRANSIENT, ...PRUNED, 'unsupported', 
 export function judge(call: Call, client: Reply, gateway: Reply): Verdict {
   const theirs = kindOf(client.error)
   if (theirs !== undefined && TRANSIENT.includes(theirs)) return { kind: 'skipped', reason: CLIENT_FAILED }
-  const difference = firstDifference(client, gateway)
-  if (difference === undefined) return { kind: 'same' }
   const ours = kindOf(gateway.error)
+  if (theirs === 'unsupported' && ours === theirs)
+    return { kind: 'skipped', reason: 'neither side offers it' }
+  const { result } = client
+  const isEmpty = result == null || result === '0x' || (Array.isArray(result) && result.length === 0)
+  const difference = firstDifference(client, gateway)
+  if (difference === undefined) return { kind: 'same', ...(isEmpty && { isEmpty }) }
   const isRefusal = (kind: ErrorKind | undefined): boolean => kind !== undefined && REFUSALS.includes(kind)
   if (theirs !== undefined && PRUNED.includes(theirs))
     return { kind: 'skipped', reason: 'the client has pruned the data' }
@@ -43,14 +49,23 @@ export function judge(call: Call, client: Reply, gateway: Reply): Verdict {
   if (gateway.error !== undefined && (isRefusal(ours) || isPolicy(gateway.error, client)))
     return { kind: 'refused', reason: gateway.error.message }
   const known = knownDifference(call, client, gateway)
-  if (known !== undefined) return { kind: 'known', reason: known }
+  if (known !== undefined) return { kind: 'known', reason: known, ...(isEmpty && { isEmpty }) }
   if (isUnpinnable(call) && (ours === undefined || theirs !== undefined))
-    return { kind: 'skipped', reason: 'both answered, but the result cannot be pinned to a block' }
+    return { kind: 'skipped', reason: `${difference.path} differs, but depends on the moment or the server` }
   return { kind: 'different', ...difference }
+}
+
+/** Judges like {@link judge}, but accepts that a gateway does not forward scripts or unbounded traces by default. */
+export function judgeGenerated(call: Call, client: Reply, gateway: Reply): Verdict {
+  const verdict = judge(call, client, gateway)
+  if (verdict.kind !== 'refused' || gateway.error?.code !== CODE.server) return verdict
+  const isOptional = clientTracersOf(call).length > 0 || boundOf(call, 0).kind !== 'bounded'
+  return isOptional ? { ...verdict, kind: 'skipped' } : verdict
 }
 
 /** Recognizes a rejected API key or origin, and an error that names the option or the client that would help. */
 function isPolicy({ code, message }: RpcError, client: Reply): boolean {
+  if (code === CODE.reverted) return false // a contract has chosen the message
   if (code === CODE.invalidRequest && client.error?.code !== code) return true
   return /--[a-z]+-?[a-z]/.test(message) || message.includes(NEEDS_CLIENT)
 }

@@ -1,7 +1,9 @@
 /** Collects the verdicts and latencies of a comparison by method, and renders them. */
 import { formatColumns } from '#cli/shared/options/format.ts'
+import { type Call, nameOf, type Request } from './calls.ts'
 import type { Observer } from './comparison.ts'
-import { type Call, type Request, requestText } from './endpoint.ts'
+import type { Coverage, NotCompared } from './coverage.ts'
+import { requestText } from './endpoint.ts'
 import type { Verdict } from './judge.ts'
 
 /** Bounds for a file with many distinct names or errors. The counts stay exact. */
@@ -13,9 +15,11 @@ const KINDS = ['same', 'different', 'refused', 'known', 'skipped'] as const
 type Counts = Record<Verdict['kind'], number>
 type Percentiles = { readonly p50Ms: number; readonly p99Ms: number } | null
 
-/** The first of several calls of one method that had the same kind of outcome. */
+/** The first of several calls of one method and tracer that had the same kind of outcome. */
 type Finding = Exclude<Verdict, { kind: 'same' }> & {
   readonly method: string
+  /** The method with its tracer. */
+  readonly name: string
   count: number
   readonly request?: string
 }
@@ -28,20 +32,28 @@ export interface Summary {
     readonly gateway: Percentiles
   })[]
   readonly findings: readonly Finding[]
+  readonly notCompared: readonly NotCompared[]
 }
 
 export class Report implements Observer {
   readonly #total = noCounts()
   readonly #methods = new Map<string, Counts & { client: number[]; gateway: number[] }>()
   readonly #findings = new Map<string, Finding>()
+  readonly #coverage: Coverage
+
+  constructor(coverage: Coverage) {
+    this.#coverage = coverage
+  }
 
   verdict(call: Call, verdict: Verdict, request: Request): void {
     const { method } = call
+    const name = nameOf(call)
+    this.#coverage.record(call, verdict)
     this.#total[verdict.kind]++
     this.#rowOf(method)[verdict.kind]++
     if (verdict.kind === 'same') return
     const what = verdict.kind === 'different' ? verdict.path : verdict.reason
-    const key = `${verdict.kind} ${method} ${what.replaceAll(/(0x)?[\da-f]*\d[\da-f]*/gi, '')}`
+    const key = `${verdict.kind} ${name} ${what.replaceAll(/(0x)?[\da-f]*\d[\da-f]*/gi, '')}`
     const known = this.#findings.get(key)
     if (known !== undefined) return void known.count++
     const isFailure = verdict.kind === 'different' || verdict.kind === 'refused'
@@ -54,6 +66,7 @@ export class Report implements Observer {
     }
     this.#findings.set(key, {
       method,
+      name,
       count: 1,
       ...verdict,
       ...values,
@@ -79,7 +92,7 @@ export class Report implements Observer {
     const findings = [...this.#findings.values()].sort(
       (a, b) => KINDS.indexOf(a.kind) - KINDS.indexOf(b.kind) || b.count - a.count,
     )
-    return { total: this.#total, methods, findings }
+    return { total: this.#total, methods, findings, notCompared: this.#coverage.notCompared() }
   }
 
   #rowOf(name: string) {
@@ -90,12 +103,17 @@ export class Report implements Observer {
   }
 }
 
-/** Renders a summary as text: a table by method, then the differences, refusals and the calls that were left out. */
-export function renderSummary({ total, methods, findings }: Summary): string {
+/** Renders a summary as text: a table by method, what was not compared, and then the differences and refusals. */
+export function renderSummary({ total, methods, findings, notCompared }: Summary): string {
+  const reasons = new Map(notCompared.flatMap(({ reason, names }) => names.map((name) => [name, reason])))
+  const shown = findings.filter((one) => one.kind !== 'skipped' || reasons.get(one.name) !== one.reason)
+  const rows = methods.filter(
+    (row) => row.method === '(batch)' || KINDS.some((kind) => kind !== 'skipped' && row[kind] > 0),
+  )
   const latency = (of: Percentiles): string => (of === null ? '–' : `${of.p50Ms} / ${of.p99Ms}`)
   const table = formatColumns([
     ['method', ...KINDS, 'client p50 / p99 ms', 'gateway p50 / p99 ms'],
-    ...methods.map((row) => [
+    ...rows.map((row) => [
       row.method,
       ...KINDS.map((kind) => String(row[kind] || '–')),
       latency(row.client),
@@ -107,15 +125,20 @@ export function renderSummary({ total, methods, findings }: Summary): string {
   const lines = [
     ...table,
     '',
-    ...findings.flatMap(findingLines),
-    ...(findings.at(-1)?.request || findings.length === 0 ? [] : ['']),
+    ...notCompared.flatMap(({ reason, names }) => [
+      `not compared: ${reason}`,
+      ...(names.join(' ').match(/\S.{0,100}(?= |$)/g) ?? []).map((line) => `  ${line}`),
+    ]),
+    '',
+    ...shown.flatMap(findingLines),
+    ...(shown.at(-1)?.request || shown.length === 0 ? [] : ['']),
     `Calls: ${counts}.`,
   ]
   return lines.map((line) => line.replaceAll(/\p{Cc}/gu, ' ')).join('\n')
 }
 
 function findingLines(finding: Finding): string[] {
-  const title = `${finding.kind}: ${finding.method}, ${finding.count} ${finding.count === 1 ? 'call' : 'calls'}`
+  const title = `${finding.kind}: ${finding.name}, ${finding.count} ${finding.count === 1 ? 'call' : 'calls'}`
   if (finding.kind === 'known' || finding.kind === 'skipped') return [`${title}: ${finding.reason}`]
   const details =
     finding.kind === 'refused'

@@ -9,7 +9,10 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'no
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
+import { nameOf } from '#cli/compare/calls.ts'
 import type { Summary } from '#cli/compare/report.ts'
+import { METHODS } from '#rpc/method-table.ts'
+import { REPLICA_TRACERS } from '#rpc/pass-through/table.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { freePort } from '#test/support/free-port.ts'
@@ -22,6 +25,9 @@ import { type AttachedRig, startAttachedRig } from './attached/rig.ts'
 
 const WAIT_MS = 60_000
 const ADDRESS = `0x${'1a'.repeat(20)}` as const
+/** These describe the server, its pool or its head, or need an uncle or a bad block. */
+const NOT_COMPARABLE =
+  /^(rpc|txpool)|_(clientVersion|listening|peerCount|syncing|accounts|capabilities|config|fillTransaction|gasPrice)$|Fee(PerGas)?$|UncleBy|BadBlock/
 const OPTIONS = { ...needs('geth'), timeout: scaled(400_000) }
 
 test('a gateway beside geth can be compared, checked and drained', OPTIONS, async (t) => {
@@ -38,8 +44,24 @@ test('a gateway beside geth can be compared, checked and drained', OPTIONS, asyn
   const { url } = cluster.gateway
   await waitFor('the head', WAIT_MS, async () => (await fetch(`${url}/ready?max-lag=0`)).ok || undefined)
 
+  await t.test(
+    'a default run passes on blocks that predate the feed, and names what it left out',
+    async () => {
+      const { code, output } = await DroverProcess.run(
+        'compare',
+        '--client',
+        `ipc:${rig.socket}`,
+        '--gateway',
+        url,
+      )
+      assert.equal(code, 0, output)
+      assert.match(output, /^not compared: the client has this namespace.*\n {2}admin_\* /m)
+      assert.match(output, /^not compared: the client does not serve it\n.* trace_block /m)
+    },
+  )
+  await t.test('a changed field is reported in every method and tracer', () => changeFields(rig, cluster))
   await t.test('generated requests show no difference while the chain grows and reorgs', async () => {
-    const running = compare(`ipc:${rig.socket}`, url.replace('http', 'ws'), '--requests', '300')
+    const running = compare(`ipc:${rig.socket}`, url.replace('http', 'ws'), '--requests', '500')
     const isOver = running.then(() => true)
     for (let i = 0; !(await Promise.race([isOver, Promise.resolve(false)])); i++) {
       await (i % 3 === 2 ? rig.network.reorg(2) : rig.network.block())
@@ -78,6 +100,71 @@ async function compare(client: string, gateway: string, ...more: string[]) {
   )
   assert.match(output, /^\{/)
   return { code, ...(JSON.parse(output) as Summary & { notes: string[] }) }
+}
+
+/** Changes the last field of every result. Each method and tracer must get a finding of its own, with that field. */
+async function changeFields(rig: AttachedRig, { gateway }: Cluster): Promise<void> {
+  await rig.network.block()
+  const head = await result(rig.twin, 'eth_blockNumber')
+  await waitFor(
+    'the head',
+    WAIT_MS,
+    async () => (await result(gateway.url, 'eth_blockNumber')) === head || undefined,
+  )
+  // The gateway stands in for a node that has the methods which this geth lacks, such as trace_*.
+  const client = await startRpcServer('http', async ({ method, params }) => {
+    const reply = await rpcCall(rig.twin, method, params)
+    return reply.error?.code === -32_601 ? rpcCall(gateway.url, method, params) : reply
+  })
+  const changed = new Set<string>()
+  const faulty = await startRpcServer('http', async (call) => {
+    const reply = await rpcCall(gateway.url, call.method, call.params)
+    if (reply.result == null || call.method === 'eth_blockNumber') return reply
+    const copy = { result: reply.result }
+    changed.add(`${nameOf(call)} ${changeLastField(copy).slice(1)}`)
+    return copy
+  })
+  try {
+    const { code, findings, notCompared } = await compare(client.url, faulty.url, '--requests', '300')
+    const differences = findings.filter((finding) => finding.kind === 'different')
+    assert.deepEqual([code, differences.filter(({ name, path }) => !changed.has(`${name} ${path}`))], [1, []])
+    const found = new Set(differences.flatMap(({ method, name }) => [method, name]))
+    const expected = [
+      ...Object.entries(METHODS).flatMap(([method, { repeatable, workload }]) =>
+        repeatable && workload !== 'dump' && !/^drover_|sign|send/.test(method) ? method : [],
+      ),
+      ...[...REPLICA_TRACERS, 'structLogs'].flatMap((name) => [
+        `debug_traceCall:${name}`,
+        `debug_traceTransaction:${name}`,
+      ]),
+      ...['trace', 'stateDiff', 'vmTrace'].map((type) => `trace_call:${type}`),
+    ]
+    const missed = expected.filter((name) => !found.has(name) && name !== 'eth_blockNumber')
+    assert.deepEqual(
+      missed.filter((name) => !NOT_COMPARABLE.test(name)),
+      [],
+      JSON.stringify(notCompared),
+    )
+    const named = notCompared.flatMap(({ names }) => names.map((name) => name.split(':')[0]))
+    assert.deepEqual(
+      missed.filter((name) => !named.includes(name)),
+      [],
+    )
+  } finally {
+    client.stop()
+    faulty.stop()
+  }
+}
+
+/** Returns the path of the field that it has changed. */
+function changeLastField(parent: Record<string, unknown>): string {
+  const key = Object.keys(parent).at(-1) as string
+  const value = parent[key]
+  const step = Array.isArray(parent) ? `[${key}]` : `.${key}`
+  if (typeof value === 'object' && value !== null && Object.keys(value).length > 0)
+    return step + changeLastField(value as Record<string, unknown>)
+  parent[key] = 'changed'
+  return step
 }
 
 async function replay(rig: AttachedRig, { gateway, dir }: Cluster): Promise<void> {
