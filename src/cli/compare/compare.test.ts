@@ -1,8 +1,14 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { json } from 'node:stream/consumers'
 import { METHODS } from '#rpc/method-table.ts'
 import { NO_RESPONSE, pinCall, type Reply, whyNotSent } from './calls.ts'
 import { parseRequest } from './captured-requests.ts'
+import { Comparison } from './comparison.ts'
+import { Endpoint } from './endpoint.ts'
 import { firstDifference, judge } from './judge.ts'
 
 const error = (code: number, message: string): Reply => ({ error: { code, message } })
@@ -81,6 +87,39 @@ test('judge tells differences from refusals, known differences and replies that 
       kind,
       JSON.stringify([method, client, gateway]),
     )
+})
+
+test('Comparison excuses missing data only for a block that was reorged out', async (t) => {
+  const [canonical, side] = ['aa', 'bb'].map((byte) => `0x${byte.repeat(32)}`)
+  const start = async (logs: Reply) => {
+    const replies: Record<string, Reply> = { eth_blockNumber: { result: '0x1' }, eth_getLogs: logs }
+    const block = { result: { number: '0x1', hash: canonical } }
+    const server = createServer((request, response) => {
+      void json(request).then((call) =>
+        response.end(JSON.stringify({ id: 1, ...(replies[(call as { method: string }).method] ?? block) })),
+      )
+    })
+    await once(server.listen(0, '127.0.0.1'), 'listening')
+    const endpoint = new Endpoint(`http://127.0.0.1:${(server.address() as AddressInfo).port}`, 60_000)
+    t.after(() => {
+      endpoint.close()
+      server.close()
+    })
+    return endpoint
+  }
+  const client = await start(error(-32000, 'failed to get logs for block #1 (0xbb)'))
+  const pair = { client, gateway: await start({ result: [] }) }
+  const kinds: string[] = []
+  const comparison = new Comparison(
+    { sendsTransactions: false },
+    { latency() {}, verdict: (_, { kind }) => void kinds.push(kind) },
+  )
+  for (const blockHash of [canonical, side])
+    await comparison.compare(
+      { isBatch: false, calls: [{ method: 'eth_getLogs', params: [{ blockHash }] }] },
+      pair,
+    )
+  assert.deepEqual(kinds, ['different', 'skipped'])
 })
 
 test('firstDifference returns the first path in document order, and ignores the order of keys', () => {

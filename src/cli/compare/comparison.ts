@@ -8,6 +8,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault } from '#lib/fault.ts'
 import { CODE } from '#rpc/errors.ts'
+import { methodOf } from '#rpc/method-table.ts'
 import {
   type Call,
   isSubmission,
@@ -132,6 +133,9 @@ export class Comparison {
       this.#common = undefined
       return 'reorg'
     }
+    let excused = 0
+    for (const mismatch of mismatches) if (await lacksSideBlock(mismatch, pair)) excused++
+    if (excused === mismatches.length) return 'reorg'
     const clientHead = await headOf(pair.client, '--client')
     if (clientHead <= block.number || !mismatches.every((one) => mayConcernNewerBlock(one, block.number)))
       return undefined
@@ -154,6 +158,22 @@ function wrapped({ isBatch, calls }: Request): Request {
 interface Mismatch {
   readonly call: Call
   readonly replies: readonly Reply[]
+}
+
+/** Returns true if one side has no result for a block that was reorged out. Each deletes those at its own time. */
+async function lacksSideBlock({ call, replies }: Mismatch, { client, gateway }: Pair): Promise<boolean> {
+  const index = methodOf(call.method)?.blocks.find(({ by }) => by === 'block')?.index ?? -1
+  const selector = [call.params].flat()[index]
+  const hash = (selector as { readonly blockHash?: unknown } | null | undefined)?.blockHash ?? selector
+  if (typeof hash !== 'string' || hash.length !== 66) return false
+  if (replies.every(({ result }) => result != null && result !== '0x')) return false
+  for (const side of [client, gateway]) {
+    const { result } = await side.call('eth_getHeaderByHash', hash)
+    const number = (result as { readonly number?: string } | null | undefined)?.number
+    const canonical = number === undefined ? undefined : await hashAt(client, Number(number))
+    if (canonical !== undefined) return canonical !== hash.toLowerCase()
+  }
+  return false
 }
 
 /** Returns true if one side lacks the object, or if the call or a reply names a block above `number`. */
