@@ -88,7 +88,7 @@ test('exactly one of three equal payments succeeds, in whatever order they reach
     await using stage = await rig(nodes, {}, () => prng.between(0, 4))
     const outcomes = Promise.all([SEND, SEND, SEND].map(stage.start))
     await stage.clock.advance(500)
-    assert.deepEqual((await outcomes).sort(), [HASH, KNOWN, KNOWN], `seed ${seed}`)
+    assert.deepEqual((await outcomes).map(String).sort(), [HASH, KNOWN, KNOWN], `seed ${seed}`)
   }
 })
 

@@ -124,7 +124,7 @@ async function checkResend(rig: AttachedGeth, batch: Batch): Promise<void> {
   const raw = await wallet.sign({ to: wallet.address })
   const receipt: Call = ['eth_getTransactionReceipt', keccak256(raw)]
   const equal = await Promise.all([raw, raw, raw].map((same) => batch([SEND, same])))
-  assert.deepEqual(equal.flat().sort(), [keccak256(raw), 'already known', 'already known'])
+  assert.deepEqual(equal.map(String).sort(), [keccak256(raw), 'already known', 'already known'])
   let rejection: Promise<unknown[]>
   rig.cluster.feed.signal('SIGSTOP')
   try {
