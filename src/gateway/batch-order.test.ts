@@ -173,10 +173,8 @@ const HARMLESS: readonly Case[] = [
     (message): Case => [rpc(SEND, [RAW]), failure(message)],
   ),
   [rpc('net_peerCount')],
-  [rpc(RECEIPT, [NEXT.hash])],
-  [rpc('eth_getTransactionByHash', [NEXT.hash])],
+  [rpc('eth_getTransactionByHash', [OLD.hash])],
   [rpc('eth_getRawTransactionByHash', [NEXT.hash])],
-  [rpc('eth_getBlockTransactionCountByHash', [NEXT.hash]), { result: null }],
   [rpc('eth_getCode', [ADDRESS, 'earliest'])],
   [rpc('debug_getRawHeader', ['0x1'])],
   [logsUpTo(105), { result: [] }],
@@ -197,6 +195,18 @@ test('a response that may reveal a block is held until that block is served', as
     const released = await outcome(0)
     if ('error' in answer) assert.equal(released, answer.error.message)
     else assert(typeof released === 'object' || released === '0x1', `${call.method}: ${released}`)
+  }
+})
+
+test('a forwarded lookup that finds nothing in the served blocks waits only if the client is ahead', async () => {
+  for (const method of [RECEIPT, 'eth_getTransactionByHash', 'eth_getBlockTransactionCountByHash']) {
+    await using stage = await rig()
+    stage.client.answer = () => ({ result: null })
+    const outcome = stage.start(rpc(method, [NEXT.hash]))
+    assert.equal(await outcome(), 'held', method)
+    await stage.grow()
+    assert.notEqual(await outcome(), 'held', method)
+    assert.notEqual(await stage.start(rpc(method, [NEXT.hash]))(), 'held', method)
   }
 })
 

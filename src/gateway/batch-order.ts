@@ -11,6 +11,7 @@
  * effect of a later call there: a transaction of the body that this head includes, or a call whose effect is unknown.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
+import { orAborted } from '#lib/abort.ts'
 import { type RpcError, TIMED_OUT } from '#rpc/errors.ts'
 import { hasTrait, isSend, isSubmission } from '#rpc/method-table.ts'
 import { needOf } from '#rpc/need.ts'
@@ -22,6 +23,7 @@ import { type Call, failure, isSettled, mapInChunks, ownCall, type Settled } fro
 import type { DevNodeOverride } from './forward/dev-node-override.ts'
 import type { Hold } from './forward/hold.ts'
 import { InternalReader } from './forward/internal-reads.ts'
+import { deniedBy, type NodeHead } from './forward/node-head.ts'
 import type { RouteResult } from './routing/router.ts'
 import { transactionHash } from './transactions/raw-transaction.ts'
 
@@ -29,6 +31,7 @@ const WAITS_FOR_INCLUSION = /^eth_send\w*Sync$/
 
 export interface BatchContext {
   readonly devNodeOverride: DevNodeOverride
+  readonly nodeHead: NodeHead | undefined
   readonly sources: CallRouteDeps
   readonly execution: BatchExecution
   readonly limits: RequestLimits
@@ -103,10 +106,8 @@ class Section {
   /** Fixes the head before any further side effect, by running the reads that may still move it. */
   async #bind(step: readonly Call[]): Promise<void> {
     const { execution, route, devNodeOverride } = this.#context
-    execution.bind(
-      this.#toReplicas.length === 0 ? undefined : await route(this.#toReplicas),
-      this.#toReplicas,
-    )
+    const routed = this.#toReplicas.length === 0 ? undefined : await route(this.#toReplicas)
+    execution.bind(routed, this.#toReplicas)
     const isDue = new Set(step)
     const polls = pollsAfterSend(this.#calls)
     const isPinned = (call: Call): boolean =>
@@ -114,7 +115,40 @@ class Section {
     await this.#settle(
       this.#calls.filter((call) => !hasSideEffect(call) && (isDue.has(call) || isPinned(call))),
     )
+    // Without a replica, the served head does not follow the nodes.
+    if (routed?.kind === 'response') await this.#holdDenials(routed.head)
     await this.#holdStaleReads()
+  }
+
+  /** Repeats the reads at a later head if one has denied something that a node may have (forward/node-head.ts). */
+  async #holdDenials(at: HeadContext): Promise<void> {
+    const { nodeHead, hold, sources, limits } = this.#context
+    // A hash is usually unknown to the nodes too, which is no reason to delay a transaction.
+    const sends = this.#calls.some(({ method }) => isSubmission(method))
+    const denials = this.#toReplicas.flatMap((call) => {
+      // A response with a client's head is that client's own.
+      const what = this.#clientHeadOf(call) ? undefined : deniedBy(call, this.#responses.get(call)?.json, at)
+      return what === undefined || (what === 'hash' && sends) ? [] : { call, what }
+    })
+    if (nodeHead === undefined || denials.length === 0) return
+    const denied = denials.map(({ what }) => what)
+    let newest = await nodeHead.numberFor(denied)
+    if (newest <= at.head.number) return
+    limits.caller.explain?.(`an execution client already has block ${newest}`)
+    const served = () => sources.head.served() ?? at
+    const tooEarlyAt = ({ head }: HeadContext) =>
+      denials.filter(({ what }) => what !== 'hash' && what > head.number && what <= newest)
+    if (denied.includes('hash')) await orAborted(nodeHead.waitForLookup(newest, limits), hold.stopping)
+    while (tooEarlyAt(served()).length > 0 && !hold.isOver()) {
+      await hold.untilMoved(served())
+      // A reorg to a shorter branch may have removed the block.
+      if (tooEarlyAt(served()).length > 0)
+        newest = Math.min(newest, (await nodeHead.numberFor(denied)) || newest)
+    }
+    const reached = served()
+    const routingError = reached.head.number > at.head.number ? await this.#readAgain() : undefined
+    for (const { call } of tooEarlyAt(routingError ? at : reached))
+      this.#responses.set(call, failure(call, routingError ?? hold.error()))
   }
 
   async #holdStaleReads(): Promise<void> {

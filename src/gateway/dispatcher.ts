@@ -33,6 +33,7 @@ import {
   result,
   validateLocalCall,
 } from './batch-execution.ts'
+import { deniedBy, mayDeny, type NodeHead } from './forward/node-head.ts'
 import { originOfItem } from './forward/origin.ts'
 import { runInOrder } from './batch-order.ts'
 import { limitRanges, queriesRange } from './auth/key-limits.ts'
@@ -58,6 +59,8 @@ export interface DispatchResult {
 export interface DispatcherDeps extends BatchDeps {
   /** Undefined if responses are not cached. */
   readonly cache: Pick<ResponseCache, 'route'> | undefined
+  /** Undefined if only finalized blocks are read. */
+  readonly nodeHead: NodeHead | undefined
 }
 
 export interface Dispatcher {
@@ -196,15 +199,23 @@ function routeOptions({ minBlock, untilMs, caller }: RequestLimits, needs: Requi
 /** Returns the replica's responses if all of them can be passed through unchanged, otherwise undefined. */
 function passThrough(
   deps: DispatcherDeps,
-  { batch, count }: Pick<MethodScan | Calls, 'batch' | 'count'>,
+  input: MethodScan | Calls,
   routed: RouteResult,
 ): DispatchResult | undefined {
+  const { batch, count, methods } = input
   if (routed.kind !== 'response' || routed.response.items.length !== count) return undefined
   const jsons: ResponseText[] = []
   const outcomes: Settled[] = []
   for (const item of routed.response.items) {
     if (item.kind === 'forward' || item.kind === 'retry' || mayBePreconfirmed(item, deps)) return undefined
     const json = item.kind === 'silent' ? undefined : textOf(item)
+    const i = outcomes.length
+    // Only the parameters tell whether a later block matters, so a scanned body comes back here once it is parsed.
+    if (
+      mayDeny(methods[i] ?? '', json) &&
+      (input.kind !== 'calls' || deniedBy(input.items[i] as Call, json, routed.head))
+    )
+      return undefined
     outcomes.push({ json, origin: originOfItem(item, routed.isCached) })
     if (json !== undefined) jsons.push(json)
   }
@@ -234,13 +245,14 @@ async function dispatchEach(
     unused = undefined
     return routed ?? routeCalls(deps, { body: bodyOf(toReplicas, calls.batch), toReplicas }, limits)
   }
-  const { sources, devNodeOverride } = deps
+  const { sources, devNodeOverride, nodeHead } = deps
   const { settled, head: released } = await runInOrder(calls.items, {
     execution,
     limits,
     route,
     sources,
     devNodeOverride,
+    nodeHead,
   })
   const responses = settled.filter((one) => one.json !== undefined)
   const withSentCallback = settled.filter(({ sent }) => sent !== undefined)

@@ -61,6 +61,7 @@ import { withFinalizedReads } from './finalized-reads.ts'
 import { createDevNodeOverride } from './forward/dev-node-override.ts'
 import { Endpoint } from './forward/endpoint.ts'
 import { Forwarder } from './forward/forward.ts'
+import { NodeHead } from './forward/node-head.ts'
 import { createHolds } from './forward/hold.ts'
 import { InternalReader } from './forward/internal-reads.ts'
 import { MasterSelector } from './forward/master-selector.ts'
@@ -495,16 +496,21 @@ function createFilters({ deps, monitoring }: Context, { cluster, routing, servic
 function createDispatch(context: Context, layers: Layers): Dispatcher {
   const { options } = context
   const { clock } = context.deps
-  const { head, links, settings } = layers.cluster
+  const { head, links, masters, settings } = layers.cluster
   const { served, local, responses } = layers.routing
   const { transactions, devNodeOverride, health } = layers.services
   const filters = createFilters(context, layers)
   const syncStatus = () => health.syncStatus()
-  const dispatcherOf = ({ sources, openHold }: typeof served, cache?: ResponseCache): Dispatcher =>
+  const dispatcherOf = (
+    { sources, openHold }: typeof served,
+    cache?: ResponseCache,
+    nodeHead?: NodeHead,
+  ): Dispatcher =>
     createDispatcher({
       sources,
       openHold,
       cache,
+      nodeHead,
       filters,
       transactions,
       devNodeOverride,
@@ -513,7 +519,11 @@ function createDispatch(context: Context, layers: Layers): Dispatcher {
       options,
       clock,
     })
-  const leased = dispatcherOf(served, new ResponseCache(responses, { router: served.router, head }))
+  const leased = dispatcherOf(
+    served,
+    new ResponseCache(responses, { router: served.router, head }),
+    new NodeHead({ masters, head, clock }),
+  )
   if (local === undefined) return leased
   return withFinalizedReads({
     head,

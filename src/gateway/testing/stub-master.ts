@@ -12,7 +12,7 @@ import { createPrng } from '#lib/prng.ts'
 import type { Clock } from '#io/clock.ts'
 import { silent } from '#io/logger.ts'
 import type { Transport } from '#io/net/transport.ts'
-import { type ClientStatus, writeMasterResponse } from '#link/codec/master-status.ts'
+import { CLIENT_HEAD, type ClientStatus, writeMasterResponse } from '#link/codec/master-status.ts'
 import { PROVE_ABSENCE, RECORD_TRANSACTION } from '#link/codec/sent-transactions.ts'
 import type { ResponseItem, RetryItem } from '#rpc/response.ts'
 import { block, SECRET } from './stub-replica.ts'
@@ -84,8 +84,8 @@ export async function startStubMaster(
       async forward(lent, work) {
         if (master.forward !== undefined) return master.forward(lent, work)
         const { method, params } = JSON.parse(fromUtf8(lent)) as { method: string; params: unknown[] }
-        // The stub keeps no record of sent transactions, and a real master passes neither call to its client.
-        if (method === PROVE_ABSENCE || method === RECORD_TRANSACTION)
+        // The stub has neither a chain nor a record of sent transactions. A real master answers these calls itself.
+        if (method === PROVE_ABSENCE || method === RECORD_TRANSACTION || method === CLIENT_HEAD)
           return {
             batch: false,
             items: [{ kind: 'responded', json: writeMasterResponse({ kind: 'result', json: 'false' }) }],

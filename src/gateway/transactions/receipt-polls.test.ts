@@ -59,7 +59,7 @@ class Chain {
   readonly blocks = new Map<string, Block>()
   head: Block = { ...block(START - 2), included: [{ ...OLD, number: 50 }] }
   finalized = block(80)
-  /** The calls that have reached a client. */
+  /** The calls that have reached a client, except for the shared reads of its head (node-head.test.ts). */
   readonly calls: { readonly method: string; readonly params: readonly unknown[] }[] = []
   /** How a client responds to a transaction whose nonce is used. */
   onUsedNonce: 'nonce too low' | 'already known' | 'accept' = 'nonce too low'
@@ -90,7 +90,7 @@ class Chain {
   }
 
   respond(method: string, params: readonly unknown[]): StubResponse {
-    this.calls.push({ method, params })
+    if (method !== 'eth_getBlockByNumber' || params[0] !== 'latest') this.calls.push({ method, params })
     const [first, second] = params as [string, { readonly blockHash?: string }]
     if (method.includes('_send')) {
       const isUsed = (ALL.find(({ raw }) => raw === first)?.nonce ?? Infinity) < this.head.included.length

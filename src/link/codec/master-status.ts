@@ -8,6 +8,9 @@ import type { ErrorKind } from '#rpc/dialect/error-table.ts'
 import { type LinkReader, type LinkWriter, malformed } from './bytes.ts'
 import { type LinkHead, readHead, readPassedHeads, writeHead, writePassedHeads } from './head.ts'
 
+/** Asks a master for its execution client's current head, which becomes the block of the response. */
+export const CLIENT_HEAD = 'drover_clientHead'
+
 export interface MasterStatus {
   readonly kind: 'masterStatus'
   readonly phase: 'ready' | 'draining'

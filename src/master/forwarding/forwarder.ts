@@ -14,6 +14,8 @@
 import { orAborted } from '#lib/abort.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import { shareFreshRead } from '#lib/fresh-read.ts'
+import type { Clock } from '#io/clock.ts'
 import type { Caller } from '#link/requests.ts'
 import type { LinkHandler } from '#link/server-deps.ts'
 import type { RetryItem, RpcResponse } from '#rpc/response.ts'
@@ -21,8 +23,8 @@ import { CODE, errorText, RpcFailure } from '#rpc/errors.ts'
 import { isSend, methodOf } from '#rpc/method-table.ts'
 import { hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
 import type { NamedHash } from '#rpc/need.ts'
-import { lookUp, mayRevealBlock, type Outcome } from '#rpc/revealed-head.ts'
-import type { ClientState } from '#link/codec/master-status.ts'
+import { lookUp, mayRevealBlock, type Outcome, requestHead } from '#rpc/revealed-head.ts'
+import { CLIENT_HEAD, type ClientState } from '#link/codec/master-status.ts'
 import type { ConnectionPool, PooledCall } from '#master/client/connection-pool.ts'
 import { type RpcError, type RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
@@ -39,7 +41,6 @@ import type { MasterMetrics } from '#master/metrics.ts'
 import { createCallAdapter } from '#master/profile/adapt-calls.ts'
 import type { ClientProfile } from '#master/profile/profile.ts'
 import { diagnoseError } from './diagnose-error.ts'
-import { createHeadReader } from './head-reader.ts'
 import { type HistoryCache, type Read, toLinkResponse } from './history-cache.ts'
 import { ForwardPermits } from './forward-permits.ts'
 import { type ChainView, SentTransactions } from './sent-transactions.ts'
@@ -65,6 +66,9 @@ const REFUSED_PROOFS_PER_RETRY = 256
  * estimates. Other clients may finish a cancelled call, so the delay keeps a caller who hangs up from piling them up.
  */
 const CANCEL_AFTER_MS: Readonly<Partial<Record<Workload, number>>> = { search: 1_000, call: 5_000 }
+
+/** The pause between two reads for `CLIENT_HEAD`, which bounds what polls for the next block cost the client. */
+const HEAD_CHECK_PAUSE_MS = 20
 
 interface Body {
   readonly method?: unknown
@@ -93,6 +97,8 @@ interface Call extends Omit<Body, keyof GatedCall>, GatedCall {
 export function createForwarder(
   deps: GateDeps & {
     readonly callsMax: number
+    /** Paces the reads for `CLIENT_HEAD`. */
+    readonly clock?: Clock
     /** Without it, calls use `client`. So do light ones while the client accepts no further connection. */
     readonly pool?: Pick<ConnectionPool, 'request'> | undefined
     readonly clientState: () => ClientState
@@ -120,7 +126,15 @@ export function createForwarder(
   /** The proof that is in flight while the profile has none. */
   let proofProbe: Promise<Outcome> | undefined
   const requestAdapted = createCallAdapter()
-  const readHead = createHeadReader(client)
+  const readHead = shareFreshRead(() => requestHead(client.request))
+  const checkHead = shareFreshRead(
+    () =>
+      readHead().then(
+        (block) => ({ ...verdict(true), ...(block && { block }) }),
+        (error: unknown) => responseToFailure(error, { weight: 0, isSent: true }),
+      ),
+    async () => deps.clock?.sleep(HEAD_CHECK_PAUSE_MS),
+  )
   const sent = new SentTransactions({
     chain: () => deps.chain?.(),
     async request(method, params, caller) {
@@ -237,6 +251,7 @@ export function createForwarder(
     }
     const state = clientState()
     if (state !== 'connected') return retryLater(state === 'silent' ? 'stalled' : 'deferred', state)
+    if (method === CLIENT_HEAD) return checkHead()
     if (
       isDoubtedProof(method) &&
       sinceRefusedProof !== undefined &&
@@ -263,7 +278,7 @@ export function createForwarder(
 }
 
 /** Converts a fault of the connection to the client, and rethrows any other error. */
-function responseToFailure(error: unknown, { weight, isSent }: Call): RpcResponse {
+function responseToFailure(error: unknown, { weight, isSent }: Pick<Call, 'weight' | 'isSent'>): RpcResponse {
   const code = faultCode(error)
   if (code === undefined) throw error
   if (code === 'net/response-too-large') return failure(TOO_LARGE)

@@ -540,10 +540,9 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: "order: a call shares a read of the client's head that started before its response",
-    file: 'src/master/forwarding/head-reader.ts',
-    find: '    next = undefined\n    return requestHead((method, params) => client.request(method, params))',
-    replace:
-      'return requestHead((method, params) => client.request(method, params)).finally(() => (next = undefined))',
+    file: 'src/lib/fresh-read.ts',
+    find: '    next = undefined\n    return read()',
+    replace: 'return read().finally(() => (next = undefined))',
     test: ['src/gateway/batch-order.test.ts', 'share a read'],
   },
   {

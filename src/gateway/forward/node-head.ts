@@ -1,0 +1,116 @@
+/**
+ * Keeps a gateway from denying what a node already has (docs/internals/routing.md#before-a-denial).
+ *
+ * A caller may learn of a block from a node before any master does, so no status can rule that block out. A response
+ * that a later block could change from "not found" is therefore checked against the nodes' head, which is read after
+ * the request has arrived. If that head is higher, the body waits for it and is read again (batch-order.ts).
+ */
+import type { HeadContext } from '#chain/block/head-context.ts'
+import type { HeadView } from '#gateway/head/head.ts'
+import { clientOf } from '#gateway/routing/members.ts'
+import type { CallLimits } from '#gateway/routing/route-loop.ts'
+import type { Clock, Timer } from '#io/clock.ts'
+import { shareFreshRead } from '#lib/fresh-read.ts'
+import type { Link } from '#link/client.ts'
+import { CLIENT_HEAD } from '#link/codec/master-status.ts'
+import { splitByDistance } from '#net/distance.ts'
+import { CODE, TIMED_OUT } from '#rpc/errors.ts'
+import { hasTrait } from '#rpc/method-table.ts'
+import { needOf } from '#rpc/need.ts'
+import { errorCodeIn, hasNullResult } from '#rpc/response-error.ts'
+import type { ResponseText } from '#rpc/response.ts'
+import type { Call } from './calls.ts'
+import { encodeCall, requestMaster } from './master-request.ts'
+import { type MasterSelector, slowAfterMs } from './master-selector.ts'
+
+/** A block that is further than this above the last status of every node is denied without a check. */
+const AHEAD_BLOCKS_MAX = 1_024
+/** How long a lookup by hash waits for the nodes' head, which may well not have that hash. */
+const LOOKUP_WAIT_MS = 2_000
+/** Once one master has responded, the others have this long. It exceeds their pause between two reads. */
+const GRACE_MS = 40
+const REQUEST = encodeCall(CLIENT_HEAD, [])
+
+/** What a response has not found: the block with this number, or a hash, which any later block may have. */
+export type Denied = number | 'hash'
+
+/** Returns true if a response has one of the forms of "not found". It is cheap enough to run on every response. */
+export function mayDeny(method: string, json: ResponseText | undefined): boolean {
+  if (typeof json !== 'string') return false
+  const code = errorCodeIn(json)
+  if (code !== undefined) return code !== CODE.reverted && code !== CODE.limit && code !== TIMED_OUT.code
+  return hasNullResult(json) || (isEmpty(json) && hasTrait(method, 'raw'))
+}
+
+function isEmpty(json: string): boolean {
+  return json.endsWith(':"0x"}') || json.endsWith(':[]}')
+}
+
+/** Returns what a response at `head` denies, if a later block may have it. */
+export function deniedBy(call: Call, json: ResponseText | undefined, head: HeadContext): Denied | undefined {
+  if (typeof json !== 'string') return undefined
+  if (hasTrait(call.method, 'lookup') && json.includes('"blockNumber":null')) return 'hash'
+  if (!mayDeny(call.method, json)) return undefined
+  const { blocks } = needOf(call, { head })
+  const newest = Math.max(...blocks.map(({ number = 0 }) => number))
+  if (newest > head.head.number) return newest
+  const isOtherError = errorCodeIn(json) !== undefined && !/not found|unknown block/.test(json)
+  return !isOtherError && blocks.some(({ named }) => named) ? 'hash' : undefined
+}
+
+interface Deps {
+  readonly masters: Pick<MasterSelector, 'ordered'>
+  readonly head: Pick<HeadView, 'served' | 'wait'>
+  readonly clock: Clock
+}
+
+export class NodeHead {
+  readonly #deps: Deps
+  readonly #read = shareFreshRead(() => this.#requestHighest())
+  /** The last block for which a lookup has waited in vain. */
+  #missed = 0
+
+  constructor(deps: Deps) {
+    this.#deps = deps
+  }
+
+  /** Returns the highest head of the nearest nodes, or 0 if none responds promptly or can have what was denied. */
+  async numberFor(denied: readonly Denied[]): Promise<number> {
+    const known = Math.max(...this.#deps.masters.ordered().map((link) => clientOf(link)?.number ?? 0))
+    return denied.some((one) => one === 'hash' || one <= known + AHEAD_BLOCKS_MAX) ? this.#read() : 0
+  }
+
+  /** Waits for a limited time until a block is served. While the head is stalled, only the first lookups wait. */
+  async waitForLookup(number: number, { untilMs, caller }: CallLimits): Promise<void> {
+    const { head, clock } = this.#deps
+    const served = (): number => head.served()?.head.number ?? 0
+    if (served() < this.#missed && this.#missed <= number) return
+    // The other half of the request's time is for the read itself.
+    const waitMs = Math.min(LOOKUP_WAIT_MS, (untilMs - clock.nowMs()) / 2)
+    const isServed = await head.wait(
+      () => served() >= number || undefined,
+      clock.nowMs() + waitMs,
+      caller.signal,
+    )
+    if (!caller.signal.aborted) this.#missed = isServed ? 0 : number
+  }
+
+  async #requestHighest(): Promise<number> {
+    const { masters, clock } = this.#deps
+    const [links] = splitByDistance(masters.ordered(), ({ roundTrip }) => roundTrip)
+    const over = new AbortController()
+    const timeoutMs = slowAfterMs(links)
+    const timeout = clock.after(timeoutMs, () => over.abort())
+    const limits = { untilMs: clock.nowMs() + timeoutMs, caller: { signal: over.signal }, clock }
+    let grace: Timer | undefined
+    const numberAt = async (link: Link): Promise<number> => {
+      const head = (await requestMaster(link, REQUEST, limits)).value?.clientHead
+      if (head !== undefined) grace ??= clock.after(GRACE_MS, () => over.abort())
+      return head?.number ?? 0
+    }
+    const numbers = await Promise.all(links.map(numberAt))
+    timeout.cancel()
+    grace?.cancel()
+    return Math.max(0, ...numbers)
+  }
+}
