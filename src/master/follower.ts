@@ -15,6 +15,7 @@ import { createProblemLog } from '#io/logger.ts'
 import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import type { Phase } from '#feed/records/records.ts'
+import { SafeReports } from './session/safe-reports.ts'
 import { SharedFinality } from './session/shared-finality.ts'
 import { createClientCareTracker } from './session/client-care-status.ts'
 import { aborted } from '#lib/abort.ts'
@@ -345,7 +346,8 @@ function startBackgroundTasks(
 ): void {
   const { link, readBack, publisher, blockTime, maintenance, walker } = feed
   const frames = frameReaderOf(link)
-  scope.spawn('poll', (until) => pollClient(session, publisher, blockTime, until))
+  const safeReports = new SafeReports(() => readBack.heads()?.safe)
+  scope.spawn('poll', (until) => pollClient(session, { publisher, safeReports }, blockTime, until))
   scope.spawn('watch forks', (until) => watchForks(session, until))
   scope.spawn('peer clients', (until) => peerClients(session, () => readBack.clients(), until))
   scope.spawn('engine catch-up', (until) => runEngineCatchUp(session, { readBack, frames, blockTime }, until))

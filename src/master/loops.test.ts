@@ -9,6 +9,7 @@ import { AnnouncedHeads } from './announced-heads.ts'
 import { createNotify } from './notify.ts'
 import { followHeads, pollClient } from './loops.ts'
 import { createMasterMetrics } from './metrics.ts'
+import { SafeReports } from './session/safe-reports.ts'
 import type { Session } from './session/session.ts'
 
 const HASH = `0x${'11'.repeat(32)}`
@@ -53,7 +54,8 @@ for (const failure of ['hangs', 'refuses every call', 'syncs anew'])
       blockTime,
       signal,
     )
-    void pollClient(session, { setFinality() {} } as never, blockTime, signal)
+    const safeReports = new SafeReports(() => undefined)
+    void pollClient(session, { publisher: { setFinality() {} } as never, safeReports }, blockTime, signal)
     const phases = []
     for (now of ['is well', failure, 'is well']) {
       await clock.advance(45_000)

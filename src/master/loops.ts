@@ -17,6 +17,7 @@ import type { ExecutionClient } from './client/client.ts'
 import { fetchHead, fetchRef } from './client/fetch.ts'
 import { retryingClient } from './client/retrying-client.ts'
 import { FOLLOW_FAILURE_TIMEOUT_MS } from './limits.ts'
+import type { SafeReports } from './session/safe-reports.ts'
 import type { Publisher } from './publish/publisher.ts'
 import { isRefusal, isTransientClientError, type Session, setPhase } from './session/session.ts'
 import { isBeyondRevertDepth } from './source/dev-node.ts'
@@ -220,7 +221,7 @@ export function buildHeartbeat(session: Session): Heartbeat {
 /** Polls the client's latest, safe and finalized blocks until the signal is aborted. */
 export async function pollClient(
   session: Session,
-  publisher: Publisher,
+  { publisher, safeReports }: { readonly publisher: Publisher; readonly safeReports: SafeReports },
   blockTime: BlockTime,
   signal: AbortSignal,
 ): Promise<void> {
@@ -244,14 +245,16 @@ export async function pollClient(
       )
         session.headChanged.notify()
       if (isDue && (!session.isDevNode || isBeyondRevertDepth(finalized, head))) {
-        publisher.setFinality(safe, finalized)
+        publisher.setFinality(safeReports.filter(safe, client.connection?.().id), finalized)
         await session.finality?.observe({ head, finalized, connection })
         if (finalized !== undefined) await executor.request('finalize', { number: finalized.number })
       }
     } catch (error) {
       if (signal.aborted || !isTransientClientError(error)) throw error
       log.debug('cannot poll execution client', { reason: messageOf(error) })
-      if (isTimeout(error)) session.headChanged.notify() // a hung client announces no heads
+      if (isTimeout(error))
+        session.headChanged.notify() // a hung client announces no heads
+      else safeReports.interrupt()
     }
     // Only a call reveals a hung client. Two polls per heartbeat detect one within two seconds, even on a
     // slow chain.

@@ -48,7 +48,7 @@ export function evaluateHeadEvent(
   const effects: FeedEffect[] = []
   if (path.blocks.length > 0 ? wins(state, tree, id, event, path) : isRewind(state, id, event))
     effects.push(move(state, tree, id, event, path))
-  effects.push(...updateFinality(state, tree, event)) // even if the head did not move
+  effects.push(...updateFinality(state, tree, id, event)) // even if the head did not move
   return effects
 }
 
@@ -62,6 +62,23 @@ export function isLeaderDown({ leader: id, producers }: FeedState): boolean {
   return [...producers.values()].some(
     ({ lastHeartbeats: [thirdLast], lastHeartbeats }) =>
       lastHeartbeats.length === DOWN_AFTER_HEARTBEATS && (thirdLast as number) > leader.lastPosition,
+  )
+}
+
+/** Lists the masters that follow a connected client, and are not silent. */
+export function servingProducers(state: FeedState): [string, ProducerState][] {
+  return [...state.producers].filter(
+    ([id, producer]) => producer.phase === 'serving' && !isSilent(state, id, producer),
+  )
+}
+
+/** Checks whether another master has sent three heartbeats since this master's latest record. */
+export function isSilent({ producers }: FeedState, id: string, { lastPosition }: ProducerState): boolean {
+  return [...producers].some(
+    ([other, { lastHeartbeats }]) =>
+      other !== id &&
+      lastHeartbeats.length === DOWN_AFTER_HEARTBEATS &&
+      (lastHeartbeats[0] as number) > lastPosition,
   )
 }
 
@@ -155,7 +172,7 @@ function move(
   }
 }
 
-function updateFinality(state: FeedState, tree: BlockTree, event: StoredHeadEvent): FeedEffect[] {
+function updateFinality(state: FeedState, tree: BlockTree, id: string, event: StoredHeadEvent): FeedEffect[] {
   const { safe, finalized } = state
   // Clients are trusted for blocks below the base, for which the feed has no frames. The safe and finalized
   // heads are below the floor only while the floor is the base.
@@ -169,14 +186,26 @@ function updateFinality(state: FeedState, tree: BlockTree, event: StoredHeadEven
   // The safe block was canonical when the tree pruned it, and no reorg reaches that deep.
   const isSafeTooDeep = safe.number <= state.head.number && tree.hasForgotten(safe.number)
   if (!isSafeTooDeep && !onChain(safe)) state.safe = onChain(event.safe) ? event.safe : state.finalized
-  // The safe block only moves up. A restarted client may report a lower one, but readers have already seen
-  // the higher one (P3 in docs/internals/promises.md).
-  else if (onChain(event.safe) && event.safe.number > state.safe.number) state.safe = event.safe
+  else if (onChain(event.safe) && movesSafe(state, id, event.head, event.safe)) state.safe = event.safe
   // bor finalizes blocks, but never has a safe one.
   const hasSafe = event.safe !== undefined || safe.number > 0
   if (hasSafe && state.safe.number < state.finalized.number) state.safe = state.finalized
   if (sameBlock(safe, state.safe) && sameBlock(finalized, state.finalized)) return []
   return [{ kind: 'finalityMoved', safe: state.safe, finalized: state.finalized }]
+}
+
+/** Checks whether the canonical safe block that a producer reports with `head` replaces the cluster's. */
+function movesSafe(state: FeedState, id: string, head: BlockRef, safe: BlockRef): boolean {
+  if (safe.number === state.safe.number) return false
+  const serving = new Map(servingProducers(state))
+  if (safe.number > state.safe.number) {
+    // Each heartbeat repeats the last event of an absent client, whose safe block may have been withdrawn since.
+    const { phase = 'serving' } = state.producers.get(id) ?? {}
+    return phase === 'serving' || (serving.size === 0 && sameBlock(head, state.head))
+  }
+  // A client that has not reached the safe block cannot have withdrawn it.
+  if (!serving.has(id) || head.number < state.safe.number) return false
+  return [...serving.values()].every(({ event }) => (event?.event.safe?.number ?? 0) <= safe.number)
 }
 
 /** Returns the producers whose latest event has not been evaluated yet, in feed order. */

@@ -3,8 +3,8 @@
  * the feed, so masters that have read the same records agree. If one master has read further than another,
  * both may publish; readers then use the first frame.
  */
-import type { FeedState, ProducerState } from './machine-state.ts'
-import { DOWN_AFTER_HEARTBEATS, isLeaderDown } from './head-selection.ts'
+import type { FeedState } from './machine-state.ts'
+import { isLeaderDown, isSilent, servingProducers } from './head-selection.ts'
 
 /**
  * Returns the masters in publishing order: the leader unless it is down, then the masters that are not
@@ -37,18 +37,5 @@ export function publishingOrder(state: FeedState, self: string, hasRules: (id: s
  * Checks whether enough masters other than `self` are serving to move the head. Silent masters do not count.
  */
 export function othersServe(state: FeedState, self: string): boolean {
-  const serving = [...state.producers].filter(
-    ([id, producer]) => id !== self && producer.phase === 'serving' && !isSilent(state, id, producer),
-  )
-  return serving.length >= state.agree
-}
-
-/** Checks whether another master has sent three heartbeats since this master's latest record. */
-function isSilent({ producers }: FeedState, id: string, { lastPosition }: ProducerState): boolean {
-  return [...producers].some(
-    ([other, { lastHeartbeats }]) =>
-      other !== id &&
-      lastHeartbeats.length === DOWN_AFTER_HEARTBEATS &&
-      (lastHeartbeats[0] as number) > lastPosition,
-  )
+  return servingProducers(state).filter(([id]) => id !== self).length >= state.agree
 }

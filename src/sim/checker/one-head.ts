@@ -238,7 +238,7 @@ function checkFinalized(observations: readonly Observation[], fail: Fail): void 
   }
 }
 
-/** Checks that the safe block decreases only if a reorg removed a safe block between the two responses. */
+/** Checks that the safe block decreases only if the reference fork choice lowered it between the two responses. */
 function checkSafe(
   observations: readonly Observation[],
   positions: ReadonlyMap<Observation, number>,
@@ -247,19 +247,19 @@ function checkSafe(
   fail: Fail,
 ): void {
   const tagged = observations.filter((each) => each.safe !== undefined && positions.has(each))
-  /** Reports whether the period passed without a reorg that removed a safe block. */
-  const hadNoSafeReorg = (from: number, untilMs: number): boolean => {
+  /** Reports whether the period passed without a record that lowered the safe block. */
+  const wasNotLowered = (from: number, untilMs: number): boolean => {
     for (let at = from + 1; at < decisions.end && (readableMs(at) ?? untilMs) < untilMs; at++)
-      if (!isOnChain(decisions.after(at).head, decisions.after(at - 1).safe)) return false
+      if (decisions.after(at).safe.number < decisions.after(at - 1).safe.number) return false
     return true
   }
   for (const later of tagged)
     for (const earlier of tagged) {
       const [before, after] = [earlier.safe as BuiltBlock, later.safe as BuiltBlock]
       if (earlier.receivedMs >= later.sentMs || after.number >= before.number) continue
-      if (hadNoSafeReorg(positions.get(earlier) as number, later.receivedMs))
+      if (wasNotLowered(positions.get(earlier) as number, later.receivedMs))
         return fail(
-          `${later.user} received safe block ${after.number} after ${before.number} ${before.hash} had been reported as safe, although no reorg removed a safe block`,
+          `${later.user} received safe block ${after.number} after ${before.number} ${before.hash} had been reported as safe, although no record lowered the safe block`,
         )
     }
 }

@@ -192,17 +192,19 @@ class ReferenceForkChoice {
   }
 
   #othersServe(id: string): boolean {
+    return this.#serving().filter(([other]) => other !== id).length >= this.#quorum
+  }
+
+  #serving(): [string, Producer][] {
     const all = [...this.#producers]
-    const others = all.filter(
+    return all.filter(
       ([other, { serving, lastPosition }]) =>
-        other !== id &&
         serving &&
         !all.some(
           ([third, { heartbeats }]) =>
             third !== other && heartbeats.filter((at) => at > lastPosition).length >= 3,
         ),
     )
-    return others.length >= this.#quorum
   }
 
   #isAgreed(id: string, rebase: Rebase): boolean {
@@ -283,7 +285,7 @@ class ReferenceForkChoice {
       this.#leader = id
       this.#highest = Math.max(this.#highest, proposed.number)
     }
-    this.#updateFinality(event, head)
+    this.#updateFinality(id, event, head)
   }
 
   #movesHead(id: string, event: HeadEvent, proposed: BuiltBlock): boolean {
@@ -312,7 +314,19 @@ class ReferenceForkChoice {
     )
   }
 
-  #updateFinality(event: HeadEvent, head: BuiltBlock): void {
+  #movesSafe(id: string, event: HeadEvent, head: BuiltBlock): boolean {
+    const [from, to] = [this.current.safe.number, event.safe?.number ?? 0]
+    const own = this.#producers.get(id) as Producer
+    const serving = this.#serving().map(([, producer]) => producer)
+    if (to > from)
+      return (
+        own.serving || own.heartbeats.length === 0 || (serving.length === 0 && event.head.hash === head.hash)
+      )
+    const highest = Math.max(...serving.map((each) => each.event?.event.safe?.number ?? 0))
+    return serving.includes(own) && event.head.number >= from && to === highest
+  }
+
+  #updateFinality(id: string, event: HeadEvent, head: BuiltBlock): void {
     let { safe, finalized } = this.current
     const onChain = (ref: HeadEvent['safe']): BuiltBlock | undefined => {
       const block = ref && this.#block(ref.hash)
@@ -322,7 +336,7 @@ class ReferenceForkChoice {
     if (theirFinal !== undefined && theirFinal.number > finalized.number) finalized = theirFinal
     const theirSafe = onChain(event.safe)
     if (!isOnChain(head, safe)) safe = theirSafe ?? finalized
-    else if (theirSafe !== undefined && theirSafe.number > safe.number) safe = theirSafe
+    else if (theirSafe !== undefined && this.#movesSafe(id, event, head)) safe = theirSafe
     const hasSafe = event.safe !== undefined || this.current.safe.number > 0
     if (hasSafe && safe.number < finalized.number) safe = finalized
     const { current } = this

@@ -15,6 +15,7 @@ import { type AttachedRig, startAttachedRig } from './attached/rig.ts'
 import { assertNodeShare, type SocketProxy, startSocketProxy } from './attached/node-share.ts'
 import { assertPollsStayOffNode } from './attached/receipt-polls.ts'
 import { assertValidationsStayOffNode } from './attached/validations.ts'
+import { assertNewBlockIsFound, assertSafeMovesBack } from './attached/follows-node.ts'
 import { assertHistoryCostsOnce } from './attached/history-calls.ts'
 import { assertMissingMastersNamed } from './attached/missing-masters.ts'
 
@@ -81,6 +82,8 @@ async function runComparisons(
   await t.test('receipt polls at two gateways do not reach the node', async (part) =>
     part.diagnostic(await assertPollsStayOffNode(rig, cluster, proxy)),
   )
+  await t.test('a block is found as soon as the node has it', () => assertNewBlockIsFound(rig, cluster.url))
+  await t.test('the safe block moves back with the node', () => assertSafeMovesBack(rig, cluster.url))
   rig.network.begin()
   await t.test('responses match while blocks arrive', (part) => assertMatchesArchive(part, judge, lines))
   await t.test(`responses match after a reorg of depth ${REORG_DEPTH}`, async (part) => {

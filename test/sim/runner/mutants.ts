@@ -293,9 +293,9 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     seedsMin: 400,
   },
   {
-    name: 'the safe head moves backwards when a master reports a lower block',
+    name: 'the safe head moves backwards while another master reports the higher block',
     file: 'src/feed/fork-choice/head-selection.ts',
-    find: 'else if (onChain(event.safe) && event.safe.number > state.safe.number) state.safe',
+    find: 'else if (onChain(event.safe) && movesSafe(state, id, event.head, event.safe)) state.safe',
     replace: 'else if (onChain(event.safe)) state.safe',
     caughtBy: ['P3', 'bug', 'live'],
     scenario: 'reorgs',

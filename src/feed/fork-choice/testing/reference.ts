@@ -293,9 +293,27 @@ function evaluateSlowly(
   if (finalized && on(chain, finalized) && finalized.number > now.finalized.number) now.finalized = finalized
   const hasSafe = safe !== undefined || now.safe.number > 0
   if (!on(chain, now.safe)) now.safe = safe && on(chain, safe) ? safe : now.finalized
-  else if (safe && on(chain, safe) && safe.number > now.safe.number) now.safe = safe
+  else if (safe && on(chain, safe) && movesSafe(safe)) now.safe = safe
   if (hasSafe && now.safe.number < now.finalized.number) now.safe = now.finalized
   if (now.finalized.number > now.floor.number) now.floor = now.finalized
+
+  function movesSafe({ number }: BlockRef): boolean {
+    const phases = new Map(
+      accepted.flatMap((each) =>
+        each.body.kind === 'heartbeat' ? [[each.producer, each.body.phase] as const] : [],
+      ),
+    )
+    const serving = [...phases.keys()].filter((id) => phases.get(id) === 'serving' && !isSilent(id, accepted))
+    const isAway = phases.has(producer) && phases.get(producer) !== 'serving'
+    if (number > now.safe.number) return !isAway || (serving.length === 0 && sameBlock(event.head, now.head))
+    const higher = newestEvents(accepted).filter(({ body }) => body.safe && body.safe.number > number)
+    return (
+      number < now.safe.number &&
+      event.head.number >= now.safe.number &&
+      serving.includes(producer) &&
+      !higher.some((each) => serving.includes(each.producer))
+    )
+  }
 
   function isRewind(): boolean {
     const { number } = event.head

@@ -30,6 +30,6 @@ export function objectionTo(served: DecidedHead, next: DecidedHead, has: HasBloc
     if (next.head.number === served.head.number) return 'sibling'
     if (has(served.finalized) !== true) return has(served.finalized) === false ? 'conflict' : 'unknown'
   }
-  // The safe block may decrease only in a reorg that removes it.
+  // A feed with a lower safe block may merely lag, unless a reorg has removed the served one.
   return next.safe.number < served.safe.number && has(served.safe) !== false ? 'lowerFinalized' : undefined
 }
