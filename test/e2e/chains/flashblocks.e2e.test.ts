@@ -39,7 +39,7 @@ test('flashblocks are passed through', { ...needs('geth'), timeout: scaled(400_0
     client: node.url,
     genesisFile: net.genesisFile,
     replicas: 1,
-    gatewayOptions: ['--preconfirmations'],
+    gatewayOptions: ['--preconfirmations', '--forward-methods', 'unboundedCalls'],
   })
   stack.defer(cluster.stop)
   const { url } = cluster.gateway

@@ -293,9 +293,9 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     seedsMin: 400,
   },
   {
-    name: 'the safe head moves backwards when a master reports a lower block',
+    name: 'the safe head moves backwards while another master reports the higher block',
     file: 'src/feed/fork-choice/head-selection.ts',
-    find: 'else if (onChain(event.safe) && event.safe.number > state.safe.number) state.safe',
+    find: 'else if (onChain(event.safe) && movesSafe(state, id, event.head, event.safe)) state.safe',
     replace: 'else if (onChain(event.safe)) state.safe',
     caughtBy: ['P3', 'bug', 'live'],
     scenario: 'reorgs',
@@ -540,10 +540,9 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: "order: a call shares a read of the client's head that started before its response",
-    file: 'src/master/forwarding/head-reader.ts',
-    find: '    next = undefined\n    return requestHead((method, params) => client.request(method, params))',
-    replace:
-      'return requestHead((method, params) => client.request(method, params)).finally(() => (next = undefined))',
+    file: 'src/lib/fresh-read.ts',
+    find: '    next = undefined\n    return read()',
+    replace: 'return read().finally(() => (next = undefined))',
     test: ['src/gateway/batch-order.test.ts', 'share a read'],
   },
   {
