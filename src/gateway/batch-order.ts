@@ -115,8 +115,7 @@ class Section {
     await this.#settle(
       this.#calls.filter((call) => !hasSideEffect(call) && (isDue.has(call) || isPinned(call))),
     )
-    // Without a replica, the served head does not follow the nodes.
-    if (routed?.kind === 'response') await this.#holdDenials(routed.head)
+    if (routed !== undefined && 'head' in routed) await this.#holdDenials(routed.head)
     await this.#holdStaleReads()
   }
 

@@ -126,6 +126,8 @@ test('a cluster beside geth rides out bursts and stalls', needs('geth'), async (
     const later = callsAt(await latest())
     const calls = [...callsAt(served), ...later.filter((call) => !hasHash(call)), ...callsAtTags(served)]
     const responses = () => Promise.all(calls.map(([method, params]) => rpcCall(url, method, params)))
+    // Reads of the later block wait until their deadline, so the lag would otherwise show only in the second round.
+    await waitFor('the lag', 60_000, async () => (await rpcCall(url, 'eth_syncing', [])).result || undefined)
     const expected = await responses()
     await readDuring(async () => void (await Promise.all(replicas.map((process) => process.kill('SIGKILL')))))
     for (const [i, response] of (await responses()).entries())
