@@ -132,6 +132,7 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/geth/settings.e2e.test.ts',
   'test/e2e/geth/state-sources.e2e.test.ts',
   'test/e2e/geth/state-sync.e2e.test.ts',
+  'test/e2e/geth/trace-format.e2e.test.ts',
   'test/e2e/geth/transports.e2e.test.ts',
   'test/e2e/geth/unusual-genesis.e2e.test.ts',
   'test/e2e/import/import.e2e.test.ts',

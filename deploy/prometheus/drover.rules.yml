@@ -191,6 +191,15 @@ groups:
           summary: "{{ $labels.instance }}: the replica cannot fetch state from before its feed: reads of that state need an execution client"
           description: Start the replica with --masters.
           runbook: docs/operations/runbooks.md#droverreplicanomasters
+      - alert: DroverReplicaTraceFormatMismatch
+        expr: drover_replica_condition{code="replica/trace-format-mismatch"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: an execution client has trace_* in another format than the cluster, so their results differ"
+          description: "Set --trace-format on all replicas: to the client's format once your callers expect it, or else to the present one. The log names both."
+          runbook: docs/operations/runbooks.md#droverreplicatraceformatmismatch
       - alert: DroverReplicaShortHistory
         expr: drover_replica_condition{code="replica/short-history"} == 1
         for: 5m

@@ -27,6 +27,8 @@ export function fillFees(call: CallInput, context: FeeContext): CallInput | Call
     return rejectCall('both gasPrice and (maxFeePerGas or maxPriorityFeePerGas) specified')
   if (gasPrice !== undefined && authorizationList !== undefined)
     return rejectCall('both gasPrice and authorizationList specified')
+  if (gasPrice !== undefined && call.blobVersionedHashes !== undefined)
+    return rejectCall('both gasPrice and blobVersionedHashes specified')
   const isLondon = isActive(context.rules, 'london')
   const priced = withBlobFee(call, context)
   if (gasPrice !== undefined)

@@ -36,7 +36,9 @@ export type RejectionCause =
   | 'tipAboveFeeCap'
   | 'insufficientFunds'
   | 'intrinsicGas'
+  | 'floorGas'
   | 'initCodeSize'
+  | 'invalidParams'
   | 'other'
 
 /** A message that failed validation and cannot run. `reason` is geth's error message. */

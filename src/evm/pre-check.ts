@@ -213,7 +213,7 @@ function checkGasFor(
   if (spec < SPEC.prague) return undefined
   const floor = floorDataGas(message, spec, nonZeroBytes)
   const short = (reason: string): CallRejection =>
-    rejectCall(`insufficient gas for floor data gas cost: ${reason}`)
+    rejectCall(`insufficient gas for floor data gas cost: ${reason}`, 'floorGas')
   if (message.gas < floor) return short(`have ${message.gas}, want ${floor}`)
   if (executionGasMax !== undefined && (least > executionGasMax || floor > executionGasMax))
     return short(`intrinsic cost ${least}, floor: ${floor}`)

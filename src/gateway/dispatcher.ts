@@ -150,7 +150,10 @@ async function dispatchCalls(
     return dispatchCalls(deps, await withLogCalls(deps, calls, limits), { limits })
   if (limits.caller.sizes?.rangeBlocks && calls.items.some(queriesRange)) {
     const head = await deps.sources.router.head(0, limits.caller, limits.untilMs)
-    calls = limitRanges(calls, limits.caller.sizes.rangeBlocks, head)
+    calls = limitRanges(calls, limits.caller.sizes.rangeBlocks, {
+      head,
+      traceFormat: deps.sources.settings().traceFormat,
+    })
   }
   const toReplicas = calls.items.filter((item): item is Call => !isSettled(item) && item.where === 'replica')
   if (toReplicas.length < calls.items.length) return dispatchEach(deps, calls, { limits })

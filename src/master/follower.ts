@@ -64,6 +64,7 @@ import { reportStopped } from './session/stopped.ts'
 import { BlockProver } from './block-prover.ts'
 import type { StopReport } from '#link/codec/master-status.ts'
 import { SettingsTracker } from './profile/settings-tracker.ts'
+import { traceFormatField } from '#chain/trace-format.ts'
 
 /** How long a stopping master waits for its last records to reach the feed. */
 const SHUTDOWN_FLUSH_MS_MAX = 2_000
@@ -189,7 +190,14 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   await waitForId(session, { link, readBack }, signal)
   readBack.claimEpoch()
   const retried: Pick<ChainSource, 'newFeed' | 'accept'> = {
-    newFeed: () => retryForever(session, () => clientSync.wait(signal).then(() => chain.newFeed()), signal),
+    async newFeed() {
+      const feed = await retryForever(
+        session,
+        () => clientSync.wait(signal).then(() => chain.newFeed()),
+        signal,
+      )
+      return { ...feed, settings: { ...feed.settings, ...traceFormatField(chain.profile.now().traceFormat) } }
+    },
     accept: (found) => retryForever(session, () => chain.accept(found), signal),
   }
   const identity = await joinFeed(options, { link, readBack, chain: retried, random: deps.random }, signal)

@@ -23,6 +23,7 @@ import { isRefusal, isTransientClientError, type Session, setPhase } from './ses
 import { isBeyondRevertDepth } from './source/dev-node.ts'
 import type { Walker } from './client/chain-walker.ts'
 import { reportStopped } from './session/stopped.ts'
+import { traceFormatField } from '#chain/trace-format.ts'
 
 /** Lower bound of the interval between heartbeats, however short the block time. */
 const HEARTBEAT_INTERVAL_MIN_MS = 50
@@ -214,6 +215,7 @@ export function buildHeartbeat(session: Session): Heartbeat {
     ...(session.stopped && { stoppedAt: session.stopped.block }),
     ...(rules && { rules }),
     ...(Object.keys(settings).length > 0 && { settings }),
+    ...traceFormatField(session.profile?.now().traceFormat),
     ...(suggestedTip !== undefined && { suggestedTip }),
   }
 }

@@ -32,18 +32,13 @@ import {
 } from './decode/params.ts'
 import { checkSimulationSize, simulationRequest } from './decode/simulation.ts'
 import { traceCallConfig, traceConfig } from './decode/trace-config.ts'
-import {
-  callsWithTypes,
-  traceBlockSelector,
-  traceFilter,
-  traceIndexes,
-  traceTypes,
-} from './decode/trace-filter.ts'
+import { TRACE_PARAMS } from './decode/trace-params.ts'
 import { tracedBlock } from './decode/traced-block.ts'
 import { type Method, METHODS } from './method-table.ts'
 import { signatureOf } from './signature.ts'
 import { signingMethods } from './signing.ts'
 import { type RpcError, RpcFailure } from './errors.ts'
+import type { TraceFormat } from '#chain/trace-format.ts'
 
 type Check = (params: unknown) => unknown
 type Read = Param<unknown>['read']
@@ -62,20 +57,15 @@ const READERS: Readonly<Record<string, Read>> = {
   boolean,
   bytes,
   call: callObject,
-  calls: callsWithTypes,
   filter: logFilter,
   hash: hash32,
-  index: traceIndexes,
   number: numberSelector,
   options: traceConfig,
   overrides: stateOverrides,
   quantity: hexUint,
   slot: string,
   text: string,
-  traceFilter,
-  types: traceTypes,
 }
-const TRACE_READERS = { ...READERS, block: traceBlockSelector }
 
 /** Returns true if only the execution client can check a call: bor accepts a third parameter for a block. */
 export function hasClientParams({
@@ -107,11 +97,8 @@ const OWN_CHECKS: Readonly<Record<string, Check>> = {
 
 const CHECKS: ReadonlyMap<string, Check> = new Map(
   Object.entries<Method>(METHODS)
-    .filter(([, { where }]) => where === 'replica')
-    .map(([name, method]) => [
-      name,
-      OWN_CHECKS[name] ?? bySignature(method, name.startsWith('trace_') ? TRACE_READERS : READERS),
-    ]),
+    .filter(([name, { where }]) => where === 'replica' && !Object.hasOwn(TRACE_PARAMS.reth, name))
+    .map(([name, method]) => [name, OWN_CHECKS[name] ?? bySignature(method)]),
 )
 
 /**
@@ -119,14 +106,16 @@ const CHECKS: ReadonlyMap<string, Check> = new Map(
  *
  * @throws RpcFailure if geth would reject the call at any block
  */
-export function checkParams(method: string, params: unknown): void {
-  if (!hasClientParams({ method, params })) CHECKS.get(method)?.(params)
+export function checkParams(method: string, params: unknown, format: TraceFormat = 'reth'): void {
+  const ofTraces: Readonly<Record<string, Check>> = TRACE_PARAMS[format]
+  if (Object.hasOwn(ofTraces, method)) ofTraces[method]?.(params)
+  else if (!hasClientParams({ method, params })) CHECKS.get(method)?.(params)
 }
 
 /** Returns the error with which {@link checkParams} rejects a call, or undefined if it is valid. */
-export function paramsErrorOf(method: string, params: unknown): RpcError | undefined {
+export function paramsErrorOf(method: string, params: unknown, format?: TraceFormat): RpcError | undefined {
   try {
-    checkParams(method, params)
+    checkParams(method, params, format)
     return undefined
   } catch (error) {
     if (error instanceof RpcFailure) return error.error
@@ -135,13 +124,13 @@ export function paramsErrorOf(method: string, params: unknown): RpcError | undef
 }
 
 /** Returns false if {@link checkParams} rejects a call. */
-export function isValidCall(method: string, params: unknown): boolean {
-  return paramsErrorOf(method, params) === undefined
+export function isValidCall(method: string, params: unknown, format?: TraceFormat): boolean {
+  return paramsErrorOf(method, params, format) === undefined
 }
 
-function bySignature(method: Method, readers: typeof READERS): Check {
+function bySignature(method: Method): Check {
   const shape = signatureOf(method).params.map(({ name, type, isList, mayBeNull }) => {
-    const read = readers[isList || type === 'object' ? name : type] as Read
+    const read = READERS[isList || type === 'object' ? name : type] as Read
     return mayBeNull ? optional(read, undefined) : required(read)
   })
   return (params) => readParams(params, ...shape)

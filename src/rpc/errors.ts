@@ -17,6 +17,9 @@ export const CODE = {
   invalidParams: -32602,
   internal: -32603,
   server: -32000,
+  /** geth's trace_* has these two, for an unknown block and for a call that cannot start. */
+  notFound: -32001,
+  rejected: -32003,
   timeout: -32002,
   tooLarge: -32003,
   /** A limit is exceeded, or a block is not applied yet. Callers should retry. */

@@ -32,6 +32,24 @@ export const rpcLimits = {
     what: 'slots in one eth_getProof',
     over: 'rejected with -32602',
   },
+  gethTraceFilterBlocksMax: {
+    value: 1_000, // as in geth
+    unit: 'blocks',
+    what: "blocks in one trace_filter in geth's format, unless --max-trace-filter-blocks is set",
+    over: 'rejected with -32602',
+  },
+  gethTraceFilterTracesMax: {
+    value: 10_000, // as in geth
+    unit: 'values',
+    what: "traces that one trace_filter returns in geth's format",
+    over: 'rejected; page with count and after',
+  },
+  gethTracedCallsMax: {
+    value: 10_000, // as in geth
+    unit: 'calls',
+    what: "calls in one trace_callMany in geth's format",
+    over: 'rejected with -38026',
+  },
   simulatedBlocksMax: {
     value: 256, // as in geth
     unit: 'blocks',

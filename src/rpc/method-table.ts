@@ -376,7 +376,7 @@ export const METHODS = {
   trace_get: {
     ...compute('replay', 'all', 'byTransaction', 'namesBlock'),
     ...sameAs('debug_traceTransaction'),
-    about: 'hash, index:quantity[] → object?: the call trace at one position in the traces of a transaction',
+    about: 'hash, index:quantity[] → object?: one call trace of a transaction',
   },
   trace_filter: {
     ...compute('replay', 'all', 'namesBlock'),
@@ -394,7 +394,8 @@ export const METHODS = {
     ...compute('unbounded', 'state'),
     calls: CALL_PATHS.pairs,
     ...alsoDoes('debug_traceCall'),
-    about: 'calls:object[], block? → object[]: call traces and state diffs of a sequence of calls',
+    about:
+      'calls:object[], block?, overrides:object?, blockOverrides:object? → object[]: call traces and state diffs of a sequence of calls',
   },
   trace_replayTransaction: {
     ...compute('replay', 'all', 'byTransaction'),
@@ -555,7 +556,7 @@ function passedThrough(method: PassThroughMethod): MethodInfo {
   }
 }
 
-function blockParamsOf({ about, data, traits }: Method): BlockParam[] {
+function blockParamsOf({ about, data, traits, workload }: Method): BlockParam[] {
   const by = traits.includes('byTransaction') || traits.includes('lookup') ? 'transaction' : 'block'
   const params = data === 'server' ? [] : signatureOf({ about }).params
   return params.flatMap(({ type, mayBeNull }, index): BlockParam[] => {
@@ -570,8 +571,8 @@ function blockParamsOf({ about, data, traits }: Method): BlockParam[] {
     if (type === 'traceFilter') return [end('fromBlock', 'earliest'), end('toBlock', 'latest')]
     if (type === 'hash') return [{ index, by, isHashOnly: true }]
     if (type !== 'block' && type !== 'number') return []
-    // A raw result does not show whether the client knows a hash.
-    const takesHash = type === 'block' && !traits.includes('raw')
+    // A raw result does not show whether the client knows a hash, and geth's trace_* replays blocks only by number.
+    const takesHash = type === 'block' && !traits.includes('raw') && workload !== 'replay'
     return [{ index, by, takesHash, ...(mayBeNull && { fallback: 'latest' }) }]
   })
 }

@@ -5,6 +5,7 @@
  */
 import type { ClientSettings } from '#chain/client-settings.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
+import { TRACE_FORMATS, type TraceFormat, traceFormatField } from '#chain/trace-format.ts'
 
 /** Largest batch response before its last call. A gateway buffers a batch, and a link holds 64 MiB. */
 const BATCH_RESPONSE_BYTES_MAX = 48 * 1024 * 1024
@@ -81,9 +82,17 @@ export const rpcSettingsOptions = {
     ...LIMIT,
     flag: 'max-trace-filter-blocks',
     default: '0',
-    help: 'Maximum distance from fromBlock to toBlock in trace_filter; 0 for none',
+    help: 'Maximum distance from fromBlock to toBlock in trace_filter; 0 for that of the trace format, which is 999 for geth and none for reth',
     over: 'rejected with -32602',
     unit: 'blocks',
+  },
+  traceFormat: {
+    flag: 'trace-format',
+    type: 'choice',
+    choices: TRACE_FORMATS,
+    value: 'format',
+    group: 'JSON-RPC',
+    help: 'Format of the trace_* methods: geth or reth (default: geth if the execution client had that format when the feed was created, or else reth)',
   },
   feeHistoryBlocksMax: {
     ...LIMIT,
@@ -99,11 +108,14 @@ export const rpcSettingsOptions = {
 
 /** The operator's choices. One that is absent or undefined is left to the client or the default. */
 export type SettingsOptions = {
-  readonly [K in keyof OptionValues<typeof rpcSettingsOptions>]?: number | undefined
+  readonly [K in keyof OptionValues<typeof rpcSettingsOptions>]?:
+    | (K extends 'traceFormat' ? string : number)
+    | undefined
 }
 
 /** The settings in effect, named like their options. A limit of 0 means none. */
-export type RpcSettings = Readonly<Record<keyof SettingsOptions, number>> & {
+export type RpcSettings = Readonly<Record<Exclude<keyof SettingsOptions, 'traceFormat'>, number>> & {
+  readonly traceFormat: TraceFormat
   /** The lowest tip that the clients' pools accept, in wei per gas. */
   readonly minPriorityFee: number
   /** The client's own limit on `toBlock - fromBlock`, unless the operator has set `filterBlocksMax`. */
@@ -112,8 +124,11 @@ export type RpcSettings = Readonly<Record<keyof SettingsOptions, number>> & {
   readonly isGasCapLowered: boolean
 }
 
-/** What the masters have announced: the strictest settings, and the most generous gas cap. */
-export type LearnedSettings = ClientSettings & { readonly highestGasCap?: number }
+/** What the masters have announced: the strictest settings, the most generous gas cap, and the feed's trace format. */
+export type LearnedSettings = ClientSettings & {
+  readonly highestGasCap?: number
+  readonly traceFormat?: TraceFormat
+}
 
 /** Computes the settings in effect from the operator's options and the execution clients' settings. */
 export function resolveSettings(options: SettingsOptions, learned: LearnedSettings): RpcSettings {
@@ -133,6 +148,7 @@ export function resolveSettings(options: SettingsOptions, learned: LearnedSettin
     filterBlocksMax: options.filterBlocksMax ?? 0,
     logRangeLimit: options.filterBlocksMax === undefined ? (learned.logRangeLimit ?? 0) : 0,
     logsMax: options.logsMax ?? Number(specs.logsMax.default),
+    traceFormat: traceFormatField(options.traceFormat).traceFormat ?? learned.traceFormat ?? 'reth',
     traceFilterBlocksMax: options.traceFilterBlocksMax ?? 0,
     feeHistoryBlocksMax: options.feeHistoryBlocksMax ?? Number(specs.feeHistoryBlocksMax.default),
   }

@@ -3,6 +3,7 @@ import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { Row } from '#io/storage/key-value.ts'
 import type { ScheduledFork } from '#chain/fork/rules.ts'
+import type { TraceFormat } from '#chain/trace-format.ts'
 
 /** The cluster, chain, generation and feed of a store. A store is never used with another identity. */
 export interface StoreIdentity {
@@ -14,6 +15,8 @@ export interface StoreIdentity {
    * it.
    */
   readonly networkId?: string
+  /** As in the feed's settings. */
+  readonly traceFormat?: TraceFormat
   readonly generation: number
   /** Identity of the log (see RecordLog.identity). */
   readonly feed: string

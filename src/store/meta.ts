@@ -14,6 +14,7 @@ import type { Heads, StoreStartBlock, StoredFork, StoreIdentity } from './identi
 import { getParts, partKey, removeParts, replaceParts } from './parts.ts'
 import { NOT_WIDENED, type Widening } from './history/segments.ts'
 import { configText } from '#chain/fork/later-forks.ts'
+import { traceFormatField } from '#chain/trace-format.ts'
 
 /** Schema version of the store's row layouts. */
 export const SCHEMA = 3
@@ -119,6 +120,7 @@ export function decodeIdentity(row: Uint8Array): StoreIdentity {
     generation: Number(stored['generation']),
     feed: String(stored['feed']),
     ...(holds && { holds }),
+    ...traceFormatField(stored['traceFormat']),
     ...(stored['networkId'] !== undefined && { networkId: String(stored['networkId']) }),
     ...(stored['chainConfig'] !== undefined && { chainConfig: String(stored['chainConfig']) }),
   }

@@ -49,6 +49,22 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'warn',
   },
+  'replica/trace-format-mismatch': {
+    message: 'an execution client has trace_* in another format than the cluster, so their results differ',
+    resolved: 'no execution client has trace_* in another format than the cluster',
+    remedy:
+      "set --trace-format on all replicas: to the client's format once your callers expect it, or else to the present one. The log names both",
+    ready: 'ready',
+    level: 'warn',
+  },
+  'replica/trace-format-pinned': {
+    message:
+      '--trace-format differs from the format of an execution client, which therefore serves no trace_*',
+    resolved: '--trace-format matches the execution clients',
+    remedy: "change --trace-format on all replicas once your callers expect the client's format",
+    ready: 'ready',
+    level: 'info',
+  },
   'replica/short-history': {
     message: 'state history is shorter than configured: it has reached its size limit, or the disk is low',
     resolved: 'state history is no longer limited by its size',

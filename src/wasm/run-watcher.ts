@@ -29,6 +29,10 @@ export interface EnteredFrame {
 export interface ExitedFrame {
   readonly kind: 'success' | 'revert' | 'halt'
   readonly gasUsed: bigint
+  /** `gasUsed` without the state gas that was paid out of it (EIP-8037). */
+  readonly regularGasUsed: bigint
+  /** The state gas of the frame and its subcalls. It is negative if they refilled more than they spent. */
+  readonly stateGasUsed: bigint
   /**
    * revm's name for the halt reason, or geth's message for a write in a static call that fails on gas. After a success
    * it is empty, or `CodeNotStored` if a creation could not pay for its code before Homestead. The next fields describe
@@ -71,6 +75,8 @@ export interface TouchedAccount extends Touch {
   readonly isCreated: boolean
   /** Its code ran SELFDESTRUCT. */
   readonly isDestructed: boolean
+  /** It is not in the state before the run. */
+  readonly isAbsentBefore?: boolean
   /** It is not in the state after the run. An empty account may still be, if the run only read it (EIP-161). */
   readonly isAbsentAfter?: boolean
   /** Its creation was not reverted. */
@@ -103,7 +109,7 @@ export interface RunWatcher {
   /** Reports touched accounts after the run, provided that the transaction was valid. */
   readonly touched?: { readonly hasCodes?: boolean; account(account: TouchedAccount): void }
   /** Parity's vmTrace as JSON text, in pieces of ASCII. */
-  readonly operations?: { readonly hasCodes: boolean; text(piece: Uint8Array): void }
+  readonly operations?: { readonly form: keyof typeof OPERATIONS_MASK; text(piece: Uint8Array): void }
   /**
    * Frames end as in revm: an instruction that lacks operands may report another failure than in geth, and a
    * creation reports only code that was stored.
@@ -143,15 +149,16 @@ export interface StepWatcher {
 }
 
 const EVENT_MASK = {
-  frames: 1, touched: 2, codes: 4, steps: 8, memory: 16, stack: 32, storage: 64, returnData: 128, operations: 256,
-  operationCodes: 512, revmHalts: 1024, noFees: 2048, opcodes: 4096, preimages: 8192,
+  frames: 1, touched: 2, codes: 4, steps: 8, memory: 16, stack: 32, storage: 64, returnData: 128,
+  revmHalts: 1024, noFees: 2048, opcodes: 4096, preimages: 8192,
 } as const // biome-ignore format: one table
+const OPERATIONS_MASK = { rethWithoutCodes: 256, reth: 256 | 512, geth: 16_384 } as const
 const EVENT = {
   enter: 1, exit: 2, log: 3, account: 4, text: 5, lateLog: 6, opcodeCount: 7, slotAccess: 8, codeAccess: 9, codeSize: 10,
   preimage: 11,
 } as const // biome-ignore format: one table
 const TOUCH = {
-  named: 1, reached: 2, created: 4, destructed: 8, deployed: 16, deleted: 32, absentAfter: 128,
+  named: 1, reached: 2, created: 4, destructed: 8, deployed: 16, deleted: 32, absentBefore: 64, absentAfter: 128,
 } as const // biome-ignore format: one table
 const ENDS = ['success', 'revert', 'halt'] as const
 
@@ -175,8 +182,7 @@ export function eventMaskOf(watcher: RunWatcher): number {
     (frames ? EVENT_MASK.frames : 0) |
     (opcodes ? EVENT_MASK.opcodes : 0) |
     (preimage ? EVENT_MASK.preimages : 0) |
-    (operations ? EVENT_MASK.operations : 0) |
-    (operations?.hasCodes === true ? EVENT_MASK.operationCodes : 0) |
+    (operations ? OPERATIONS_MASK[operations.form] : 0) |
     (hasRevmHalts === true ? EVENT_MASK.revmHalts : 0) |
     (isFree === true ? EVENT_MASK.noFees : 0) |
     (touched ? EVENT_MASK.touched : 0) |
@@ -243,10 +249,22 @@ function readExited(r: FlatReader): ExitedFrame {
   const kind = ENDS[r.u8()]
   assert(kind !== undefined, 'unknown frame outcome from the WebAssembly module')
   const gasUsed = r.u64()
+  const [regularGasUsed, stateGasUsed] = [gasUsed - r.u64(), BigInt.asIntN(64, r.u64())]
   const reason = r.text()
   const [opcode, immediate, stackItems] = [r.u8(), r.u8(), r.u32()]
   const operands = readOperands(r)
-  return { kind, gasUsed, reason, opcode, immediate, stackItems, operands, output: r.sized() }
+  return {
+    kind,
+    gasUsed,
+    regularGasUsed,
+    stateGasUsed,
+    reason,
+    opcode,
+    immediate,
+    stackItems,
+    operands,
+    output: r.sized(),
+  }
 }
 
 const NO_OPERANDS: readonly bigint[] = []
@@ -279,6 +297,7 @@ function readAccount(r: FlatReader): TouchedAccount {
     ...touchOf(flags),
     isCreated: (flags & TOUCH.created) !== 0,
     isDestructed: (flags & TOUCH.destructed) !== 0,
+    isAbsentBefore: (flags & TOUCH.absentBefore) !== 0,
     isAbsentAfter: (flags & TOUCH.absentAfter) !== 0,
     isDeployed: (flags & TOUCH.deployed) !== 0,
     before,

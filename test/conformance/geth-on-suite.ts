@@ -26,7 +26,7 @@ export async function startGethOnSuite(
     jwtFile,
     gasLimit: GAS_LIMIT,
     networkId: BigInt(config.chainId),
-    args: [],
+    args: ['--rpc.gascap', '50000000'], // the default when the suites were recorded
   })
   const stop = async (): Promise<void> => {
     await node.stop()

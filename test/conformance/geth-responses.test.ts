@@ -1,5 +1,5 @@
 /**
- * Compares a replica with recorded responses of geth 1.17.11, for cases that execution-apis lacks: unusual
+ * Compares a replica with recorded responses of geth 1.17.12, for cases that execution-apis lacks: unusual
  * envelopes, invalid parameters, failing calls and overrides. Error messages must match too.
  *
  * A line that starts with `<! ` holds our response where it differs on purpose, and the comment above it

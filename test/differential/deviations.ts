@@ -33,9 +33,13 @@ const INVALID_ACCOUNT =
 
 export const DEVIATIONS = {
   ...KNOWN_DIFFERENCES,
-  /** No replica can serve a trace of transactions that are not mined, and the node cannot limit its output (P11). */
+  /**
+   * No replica can serve a trace of transactions that are not mined, a vmTrace or a long range, and the node cannot
+   * limit its output (P11).
+   */
   'unbounded-call': ({ request, ours }) =>
-    (/^debug_trace(Call|Block)$/.test(request.method) || jsonText(request.params).includes('"pending"')) &&
+    (/^(debug_trace(Call|Block)|trace_(call(Many)?|rawTransaction|filter))$/.test(request.method) ||
+      /"(pending|vmTrace)"/i.test(jsonText(request.params))) &&
     (ours.error?.message ?? '').includes('set --forward-methods unboundedCalls'),
   /** A standalone replica reports that it has no pending block. A gateway forwards to a master. */
   pending: ({ request, ours, by }) =>

@@ -18,7 +18,7 @@ export type Draw = (context: DrawContext) => unknown
 
 const TAGS = ['latest', 'safe', 'finalized', 'earliest', 'pending']
 /** Opcodes that end, compute or read the environment, and some invalid ones. */
-const OPCODES = [...Array(0x20).keys(), 0x30, 0x31, 0x32, 0x33, 0x34, 0x35, 0x36, 0x37, 0x38, 0x39, 0x3a, 0x3b, 0x3d, 0x3e, 0x3f, 0x40, 0x41, 0x42, 0x43, 0x44, 0x45, 0x46, 0x47, 0x48, 0x49, 0x4a, 0x50, 0x51, 0x52, 0x53, 0x54, 0x55, 0x57, 0x58, 0x59, 0x5a, 0x5b, 0x5c, 0x5d, 0x5e, 0x5f, 0x60, 0x60, 0x61, 0x80, 0x81, 0x90, 0xa0, 0xa1, 0xf0, 0xf1, 0xf3, 0xf4, 0xf5, 0xfa, 0xfd, 0xfe, 0xff] // biome-ignore format: one table
+const OPCODES = [...Array(0x20).keys(), 0x30, 0x31, 0x32, 0x33, 0x34, 0x35, 0x36, 0x37, 0x38, 0x39, 0x3a, 0x3b, 0x3d, 0x3e, 0x3f, 0x40, 0x41, 0x42, 0x43, 0x44, 0x45, 0x46, 0x47, 0x48, 0x49, 0x4a, 0x4b, 0x50, 0x51, 0x52, 0x53, 0x54, 0x55, 0x57, 0x58, 0x59, 0x5a, 0x5b, 0x5c, 0x5d, 0x5e, 0x5f, 0x60, 0x60, 0x61, 0x80, 0x81, 0x90, 0xa0, 0xa1, 0xa7, 0xe0, 0xe6, 0xe7, 0xe8, 0xf0, 0xf1, 0xf3, 0xf4, 0xf5, 0xfa, 0xfd, 0xfe, 0xff] // biome-ignore format: one table
 /** Fills the stack, so that most programs get past their first instruction. */
 const PUSHES = '6001600260036020600560016000600760ff'
 
@@ -261,6 +261,7 @@ const SCRIPTS = [
 const FORWARDED_TRACERS = [...GETH_TRACERS.map(([name]) => name), ...SCRIPTS]
 const TRACER_OPTIONS = [
   'onlyTopCall', 'withLog', 'convertParityErrors', 'includePrecompiles', 'diffMode', 'disableCode', 'disableStorage', 'includeEmpty',
+  'trace', 'stateDiff', 'vmTrace',
 ] // biome-ignore format: one table
 /** Includes GAS, which cannot be ignored, and a quantity of more than one byte. */
 const ignoredOpcode: Draw = ({ prng }) => quantity(prng.pick([0, 0x20, 0x50, 0x54, 0x5a, 0x60, 0xf1, 0x155]))
@@ -320,6 +321,53 @@ export const instructionTrace = (context: DrawContext): readonly unknown[] => {
   const { call, stateOverrides } = drawTracedPrograms(context)
   const tracer = context.prng.chance(0.8) ? 'erc7562Tracer' : 'keccak256PreimageTracer'
   return [call, 'latest', fields({ ...nestedTracer(context, tracer, TRACERS), stateOverrides })]
+}
+
+export const traceTypes: Draw = ({ prng }) => [
+  ...['trace', 'stateDiff', 'vmTrace'].filter(() => prng.chance(0.6)),
+  ...(prng.chance(0.03) ? [prng.pick(['trace', 'Trace'])] : []),
+]
+export const traceAddress: Draw = listOf(({ prng }) => quantity(prng.pick([0, 0, 0, 1, 2])), 2)
+export const signedTransaction: Draw = (context) =>
+  context.facts.rawTransactions?.length ? context.prng.pick(context.facts.rawTransactions) : bytes(context)
+/** Only trace_* reads the `type` of a call. */
+export const tracedCall: Draw = (context) => {
+  const { entries } = callObject(context) as Fields
+  const type = context.prng.pick(['0x0', '0x2', '0x04', '0x5', '0x002', '2'])
+  return new Fields(context.prng.chance(0.08) ? [...entries, ['type', type]] : entries)
+}
+export const tracedCalls: Draw = listOf((context) => [tracedCall(context), traceTypes(context)], 3)
+/** Generates the parameters of `trace_call` or `trace_callMany` for nested contracts or for random instructions. */
+export const programTrace = (context: DrawContext, method: string): readonly unknown[] => {
+  const to = String(target(context))
+  const { call, stateOverrides } = context.prng.chance(0.7)
+    ? drawTracedPrograms(context)
+    : {
+        call: fields({ to, gas: quantity(context.prng.pick([21_030, 100_000, 400_000])) }),
+        stateOverrides: new Fields([[to, fields({ code: program(context) })]]),
+      }
+  const traced = () => [call, traceTypes(context)]
+  return [...(method === 'trace_call' ? traced() : [[traced(), traced()]]), 'latest', stateOverrides]
+}
+export const traceFilter: Draw = (context) => {
+  const { prng, facts } = context
+  const first = Math.max(0, facts.blocks.length - 1 - prng.between(0, 40))
+  const blocks = prng.pick([
+    () => ({ fromBlock: quantity(first), toBlock: quantity(first + prng.between(0, 4)) }),
+    () => ({
+      fromBlock: sometimes(0.7, numberOrTag)(context),
+      toBlock: sometimes(0.7, numberOrTag)(context),
+    }),
+    () => ({ blockHash: hash(context), toBlock: sometimes(0.1, numberOrTag)(context) }),
+  ])()
+  return fields({
+    ...blocks,
+    fromAddress: sometimes(0.4, listOf(address, 12))(context),
+    toAddress: sometimes(0.4, listOf(target, 12))(context),
+    mode: prng.pick([undefined, undefined, 'union', 'intersection']),
+    after: sometimes(0.3, smallNumber)(context),
+    count: sometimes(0.5, () => prng.pick([0, 1, 5, 5, 20, 10_000, 10_001]))(context),
+  })
 }
 
 const topic: Draw = ({ prng, facts }) =>

@@ -10,6 +10,8 @@ export interface Facts {
   readonly blocks: readonly Hex[]
   /** RLP of the same blocks. */
   readonly rawBlocks?: readonly Hex[]
+  /** RLP of the newest transactions. */
+  readonly rawTransactions?: readonly Hex[]
   /** Hashes of blocks that were reorged out. */
   readonly sides: readonly Hex[]
   readonly transactions: readonly Hex[]
@@ -21,6 +23,7 @@ export interface Facts {
 }
 
 const TRANSACTIONS_MAX = 2_000
+const RAW_TRANSACTIONS_MAX = 20
 const CALL_DATA_MAX = 200
 
 interface Block {
@@ -78,6 +81,10 @@ export async function readFacts(
       url,
       numbers.map((at) => ['debug_getRawBlock', [at]]),
       50,
+    )) as Hex[],
+    rawTransactions: (await resultsOf(
+      url,
+      transactions.slice(-RAW_TRANSACTIONS_MAX).map(({ hash }) => ['eth_getRawTransactionByHash', [hash]]),
     )) as Hex[],
     sides: more.sides,
     transactions: transactions.slice(-TRANSACTIONS_MAX).map(({ hash }) => hash),

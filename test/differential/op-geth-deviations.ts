@@ -1,6 +1,6 @@
 /**
  * Intended differences from op-geth, in addition to those from geth. op-geth 1.101702.3 is based on geth
- * 1.17.2, while Drover responds like 1.17.11 on every chain. docs/internals/conformance.md describes each difference.
+ * 1.17.2, while Drover responds like 1.17.12 on every chain. docs/internals/conformance.md describes each difference.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { BLOCKS_PER_FORK, LAST_FORK_BLOCK } from '#test/e2e/chains/op-devnet.ts'
@@ -39,7 +39,7 @@ export const OP_GETH_DEVIATIONS = {
   'type-before-fork': ({ request, ours }) =>
     errorMatches(ours, /transaction type not supported: (blob|setcode) tx/) && !isAtHead(request.params),
   'order-of-checks': ({ geth, ours }) =>
-    errorMatches(ours, /^both gasPrice and authorizationList specified$/) ||
+    errorMatches(ours, /^both gasPrice and (authorizationList|blobVersionedHashes) specified$/) ||
     errorMatches(geth, /^insufficient gas to process all authorizations$/) ||
     (geth.error !== undefined &&
       errorMatches(ours, /^blob transaction of type create$|^EIP-7702 transaction cannot be used/)),
@@ -61,7 +61,7 @@ export const OP_GETH_DEVIATIONS = {
       errorMatches(geth, /^invalid argument 0: /) &&
       errorMatches(ours, /^invalid argument 0: .* simOpts\.BlockStateCalls/)),
   'override-code': ({ geth, ours }) =>
-    errorMatches(ours, /^block override "\w+" is not supported/) &&
+    errorMatches(ours, /^block override "\w+" is not supported|has both 'state' and 'stateDiff'$/) &&
     geth.error?.message === ours.error?.message,
   'priced-access-list': (responses) => {
     const { request, geth, ours } = responses
@@ -71,6 +71,7 @@ export const OP_GETH_DEVIATIONS = {
     const typeOf = ({ result }: RpcReply): unknown => (result as { tx?: Node } | undefined)?.tx?.['type']
     return request.method === 'eth_fillTransaction' && typeOf(geth) === '0x0' && typeOf(ours) === '0x1'
   },
+  'parity-tracer': ({ geth }) => JSON.stringify(geth).includes('parityTracer is not defined'),
   'trace-form': (responses) => isSameTrace(responses, [inOlderForm]),
   'failed-deposit': (responses) => isSameTrace(responses, [inOlderForm, withoutFailedDeposit]),
 } satisfies Record<string, (responses: ResponsePair) => boolean>
@@ -109,9 +110,17 @@ function isSameTrace({ request, geth, ours }: ResponsePair, edits: readonly Edit
 
 /**
  * Gives op-geth's halting steps the newer form. op-geth reports their cost and storage, and has an error only if
- * the instruction failed before it started to execute.
+ * the instruction failed before it started to execute. It also names opcodes alike in all forks, and shows the refund
+ * after an SSTORE.
  */
 function alignHalts(theirs: Node[], own: readonly Node[]): void {
+  for (const [i, step] of theirs.entries()) {
+    const { op, refund } = own[i] ?? step
+    if (op === 'PREVRANDAO' || String(op).endsWith('not defined')) step['op'] = op
+    if (op !== 'SSTORE') continue
+    if (refund === undefined) delete step['refund']
+    else step['refund'] = refund
+  }
   for (const [i, { error }] of own.entries())
     if (error !== undefined && theirs[i] !== undefined)
       theirs[i] = { error, ...theirs[i], gasCost: 0, storage: null }

@@ -87,6 +87,14 @@ const METHODS: Readonly<Record<string, Shape>> = {
   debug_traceBlock: { takes: [draw.rawBlock, draw.traceConfig], required: 1 },
   debug_traceBadBlock: { takes: [hash, draw.traceConfig], required: 1 },
   debug_intermediateRoots: { takes: [hash, draw.traceConfig], required: 1 },
+  trace_block: { takes: [numberOrTag], weight: 3 },
+  trace_transaction: { takes: [transaction], weight: 3 },
+  trace_get: { takes: [transaction, draw.traceAddress], weight: 2 },
+  trace_filter: { takes: [draw.traceFilter], weight: 5 },
+  trace_replayTransaction: { takes: [transaction, draw.traceTypes], weight: 4 },
+  trace_replayBlockTransactions: { takes: [numberOrTag, draw.traceTypes], weight: 3 },
+  trace_call: { takes: [draw.tracedCall, draw.traceTypes, ...CALL.slice(1)], required: 2, weight: 12 },
+  trace_callMany: { takes: [draw.tracedCalls, ...CALL.slice(1)], required: 1, weight: 5 },
   eth_sendRawTransaction: { takes: [draw.notATransaction] },
   eth_sendRawTransactionSync: { takes: [draw.notATransaction, draw.timeoutMs], required: 1 },
   txpool_status: { takes: [] },
@@ -95,6 +103,8 @@ const METHODS: Readonly<Record<string, Shape>> = {
   txpool_inspect: { takes: [] },
   eth_getLogs: { takes: [draw.logFilter], weight: 10 },
   // Only geth has the rest. debug_printBlock, debug_chaindbProperty and debug_dbAncients differ from call to call.
+  eth_getBlockAccessList: { takes: [blockSelector], weight: 2 },
+  trace_rawTransaction: { takes: [draw.signedTransaction, draw.traceTypes] },
   debug_accountRange: {
     takes: [blockSelector, draw.rangeStart, draw.smallNumber, boolean, boolean, boolean],
     weight: 3,
@@ -119,7 +129,7 @@ const METHODS: Readonly<Record<string, Shape>> = {
   },
 }
 /** op-geth 1.101702.3 is based on geth 1.17.2, which lacks these methods. */
-const NOT_OF_OP_GETH = ['eth_config', 'eth_baseFee', 'eth_capabilities']
+const NOT_OF_OP_GETH = /^(trace_|eth_(config|baseFee|capabilities|getBlockAccessList)$)/
 
 const NAMES = Object.entries(METHODS).flatMap(([name, { weight = 1 }]) => Array<string>(weight).fill(name))
 
@@ -135,6 +145,8 @@ export function randomRequest(context: DrawContext, only = ''): Request {
   // Never corrupted, because its tracers must get only the contracts that are made for them.
   if (method === 'debug_traceCall' && prng.chance(0.3))
     return { method, params: draw.instructionTrace(context) }
+  if (method.startsWith('trace_call') && prng.chance(0.4))
+    return { method, params: draw.programTrace(context, method) }
   const { takes, required = takes.length } = METHODS[method] as Shape
   const given = prng.chance(0.8) ? takes.length : prng.between(required, takes.length)
   // Most calls have no overrides.
@@ -149,8 +161,9 @@ export function randomRequest(context: DrawContext, only = ''): Request {
 }
 
 function isOffered(method: string, { isOpGeth, forwards }: DrawContext['facts']): boolean {
+  if (isOpGeth && NOT_OF_OP_GETH.test(method)) return false
   const passed = PASS_THROUGH.get(method)
-  if (passed === undefined) return !(isOpGeth && NOT_OF_OP_GETH.includes(method))
+  if (passed === undefined) return true
   return forwards === 'all' || (forwards === 'default' && passed.off === undefined)
 }
 

@@ -6,6 +6,7 @@ import { privateKeyToAccount } from 'viem/accounts'
 import { createNodePair, type Urls } from './node-pair.ts'
 import type { Judged } from './extended/storage.ts'
 import type { Request } from './requests.ts'
+import { ALL_TYPES } from './parity/compare.ts'
 
 const [OUTER, INNER] = [`0x${'c0'.repeat(20)}`, `0x${'c1'.repeat(20)}`]
 const ONE = `0x${'1'.padStart(64, '0')}`
@@ -46,6 +47,12 @@ const PROGRAMS = {
   'a read of the gas that cannot be paid': { code: '5a', gas: 1 },
   // From Amsterdam on, the following ones cost or refill state gas.
   'a new slot that is cleared again': { code: '60015f555f5f55', gas: 400_000 },
+  'a new slot that an inner frame clears': {
+    code: '3660115760015f555f5f60015f305af4005b5f5f55',
+    gas: 400_000,
+  },
+  'a salted creation that cannot pay for its account': { code: '5f60405f5ff5', gas: 100_000 },
+  'instructions with an immediate': { code: `${'58'.repeat(20)}e680e780e88fe65b`, gas: 10_000 },
   'a transfer to a new account': { code: '5f5f5f5f600161ffff5af1', gas: 400_000 },
   'a creation, and one without funds': { code: '5f5f5ff05f5f61fffff0', gas: 600_000 },
   'a creation that cannot pay for its account': { code: '5f5f5ff0', gas: 100_000 },
@@ -72,6 +79,13 @@ export async function compareTraceEdges(urls: Urls): Promise<Judged> {
   const cases = Object.entries(PROGRAMS).map(([name, program]) => ({ name, requests: tracesOf(program) }))
   cases.push({ name: 'the refund of an authorization', requests: [await authorizing()] })
   cases.push({ name: 'the options of erc7562Tracer', requests: ERC7562_CONFIGS.map(configured) })
+  for (const [name, [call, ...overrides]] of Object.entries(await accountEdges())) {
+    const traced = [call, ALL_TYPES]
+    cases.push({
+      name,
+      requests: [{ method: 'trace_callMany', params: [[traced, traced], 'latest', ...overrides] }],
+    })
+  }
   for (const number of PRECOMPILES)
     cases.push({ name: `an invalid input of precompile ${number}`, requests: invalidCallsTo(number) })
   const differences: string[] = []
@@ -100,7 +114,12 @@ function tracesOf({ code, gas }: { readonly code: string; readonly gas: number }
       params: [call, 'latest', { stateOverrides, tracer, tracerConfig: { includeEmpty: true } }],
     })),
   )
-  return [{ method: 'eth_call', params: [direct, 'latest', stateOverrides] }, ...traces]
+  // From Amsterdam on, the call without a gas limit may have a reservoir.
+  const parity = [direct, { to: OUTER, gas: '0xc00000' }, { to: OUTER }].map((call) => ({
+    method: 'trace_call',
+    params: [call, ALL_TYPES, 'latest', stateOverrides],
+  }))
+  return [{ method: 'eth_call', params: [direct, 'latest', stateOverrides] }, ...traces, ...parity]
 }
 
 /** Builds calls that can and cannot pay for a precompile, which geth checks before it validates the input. */
@@ -118,12 +137,65 @@ function invalidCallsTo(precompile: number): Request[] {
     const direct = { to: `0x${hex(precompile, 20)}`, gas: `0x${(INTRINSIC_GAS + gas).toString(16)}` }
     return inputs.flatMap((input) => [
       { method: 'eth_call', params: [{ ...direct, input }, 'latest'] },
+      { method: 'trace_call', params: [{ ...direct, input }, ['trace', 'vmTrace']] },
       ...[direct, { to: OUTER }].map((call) => ({
         method: 'debug_traceCall',
         params: [{ ...call, input }, 'latest', { stateOverrides, tracer: 'callTracer' }],
       })),
     ])
   })
+}
+
+/** Lists calls, with their overrides, in which accounts appear, disappear or cannot be created. */
+async function accountEdges(): Promise<Record<string, readonly unknown[]>> {
+  const [authorized] = (await authorizing()).params as [{ readonly to: string }]
+  const [empty, lastNonce, identity] = [
+    { balance: '0x0' },
+    `0x${'f'.repeat(16)}`,
+    `0x${'4'.padStart(40, '0')}`,
+  ]
+  const running = (code: string, more = {}) => [{ to: OUTER }, { [OUTER]: { code, balance: '0x5' }, ...more }]
+  const callsInner = `0x5f5f5f5f5f73${INNER.slice(2)}5af1`
+  const funds = { [OUTER]: { balance: '0xffffffffffffffffffff' } }
+  return {
+    'a call to an empty account': running(callsInner, { [INNER]: empty }),
+    'a reverted call to an empty account': running(`${callsInner}5f5ffd`, { [INNER]: empty }),
+    'a static call to an empty account': running(`0x5f5f5f5f73${INNER.slice(2)}5afa`, { [INNER]: empty }),
+    'a delegate call to an empty account': running(`0x5f5f5f5f73${INNER.slice(2)}5af4`, { [INNER]: empty }),
+    'an empty fee recipient': [{ to: OUTER }, { [INNER]: empty }, { feeRecipient: INNER }],
+    'a moved precompile': running(`${callsInner}5f5f5f5f60045afa`, {
+      [identity]: { movePrecompileToAddress: INNER },
+    }),
+    'a self-destruct to itself': running('0x30ff'),
+    'a new contract that destroys itself': [{ from: OUTER, input: '0x60015f5530ff', value: '0x1' }, funds],
+    'a collision': running('0x5f5f5f5ff5'),
+    'a creator with the last nonce': running('', { [OUTER]: { code: '0x5f5f5ff0', nonce: lastNonce } }),
+    'a creation by a sender with the last nonce': [{ from: OUTER }, { [OUTER]: { nonce: lastNonce } }],
+    'a call by a sender with the last nonce': [{ from: OUTER, to: INNER }, { [OUTER]: { nonce: lastNonce } }],
+    'code that begins with 0xef': [{ input: '0x60ef5f5360015ff3' }],
+    'code that cannot be paid': [{ input: '0x6140005ff3', gas: '0x60000' }],
+    'a transfer that cannot pay for its account': [
+      { from: OUTER, to: INNER, value: '0x1', gas: '0x8000' },
+      funds,
+    ],
+    'the fees of blobs': [
+      {
+        from: OUTER,
+        to: INNER,
+        gasPrice: '0xffffffffff',
+        maxFeePerBlobGas: '0xffff',
+        blobVersionedHashes: [`0x${'01'.repeat(32)}`],
+      },
+      funds,
+    ],
+    'an empty authority': [authorized, { [authorized.to]: empty }],
+    ...Object.fromEntries(
+      [50_000, 215_000, 240_000, 900_000].map((gas) => [
+        `an authorization with ${gas} gas`,
+        [{ ...authorized, gas: `0x${gas.toString(16)}` }],
+      ]),
+    ),
+  }
 }
 
 function configured(tracerConfig: unknown): Request {

@@ -15,7 +15,7 @@ use crate::{
     precompiles::Precompiles,
     rules::{run_transaction, system_calls, Chain, Progress, Run},
     touched::sorted,
-    tracer::{TraceOptions, Tracer, NO_FEES, OPCODES, OPERATIONS, PREIMAGES, REVM_HALTS, STEPS},
+    tracer::{TraceOptions, Tracer, GETH_OPERATIONS, NO_FEES, OPCODES, OPERATIONS, PREIMAGES, REVM_HALTS, STEPS},
 };
 use alloy_rlp::encode_list;
 use core::mem::take;
@@ -253,7 +253,7 @@ fn run_traced<DB: Database>(
     resumed: Option<Progress>,
     options: TraceOptions,
 ) -> Result<Run, EVMError<DB::Error>> {
-    if options.kinds & (STEPS | OPERATIONS | OPCODES | PREIMAGES) != 0 {
+    if options.kinds & (STEPS | OPERATIONS | GETH_OPERATIONS | OPCODES | PREIMAGES) != 0 {
         disable_fast_path();
     }
     if options.kinds & REVM_HALTS != 0 {

@@ -32,6 +32,16 @@ const WRITE_PROTECTION: &str = "out of gas: write protection";
 /// The result of one of geth's checks. An error is the content of a JSON string.
 type Checked<T = ()> = Result<T, String>;
 
+/// How far geth gets with an instruction that halts.
+pub enum Failure {
+    /// It is not defined, or does not fit the stack.
+    Invalid,
+    /// It fails while its gas is calculated or charged.
+    Unpaid,
+    /// It fails while it runs, and has this cost.
+    Paid { gas: u64, state_gas: u64 },
+}
+
 pub struct FailedInstruction {
     pub opcode: u8,
     /// The code byte that follows the opcode (EIP-8024).
@@ -68,7 +78,7 @@ impl FailedInstruction {
     /// Returns geth's error as the content of a JSON string, given revm's reason for the halt.
     pub fn error<DB: Database>(&self, result: InstructionResult, context: &Ctx<DB>) -> String {
         use InstructionResult::*;
-        if matches!(result, OpcodeNotFound | NotActivated | InvalidFEOpcode) {
+        if matches!(result, OpcodeNotFound | InvalidFEOpcode) || is_of_later_fork(self.opcode, context.cfg.spec) {
             return self.invalid_opcode();
         }
         if let Err(error) = self.check_stack().and_then(|()| self.check_gas(context)) {
@@ -81,8 +91,27 @@ impl FailedInstruction {
             ReentrancySentryOOG => "out of gas: not enough gas for reentrancy sentry".into(),
             InvalidImmediateEncoding => format!("{} (operand: {:#04x})", self.invalid_opcode(), self.immediate),
             // Only the EIP-8024 instructions can pass the stack check and then reach below the stack.
-            StackUnderflow | StackOverflow => self.underflow(self.immediate_depth()),
+            StackUnderflow | StackOverflow => self.underflow(self.stack_depth()),
             _ => OUT_OF_GAS.into(),
+        }
+    }
+
+    /// Classifies the halt, given revm's reason for it.
+    pub fn failure<DB: Database>(&self, result: InstructionResult, context: &Ctx<DB>) -> Failure {
+        use InstructionResult::*;
+        if matches!(result, OpcodeNotFound | InvalidFEOpcode | InvalidImmediateEncoding | StackUnderflow | StackOverflow)
+            || is_of_later_fork(self.opcode, context.cfg.spec)
+            || self.check_stack().is_err()
+        {
+            return Failure::Invalid;
+        }
+        match (self.check_gas(context), result) {
+            (Ok(gas), InvalidJump | OutOfOffset | StateChangeDuringStaticCall) => Failure::Paid { gas, state_gas: 0 },
+            // A creation pays for the new account while it runs (EIP-8037).
+            (Ok(gas), OutOfGas) if matches!(self.opcode, CREATE | CREATE2) => {
+                Failure::Paid { gas, state_gas: context.cfg.gas_params.create_state_gas() }
+            }
+            _ => Failure::Unpaid,
         }
     }
 
@@ -113,8 +142,11 @@ impl FailedInstruction {
         Ok(())
     }
 
-    /// Returns the number of stack items that a DUPN, SWAPN or EXCHANGE reaches (EIP-8024).
-    fn immediate_depth(&self) -> usize {
+    /// Returns the number of stack items that the instruction reaches. For three, its immediate decides (EIP-8024).
+    pub fn stack_depth(&self) -> usize {
+        if !matches!(self.opcode, DUPN..=EXCHANGE) {
+            return OPCODE_INFO[self.opcode as usize].map_or(0, |info| info.inputs().into());
+        }
         if self.opcode != EXCHANGE {
             return usize::from(self.immediate.wrapping_add(145)) + usize::from(self.opcode == SWAPN);
         }
@@ -127,12 +159,10 @@ impl FailedInstruction {
         }
     }
 
-    pub fn check_gas<DB: Database>(&self, context: &Ctx<DB>) -> Checked {
+    /// Returns the cost, as far as `dynamic_gas` knows it.
+    pub fn check_gas<DB: Database>(&self, context: &Ctx<DB>) -> Checked<u64> {
         let remaining = self.gas.checked_sub(self.constant_gas(context)).ok_or(OUT_OF_GAS)?;
-        if self.dynamic_gas(remaining, context)? > remaining {
-            return Err(OUT_OF_GAS.into());
-        }
-        Ok(())
+        Ok(self.gas - remaining.checked_sub(self.dynamic_gas(remaining, context)?).ok_or(OUT_OF_GAS)?)
     }
 
     /// Returns geth's `constantGas`, for the instructions whose later checks have errors of their own.
@@ -160,7 +190,8 @@ impl FailedInstruction {
         let other = match self.opcode {
             RETURNDATACOPY => 3 * words(c),
             LOG0..=LOG4 => 375 * (1 + u64::from(self.opcode - LOG0)) + 8 * b.saturating_to::<u64>(),
-            CREATE | CREATE2 => init_code_cost(c, context)?,
+            CREATE => init_code_cost(c, context)?,
+            CREATE2 => init_code_cost(c, context)? + 6 * words(c),
             SELFDESTRUCT if self.cold_cost > 0 && remaining < context.cfg.gas_params.selfdestruct_cold_cost() => {
                 return Err(DYNAMIC_OUT_OF_GAS.into())
             }
@@ -218,6 +249,23 @@ impl FailedInstruction {
         let cost = |words: u64| 3 * words + words * words / 512;
         Ok(cost(end.div_ceil(32)).saturating_sub(cost(self.memory_words)))
     }
+}
+
+/// Returns true for an instruction that does not exist yet.
+pub fn is_of_later_fork(opcode: u8, spec: SpecId) -> bool {
+    use revm::bytecode::opcode::*;
+    !spec.is_enabled_in(match opcode {
+        DELEGATECALL => SpecId::HOMESTEAD,
+        RETURNDATASIZE | RETURNDATACOPY | STATICCALL | REVERT => SpecId::BYZANTIUM,
+        SHL | SHR | SAR | EXTCODEHASH | CREATE2 => SpecId::PETERSBURG,
+        CHAINID | SELFBALANCE => SpecId::ISTANBUL,
+        BASEFEE => SpecId::LONDON,
+        PUSH0 => SpecId::SHANGHAI,
+        BLOBHASH | BLOBBASEFEE | TLOAD | TSTORE | MCOPY => SpecId::CANCUN,
+        CLZ => SpecId::OSAKA,
+        SLOTNUM | DUPN | SWAPN | EXCHANGE => SpecId::AMSTERDAM,
+        _ => return false,
+    })
 }
 
 fn is_enabled<DB: Database>(fork: SpecId, context: &Ctx<DB>) -> bool {

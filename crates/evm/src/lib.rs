@@ -10,6 +10,7 @@ mod codec;
 mod execute;
 mod failed_instruction;
 mod fast_path;
+mod geth_vm_trace;
 mod host;
 mod instance;
 mod instructions;

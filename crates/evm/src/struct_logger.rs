@@ -1,13 +1,11 @@
 //! geth's struct logger (eth/tracers/logger): one JSON object for each executed instruction. Struct logs are by far the
 //! largest trace output, so the JSON is written here and streamed to the host in chunks.
 use crate::{
-    failed_instruction::{cold_account_cost, top_of_stack, FailedInstruction},
+    failed_instruction::{cold_account_cost, is_of_later_fork, top_of_stack, FailedInstruction},
     instructions::Ctx,
-    touched::present_value,
 };
 use revm::{
-    bytecode::opcode::{CALL, CALLCODE, DELEGATECALL, OPCODE_INFO, SELFDESTRUCT, SLOAD, SSTORE, STATICCALL},
-    context_interface::context::SStoreResult,
+    bytecode::opcode::{CALL, CALLCODE, DELEGATECALL, DIFFICULTY, OPCODE_INFO, SELFDESTRUCT, SLOAD, SSTORE, STATICCALL},
     interpreter::{
         instructions::GasTable,
         interpreter_types::{InputsTr, Jumps, LegacyBytecode, LoopControl, MemoryTr, ReturnData, RuntimeFlag},
@@ -46,8 +44,6 @@ pub struct StructLogger {
     /// The top of the stack, topmost first.
     operands: [U256; 7],
     memory_words: u64,
-    /// The value that the last SSTORE replaces. revm writes the slot before it charges gas.
-    replaced_value: U256,
     /// The cold access cost of the last call or SELFDESTRUCT. revm may warm the target before it runs out of gas.
     cold_cost: u64,
     /// The JSON fields that follow `error`. They are captured before the instruction runs, and buffered until its
@@ -91,10 +87,8 @@ impl StructLogger {
         self.stack_items = interpreter.stack.len();
         self.operands = top_of_stack(interpreter);
         self.memory_words = (interpreter.memory.size() / 32) as u64;
-        let (contract, [first, second, ..]) = (interpreter.input.target_address(), self.operands);
+        let [first, second, ..] = self.operands;
         match self.opcode {
-            // If this read fails, it fails again in the instruction, which ends the execution.
-            SSTORE => self.replaced_value = present_value(context, contract, first).unwrap_or_default(),
             CALL | CALLCODE | DELEGATECALL | STATICCALL => self.cold_cost = cold_account_cost(second, context),
             SELFDESTRUCT => self.cold_cost = cold_account_cost(first, context),
             _ => {}
@@ -125,7 +119,8 @@ impl StructLogger {
     }
 
     pub fn step_end<DB: Database>(&mut self, interpreter: &mut Interpreter, context: &mut Ctx<DB>, out: &mut Vec<u8>) {
-        let halt = halt_of(interpreter);
+        // A step shows the refund from before its instruction.
+        let (halt, refund) = (halt_of(interpreter), self.refund);
         if halt.is_none() {
             self.refund = self.refunds.last().copied().unwrap_or_default() + interpreter.gas.refunded();
         }
@@ -137,7 +132,7 @@ impl StructLogger {
         }
         let start = out.len();
         write_text(out, format_args!("{{\"pc\":{},\"op\":\"", self.pc));
-        put_opcode_name(out, self.opcode);
+        put_name_in_fork(out, self.opcode, context.cfg.spec);
         write_text(out, format_args!("\",\"gas\":{},\"gasCost\":{}", self.gas, self.cost(interpreter)));
         // The cost is negative if an SSTORE clears a slot that the transaction has created.
         let state_cost = interpreter.gas.state_gas_spent() - self.state_gas_spent;
@@ -155,8 +150,6 @@ impl StructLogger {
         if halt.is_none() && self.kinds & STORAGE != 0 {
             self.put_storage(interpreter, out);
         }
-        let is_unpaid_store = self.opcode == SSTORE && halt == Some(InstructionResult::OutOfGas);
-        let refund = self.refund + if is_unpaid_store { self.sstore_refund(interpreter, context) } else { 0 };
         if refund > 0 {
             write_text(out, format_args!(",\"refund\":{refund}"));
         }
@@ -209,17 +202,6 @@ impl StructLogger {
         });
         out.push(b'}');
     }
-
-    /// Returns the refund of an SSTORE that ran out of gas. geth counts it while it calculates the cost, so the step
-    /// shows it.
-    fn sstore_refund<DB: Database>(&self, interpreter: &Interpreter, context: &Ctx<DB>) -> i64 {
-        let [key, new_value, ..] = self.operands;
-        let account = context.journaled_state.inner.state.get(&interpreter.input.target_address());
-        let slot = account.and_then(|account| account.storage.get(&key));
-        let original_value = slot.map_or(self.replaced_value, |slot| slot.original_value);
-        let values = SStoreResult { original_value, present_value: self.replaced_value, new_value };
-        context.cfg.gas_params.sstore_refund(context.cfg.spec.is_enabled_in(SpecId::ISTANBUL), &values)
-    }
 }
 
 /// Returns the reason if the last instruction halted its frame exceptionally. A REVERT is no such halt.
@@ -227,9 +209,10 @@ fn halt_of(interpreter: &mut Interpreter) -> Option<InstructionResult> {
     interpreter.bytecode.instruction_result().filter(|result| result.is_halt())
 }
 
-/// Returns geth's name for an opcode that was planned for EOF and is not active in any fork.
-fn eof_opcode_name(opcode: u8) -> Option<&'static str> {
+/// Returns geth's name for an opcode that revm lacks: those of a later fork, and those that were planned for EOF.
+fn planned_opcode_name(opcode: u8) -> Option<&'static str> {
     Some(match opcode {
+        0xa7 => "SETSELFDELEGATE",
         0xd0 => "DATALOAD",
         0xd1 => "DATALOADN",
         0xd2 => "DATASIZE",
@@ -252,8 +235,17 @@ fn eof_opcode_name(opcode: u8) -> Option<&'static str> {
 
 /// Writes the name of an opcode as geth prints it.
 pub fn put_opcode_name(out: &mut Vec<u8>, opcode: u8) {
-    match OPCODE_INFO[opcode as usize].map(|info| info.name()).or_else(|| eof_opcode_name(opcode)) {
+    match OPCODE_INFO[opcode as usize].map(|info| info.name()).or_else(|| planned_opcode_name(opcode)) {
         Some(name) => out.extend_from_slice(name.as_bytes()),
+        None => write_text(out, format_args!("opcode {opcode:#x} not defined")),
+    }
+}
+
+/// Writes the name that an opcode has in one fork. Only struct logs use it.
+fn put_name_in_fork(out: &mut Vec<u8>, opcode: u8, spec: SpecId) {
+    match OPCODE_INFO[opcode as usize].filter(|_| !is_of_later_fork(opcode, spec)) {
+        Some(_) if opcode == DIFFICULTY && spec.is_enabled_in(SpecId::MERGE) => out.extend_from_slice(b"PREVRANDAO"),
+        Some(info) => out.extend_from_slice(info.name().as_bytes()),
         None => write_text(out, format_args!("opcode {opcode:#x} not defined")),
     }
 }

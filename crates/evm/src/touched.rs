@@ -3,6 +3,7 @@
 //! even in a reverted frame.
 use crate::{
     codec::put_bytes,
+    failed_instruction::is_of_later_fork,
     instructions::Ctx,
     opcode_usage::{operand, padded_memory},
     rules::RuleSet,
@@ -28,6 +29,8 @@ const DESTRUCTED: u8 = 8;
 const DEPLOYED: u8 = 16;
 /// The account is deleted at the end of the transaction. Its `after` holds the values until then.
 const DELETED: u8 = 32;
+/// The account is not in the state before the transaction.
+const ABSENT_BEFORE: u8 = 64;
 /// The account is not in the state after the transaction. An empty account may be, if nothing touched it (EIP-161).
 const ABSENT_AFTER: u8 = 128;
 
@@ -164,11 +167,15 @@ impl Touched {
                 Some(account) => account.clone(),
                 None => context.journaled_state.database.basic(address)?.map_or_else(not_existing, Account::from),
             };
+            // An empty authority may have been marked as absent (rules/mod.rs).
+            let was_absent = account.is_loaded_as_not_existing()
+                && (context.tx.authorization_list.is_empty() || context.journaled_state.database.basic(address)?.is_none());
             events.bytes.push(ACCOUNT);
             events.bytes.extend_from_slice(address.as_slice());
             let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
             let outcome = flag(account.is_created(), DEPLOYED)
                 | flag(account.is_selfdestructed(), DELETED)
+                | flag(was_absent, ABSENT_BEFORE)
                 | flag(is_absent(&account, context.cfg.spec), ABSENT_AFTER);
             events.bytes.push(access.flags | outcome);
             for info in [account.original_info(), account.info.clone()] {
@@ -179,17 +186,6 @@ impl Touched {
         }
         Ok(())
     }
-}
-
-/// Returns true for an instruction that references an account, but does not exist yet. geth's prestate has that account,
-/// because its tracer sees the instruction before it fails.
-pub fn is_of_later_fork(opcode: u8, spec: SpecId) -> bool {
-    !spec.is_enabled_in(match opcode {
-        0xf4 => SpecId::HOMESTEAD,         // DELEGATECALL
-        0xfa => SpecId::BYZANTIUM,         // STATICCALL
-        0x3f | 0xf5 => SpecId::PETERSBURG, // EXTCODEHASH, CREATE2
-        _ => return false,
-    })
 }
 
 /// The order of a hash map is random in native code.

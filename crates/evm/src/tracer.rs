@@ -3,7 +3,8 @@
 //! memory here, and the host can abort the execution at any chunk. Untraced executions bypass the inspector.
 use crate::{
     codec::{put_bytes, put_operands},
-    failed_instruction::FailedInstruction,
+    failed_instruction::{is_of_later_fork, FailedInstruction},
+    geth_vm_trace::GethVmTrace,
     host,
     instance::instance,
     instructions::{abort, Ctx},
@@ -11,7 +12,7 @@ use crate::{
     operands::{depends_on_operands, operands},
     rules::FeeMode,
     struct_logger::StructLogger,
-    touched::{is_of_later_fork, original_code, Touched},
+    touched::{original_code, Touched},
     vm_trace::VmTrace,
 };
 use revm::{
@@ -46,7 +47,7 @@ pub const TOUCHED: u32 = 2;
 pub const CODES: u32 = 4;
 /// Struct logs as JSON (struct_logger.rs). Cannot be combined with the other flags here.
 pub const STEPS: u32 = 8;
-/// `vmTrace` as JSON in `TEXT` events (vm_trace.rs).
+/// reth's `vmTrace` as JSON in `TEXT` events (vm_trace.rs).
 pub const OPERATIONS: u32 = 256;
 /// Includes the code of each frame in `vmTrace`.
 pub const OPERATION_CODES: u32 = 512;
@@ -59,6 +60,8 @@ pub const NO_FEES: u32 = 2048;
 pub const OPCODES: u32 = 4096;
 /// The inputs of KECCAK256 (opcode_usage.rs).
 pub const PREIMAGES: u32 = 8192;
+/// geth's `vmTrace` as JSON in `TEXT` events (geth_vm_trace.rs). Cannot be combined with `OPERATIONS`.
+pub const GETH_OPERATIONS: u32 = 16384;
 
 /// The buffer is flushed when it reaches this size.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -100,6 +103,17 @@ impl EventBuffer {
     }
 }
 
+/// The gas of a frame and its subcalls.
+#[derive(Default)]
+struct GasUsed {
+    /// What it took from its gas limit.
+    total: u64,
+    /// The part of that which paid for state gas (EIP-8037).
+    spilled: u64,
+    /// Its state gas from any source. It is negative if the frame refilled more than it spent.
+    state: i64,
+}
+
 #[derive(Default)]
 pub struct Tracer {
     kinds: u32,
@@ -107,8 +121,12 @@ pub struct Tracer {
     touched: Touched,
     struct_logger: StructLogger,
     vm_trace: VmTrace,
+    /// Writes to the buffer of `vm_trace`.
+    geth_vm_trace: GethVmTrace,
     opcode_usage: OpcodeUsage,
     has_frame: bool,
+    /// The gas and the reservoir of a transaction that ran out of gas before its first frame.
+    unstarted_gas: Option<(u64, u64)>,
     /// The current opcode, its immediate and the stack height, which are reported if the frame halts.
     opcode: u8,
     immediate: u8,
@@ -134,6 +152,11 @@ impl Tracer {
     /// Sets the refund that EIP-7702 authorizations earned before the first frame.
     pub fn set_initial_refund(&mut self, gas: u64) {
         self.struct_logger.refund = gas as i64;
+    }
+
+    /// Sets the gas that was left when a charge before the first frame failed (EIP-2780).
+    pub fn set_unstarted_gas(&mut self, gas: u64, reservoir: u64) {
+        self.unstarted_gas = Some((gas, reservoir));
     }
 
     /// Emits the remaining events. Call it after the execution, before the journal is committed or discarded.
@@ -162,15 +185,21 @@ impl Tracer {
             self.touched.start(context, to);
         }
         if self.kinds & FRAMES != 0 {
-            self.enter(opcode, caller, to, Some(value), (gas_limit, 0), &data);
+            let gas = self.unstarted_gas.filter(|_| self.kinds & REVM_HALTS == 0).unwrap_or((gas_limit, 0));
+            self.enter(opcode, caller, to, Some(value), gas, &data);
+            let used = GasUsed { total: gas_limit, ..Default::default() };
             match context.chain.fee_mode {
-                FeeMode::Deposit(_) => self.put_exit(2, "FailedDeposit", gas_limit, &[]),
-                _ => self.exit(InstructionResult::OutOfGas, gas_limit, &[]),
+                FeeMode::Deposit(_) => self.put_exit(2, "FailedDeposit", used, &[]),
+                _ => self.exit(InstructionResult::OutOfGas, used, &[]),
             }
         }
         if self.kinds & OPERATIONS != 0 {
             self.vm_trace.enter_frame(false);
             self.vm_trace.leave_frame(&[]);
+        }
+        if self.kinds & GETH_OPERATIONS != 0 {
+            self.geth_vm_trace.enter_frame();
+            self.geth_vm_trace.leave_frame(false, &mut self.vm_trace.text);
         }
     }
 
@@ -201,9 +230,9 @@ impl Tracer {
         self.events.end_event();
     }
 
-    /// Emits an `EXIT` event. Layout: kind 2, status u8 (`Status` in codec.rs), gas used u64, n u32 reason, last
+    /// Emits an `EXIT` event. Layout: kind 2, status u8 (`Status` in codec.rs), `GasUsed` 3 × 8, n u32 reason, last
     /// opcode u8, immediate u8, stack height u32, n u8 × operand 32, n u32 output.
-    fn exit(&mut self, result: InstructionResult, gas_used: u64, output: &[u8]) {
+    fn exit(&mut self, result: InstructionResult, gas_used: GasUsed, output: &[u8]) {
         let (status, reason) = match SuccessOrHalt::<HaltReason>::from(result) {
             SuccessOrHalt::Success(_) => (0, String::new()),
             SuccessOrHalt::Revert => (1, String::new()),
@@ -216,11 +245,13 @@ impl Tracer {
         self.put_exit(status, &reason, gas_used, output);
     }
 
-    fn put_exit(&mut self, status: u8, reason: &str, gas_used: u64, output: &[u8]) {
+    fn put_exit(&mut self, status: u8, reason: &str, gas_used: GasUsed, output: &[u8]) {
         let out = &mut self.events.bytes;
         self.opcode_usage.flush(out);
         out.extend_from_slice(&[EXIT, status]);
-        out.extend_from_slice(&gas_used.to_le_bytes());
+        for gas in [gas_used.total, gas_used.spilled, gas_used.state as u64] {
+            out.extend_from_slice(&gas.to_le_bytes());
+        }
         put_bytes(out, reason.as_bytes());
         out.extend_from_slice(&[self.opcode, self.immediate]);
         out.extend_from_slice(&self.stack.to_le_bytes());
@@ -268,7 +299,7 @@ impl Tracer {
     fn emit_selfdestruct(&mut self, contract: Address) {
         let Some((beneficiary, balance)) = self.beneficiary.take() else { return };
         self.enter(SELFDESTRUCT, contract, beneficiary, Some(balance), (0, 0), &[]);
-        self.exit(InstructionResult::SelfDestruct, 0, &[]);
+        self.exit(InstructionResult::SelfDestruct, GasUsed::default(), &[]);
     }
 }
 
@@ -306,6 +337,9 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
                 && journal.warm_addresses.precompiles().contains(&callee(call)));
             self.vm_trace.enter_frame(is_hidden);
         }
+        if self.kinds & GETH_OPERATIONS != 0 {
+            self.geth_vm_trace.enter_frame();
+        }
         None
     }
 
@@ -314,13 +348,16 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
             interpreter.halt(abort(context));
             return;
         }
-        *instance().is_plain_out_of_gas.get() =
-            interpreter.gas.remaining() < self.struct_logger.costs[interpreter.bytecode.opcode() as usize].into();
+        let static_gas = self.struct_logger.costs[interpreter.bytecode.opcode() as usize].into();
+        *instance().is_plain_out_of_gas.get() = interpreter.gas.remaining() < static_gas;
         if self.kinds & STEPS != 0 {
             return self.struct_logger.step(interpreter, context);
         }
         if self.kinds & OPERATIONS != 0 {
             self.vm_trace.step(interpreter);
+        }
+        if self.kinds & GETH_OPERATIONS != 0 {
+            self.geth_vm_trace.step(interpreter, static_gas, &mut self.vm_trace.text);
         }
         // revm runs a STOP in a frame without code, and geth runs nothing.
         if self.kinds & (OPCODES | PREIMAGES) != 0 && interpreter.bytecode.bytecode_len() > 0 {
@@ -358,7 +395,12 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
             self.vm_trace.step_end(interpreter);
             self.flush_vm_trace(CHUNK_BYTES);
         }
+        if self.kinds & GETH_OPERATIONS != 0 {
+            self.geth_vm_trace.step_end(interpreter, context, &mut self.vm_trace.text);
+            self.flush_vm_trace(CHUNK_BYTES);
+        }
         if self.kinds & TOUCHED != 0 {
+            // geth's prestate has the account of an instruction that does not exist yet, because it fails only when it runs.
             let has_halted = result.is_some_and(InstructionResult::is_halt)
                 && (self.kinds & REVM_HALTS != 0 || !is_of_later_fork(self.opcode, context.cfg.spec));
             if matches!(self.opcode, CREATE | CREATE2) {
@@ -444,6 +486,10 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
             self.vm_trace.leave_frame(code.original_byte_slice());
             self.flush_vm_trace(CHUNK_BYTES);
         }
+        if self.kinds & GETH_OPERATIONS != 0 {
+            let is_refused = overflows || matches!(result.result, InstructionResult::CallTooDeep | InstructionResult::OutOfFunds);
+            self.geth_vm_trace.leave_frame(is_refused, &mut self.vm_trace.text);
+        }
         if self.kinds & FRAMES == 0 {
             return;
         }
@@ -454,15 +500,17 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
             result if result.is_revert() => gas.remaining() + gas.state_gas_spilled(),
             _ => 0,
         };
+        let (spilled, state) = if result.result.is_ok() { (gas.state_gas_spilled(), gas.state_gas_spent()) } else { (0, 0) };
+        let used = GasUsed { total: gas.limit() - remaining, spilled, state };
         // The creation succeeds without code, but geth still reports what it returned.
         if let Some(code) = self.returned_code.take().filter(|code| code.len() > result.output.len()) {
-            return self.put_exit(0, "CodeNotStored", gas.limit() - remaining, &code);
+            return self.put_exit(0, "CodeNotStored", used, &code);
         }
         let status = match result.result {
             _ if overflows => InstructionResult::NonceOverflow,
             InstructionResult::CreateContractSizeLimit if self.kinds & REVM_HALTS == 0 => oversized_code_halt(result, context),
             status => status,
         };
-        self.exit(status, gas.limit() - remaining, &result.output);
+        self.exit(status, used, &result.output);
     }
 }

@@ -61,6 +61,7 @@ const CONFIGS: Readonly<Record<string, object>> = {
   flatCallTracer: { convertParityErrors: true, includePrecompiles: true },
   prestateTracer: { diffMode: true },
   erc7562Tracer: { withLog: true },
+  parityTracer: { trace: true, stateDiff: true },
   muxTracer: { callTracer: {}, '4byteTracer': {} },
 }
 const TRACERS = [

@@ -61,7 +61,7 @@ export function readOverrides(
     // Any override turns a precompile into an ordinary account.
     if (isPrecompile) precompiles.push({ at })
     if (override.state && override.stateDiff)
-      return rejectCall(`${name(at)} has both 'state' and 'stateDiff'`)
+      return rejectCall(`${name(at)} has both 'state' and 'stateDiff'`, 'invalidParams')
   }
   const changes = changesOf(view, overrides)
   return 'kind' in changes ? changes : { changes, precompiles }

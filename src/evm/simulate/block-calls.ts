@@ -82,7 +82,14 @@ export class BlockCalls {
     const nonce = nonceOf(input.from ?? ZERO_ADDRESS, this.#evm)
     if (typeof nonce !== 'bigint') return nonce
     const left = this.#gasLeft()
-    const { gas: wanted = left } = input
+    // From Amsterdam on, the cap of EIP-7825 no longer applies to the gas limit.
+    const isCapped = this.#simulation.validation && this.#environment.spec === SPEC.osaka
+    const { gas: wanted = isCapped && left > TRANSACTION_GAS_MAX ? TRANSACTION_GAS_MAX : left } = input
+    if (isCapped && wanted > TRANSACTION_GAS_MAX)
+      return failure(
+        'invalidParams',
+        `transaction gas limit too high (cap: ${TRANSACTION_GAS_MAX}, tx: ${wanted})`,
+      )
     if (wanted > left)
       return failure('blockGas', `block gas limit reached: remaining: ${left}, required: ${wanted}`)
     const gas = wanted < this.#budget.gas ? wanted : this.#budget.gas

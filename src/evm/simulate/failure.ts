@@ -30,6 +30,6 @@ export function failure(cause: FailureCause, reason: string): SimulationFailure 
  * the EVM.
  */
 export function failureOf({ cause, reason }: CallRejection, suppliedGas?: bigint): SimulationFailure {
-  if (suppliedGas === undefined) return failure('impossible', reason)
+  if (suppliedGas === undefined) return failure(cause === 'invalidParams' ? cause : 'impossible', reason)
   return failure(cause, `err: ${reason} (supplied gas ${suppliedGas})`)
 }

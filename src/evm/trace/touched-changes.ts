@@ -18,7 +18,9 @@ export function exists({ nonce, balance, codeHash }: AccountValues): boolean {
  * @param accounts every account that the run touched, including its code
  */
 export function changesOfTouched(accounts: readonly TouchedAccount[]): StateChanges {
-  const changed = accounts.filter(({ before, after }) => !isSame(before, after))
+  const changed = accounts.filter(
+    (one) => !isSame(one.before, one.after) || (one.isAbsentAfter && !one.isAbsentBefore),
+  )
   const deleted = changed.filter(({ before, after }) => exists(before) && !exists(after))
   const kept = accounts.filter(({ after }) => exists(after))
   return {

@@ -46,6 +46,7 @@ import { create, fromBinary, toBinary } from './protobuf.ts'
 import { rangeText, RECORD_VERSIONS_READ } from '#net/versions.ts'
 import { FORK_KEY, type ScheduledFork } from '#chain/fork/rules.ts'
 import { CLIENT_SETTINGS } from '#chain/client-settings.ts'
+import { traceFormatField } from '#chain/trace-format.ts'
 
 /** On the wire, a record's kind is the name of its body field. */
 const KINDS: readonly string[] = RecordSchema.oneofs.flatMap(({ fields }) =>
@@ -182,6 +183,7 @@ function decodeKnown(body: BodyMessage): RecordBody {
         settings: {
           agree: value.settings?.masterQuorum ?? 1,
           ...(value.settings?.allowRewind && { allowRewind: true }),
+          ...traceFormatField(value.settings?.traceFormat),
         },
         ...(value.startBlock && { startBlock: decodeStartBlock(value.startBlock) }),
       }
@@ -225,6 +227,7 @@ function decodeKnown(body: BodyMessage): RecordBody {
         ...(value.readPosition !== undefined && { readTo: number(value.readPosition, 'read position') }),
         ...decodeOptional(value, ['suggestedTip', 'stoppedAt']),
         ...(value.settings && { settings: decodeOptional(value.settings, CLIENT_SETTINGS) }),
+        ...traceFormatField(value.traceFormat),
         ...(value.rules && { rules: decodeRules(value.rules) }),
       }
     }
@@ -266,7 +269,11 @@ function encodeGeneration(body: Generation): object {
     base: refFields(body.base),
     baseHeader: body.baseHeader,
     baseStateRoot: fromHex(body.baseStateRoot),
-    settings: { masterQuorum: body.settings.agree, allowRewind: body.settings.allowRewind === true },
+    settings: {
+      masterQuorum: body.settings.agree,
+      allowRewind: body.settings.allowRewind === true,
+      traceFormat: body.settings.traceFormat ?? '',
+    },
     ...(body.startBlock && { startBlock: encodeStartBlock(body.startBlock) }),
   }
 }
@@ -399,6 +406,7 @@ function encodeHeartbeat(body: Heartbeat): object {
     ...(body.readTo !== undefined && { readPosition: BigInt(body.readTo) }),
     ...encodeOptional(body, ['suggestedTip', 'stoppedAt']),
     ...(body.settings && { settings: encodeOptional(body.settings, CLIENT_SETTINGS) }),
+    traceFormat: body.traceFormat ?? '',
     ...(body.rules && { rules: encodeRules(body.rules) }),
     forks: (body.forks ?? []).map(({ key, at, blob, value = '', isTrusted }) => ({
       key,

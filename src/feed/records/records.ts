@@ -8,6 +8,7 @@ import type { Hex } from '#lib/bytes.ts'
 import type { ScheduledFork } from '#chain/fork/rules.ts'
 import type { RulesRecord } from '#chain/fork/trust.ts'
 import type { ClientSettings } from '#chain/client-settings.ts'
+import type { TraceFormat } from '#chain/trace-format.ts'
 
 export type FeedRecord = Envelope & { readonly body: RecordBody }
 
@@ -108,6 +109,8 @@ export interface ClusterSettings {
   readonly agree: number
   /** Set for a dev node. Its user may rewind it to an older block (`evm_revert`), and the head follows. */
   readonly allowRewind?: true
+  /** The format of trace_* at the first master's client. Without one, replicas serve reth's. */
+  readonly traceFormat?: TraceFormat
 }
 
 /** Part `index` of `count` of a frame's bytes. Parts of one producer with one digest make a frame. */
@@ -177,6 +180,8 @@ export interface Heartbeat {
   readonly suggestedTip?: number
   /** Never empty. */
   readonly settings?: ClientSettings
+  /** The format of the client's trace_*, if it has those methods. */
+  readonly traceFormat?: TraceFormat
   readonly rules?: RulesRecord
 }
 

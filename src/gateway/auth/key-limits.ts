@@ -2,12 +2,21 @@
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { exceeds } from '#chain/client-settings.ts'
 import { type BlockRange, tooManyBlocks } from '#rpc/size-errors.ts'
-import { type Call, type Calls, failure, isSettled, type Settled } from '#gateway/forward/calls.ts'
+import {
+  type Call,
+  type Calls,
+  failure,
+  inTraceFormat,
+  isSettled,
+  type Settled,
+} from '#gateway/forward/calls.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import { queriedRange } from '#rpc/need.ts'
 import { isValidCall } from '#rpc/check-params.ts'
 import { hasEffect } from '#rpc/effects.ts'
 import { oldestBlockOf, parseCursor } from '#rpc/subscriptions/resume/cursor.ts'
+import type { TraceFormat } from '#chain/trace-format.ts'
+import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
 
 export function queriesRange(item: Call | Settled): item is Call {
   // A new filter reads no old block. Its `eth_getFilterLogs` gets here as an `eth_getLogs`.
@@ -16,12 +25,22 @@ export function queriesRange(item: Call | Settled): item is Call {
 }
 
 /** Returns the calls with an error in place of each query that spans more than `blocksMax` blocks at this head. */
-export function limitRanges(calls: Calls, blocksMax: number, head: HeadContext | undefined): Calls {
+export function limitRanges(
+  calls: Calls,
+  blocksMax: number,
+  {
+    head,
+    traceFormat,
+  }: { readonly head: HeadContext | undefined; readonly traceFormat: TraceFormat | undefined },
+): Calls {
   const items = calls.items.map((item) => {
+    if (!queriesRange(item)) return item
+    if (traceFormat === undefined && hasTraceFormat(item.method))
+      return failure(item, retryError('no_replica'))
     // Whoever serves an invalid query reports it.
-    if (!queriesRange(item) || !isValidCall(item.method, item.given)) return item
+    if (!isValidCall(item.method, item.given, traceFormat)) return item
     if (head === undefined) return failure(item, retryError('no_replica'))
-    const { from, to } = rangeOf(item, head)
+    const { from, to } = rangeOf(inTraceFormat(item, traceFormat), head)
     return exceeds(to - from + 1, blocksMax) ? failure(item, tooManyBlocks(blocksMax, from).error) : item
   })
   return { ...calls, items }

@@ -6,10 +6,10 @@ import type { HeadContext } from '#chain/block/head-context.ts'
 import { fromHex, type Hex } from '#lib/bytes.ts'
 import { EMPTY_FEE_HISTORY, feeHistoryParams } from '#rpc/decode/fee-history.ts'
 import { checkAlternatives, type LogFilter, logFilter } from '#rpc/decode/filter.ts'
-import { LATEST } from '#rpc/decode/params.ts'
+import { blockSelector, LATEST } from '#rpc/decode/params.ts'
 import { tracedBlock } from '#rpc/decode/traced-block.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
-import type { Call } from '#rpc/envelope.ts'
+import type { Call } from './calls.ts'
 import { CODE, failed } from '#rpc/errors.ts'
 import { type NamedHash, needOf, partReadBy, queriedRange, type SelectedBlock } from '#rpc/need.ts'
 import { hasTrait, type Method, methodOf } from '#rpc/method-table.ts'
@@ -19,6 +19,8 @@ import { exceeds } from '#chain/client-settings.ts'
 import { overRangeLimit, tooManyBlocks, traceRangeTooLarge } from '#rpc/size-errors.ts'
 import { type ForwardResponse, toForwardResponse } from './master-request.ts'
 import { hasEffect } from '#rpc/effects.ts'
+import { gethFilterRange, gethUnknownBlock } from '#rpc/dialect/trace-format.ts'
+import { TRACE_PARAMS } from '#rpc/decode/trace-params.ts'
 
 /** Returns the selectors of the parent of a block in RLP. geth looks it up by number, and then by hash. */
 export function parentSelectors(rlp: string): readonly string[] {
@@ -34,9 +36,13 @@ export function parentSelectors(rlp: string): readonly string[] {
 export function checkAtHead(call: Call, head: HeadContext, settings: GatewayEnforced): void {
   if (call.method === 'eth_getLogs')
     return checkFilter(logFilter((call.params as [unknown])[0], 0), head, settings.logQueryLimit)
+  if (call.method === 'trace_filter' && call.traceFormat === 'geth') {
+    const filter = TRACE_PARAMS.geth.trace_filter(call.given)
+    if (filter.blockHash === undefined) gethFilterRange(filter, head, settings.traceFilterBlocksMax)
+  }
   const tag = call.method !== 'trace_filter' && needOf(call).blocks[0]?.value
   if ((tag === 'safe' || tag === 'finalized') && head[tag].number === 0)
-    throw failed('server', `${tag} block not found`)
+    throw failed(call.traceFormat === 'geth' ? 'notFound' : 'server', `${tag} block not found`)
 }
 
 /**
@@ -71,13 +77,19 @@ function checkFilter(filter: LogFilter, head: HeadContext, logQueryLimit: number
 
 /** Returns the response of a replica at `head` to a call that selects a later block. */
 export function unknownBlockResponse(
-  { method, params }: Call,
+  { method, params, traceFormat }: Call,
   { number, named, value }: SelectedBlock,
   { head }: HeadContext,
 ): ForwardResponse {
   const isByNumber = named === undefined
   const error = (text: string, code: number = CODE.server) =>
     toForwardResponse({ error: { code, message: text } })
+  if (traceFormat === 'geth')
+    return toForwardResponse(
+      named?.by === 'transaction'
+        ? { result: null }
+        : { error: gethUnknownBlock(blockSelector(value, 0)).error },
+    )
   if (method === 'eth_getLogs')
     return isByNumber
       ? error('block range extends beyond current head block', CODE.invalidParams)

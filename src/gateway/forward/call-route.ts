@@ -37,7 +37,7 @@ import { needOf, partReadBy } from '#rpc/need.ts'
 import { type ForwardItem, type ResponseItem, textOf } from '#rpc/response.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import { bodyOf } from '#rpc/subscriptions/response-texts.ts'
-import { type Call, ownCall } from './calls.ts'
+import { type Call, inTraceFormat, ownCall } from './calls.ts'
 import { bestReport, type Forwarder, type ForwardOptions } from './forward.ts'
 import { withinLogLimits } from './log-limits.ts'
 import {
@@ -105,7 +105,7 @@ export interface CallContext {
 type Lack = ForwardItem & { readonly from: Link }
 
 export class CallRoute {
-  readonly call: Call
+  #call: Call
   readonly head: FeedHead
   /** The most useful report of a replica that has checked the call. */
   lack: Lack | undefined
@@ -126,7 +126,7 @@ export class CallRoute {
 
   constructor(call: Call, context: CallContext, deps: CallRouteDeps) {
     const { routed, item } = context
-    this.call = call
+    this.#call = call
     this.head = routed.head
     this.#context = context
     this.#deps = deps
@@ -210,6 +210,11 @@ export class CallRoute {
       { routed, limits: { untilMs, caller: limits.caller }, budget, hold },
       this.#deps,
     )
+  }
+
+  /** The trace format may become known only while the call waits for a replica. */
+  get call(): Call {
+    return (this.#call = inTraceFormat(this.#call, this.#deps.settings().traceFormat))
   }
 
   /** Tries the replicas. Returns undefined when it is the turn of the nodes, and the call is valid. */
@@ -340,7 +345,7 @@ export class CallRoute {
     const isCacheable = lack?.reason === 'no_rules' && !mayRevert
     const isTrusted = allowsUnbounded([options, this.#context.limits.caller.forwardLists ?? {}]) || undefined
     const direct = (request: ForwardRequest) =>
-      budget.within(ask)({ ...request, isCacheable, isTrusted }, limits)
+      budget.within(ask)({ ...request, isCacheable, isTrusted, traceFormat: call.traceFormat }, limits)
     const send = lack === undefined ? standIn.watch(head, direct) : direct
     const replies: Reply<ForwardResponse>[] = []
     const request = async (method: string, params: unknown) => {

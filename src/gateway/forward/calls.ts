@@ -14,11 +14,15 @@ import { toClientParams } from '#rpc/dialect/client-params.ts'
 import type { ForwardResponse } from './master-request.ts'
 import { forwardingError } from './policy.ts'
 import type { Origin } from './origin.ts'
+import type { TraceFormat } from '#chain/trace-format.ts'
+import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
 
 /** The `params` of a read are those that a node would get (`toClientParams`), and every decision is made on them. */
 export interface Call extends RpcCall, Pick<Method, 'where' | 'repeatable'> {
   /** The parameters as the caller wrote them, for validation only. A replica gets `requestText`. */
   readonly given: unknown
+  /** Set by `inTraceFormat`. */
+  readonly traceFormat?: TraceFormat | undefined
 }
 
 /** A completed call: its response object as JSON text or bytes, or none for a notification. */
@@ -91,6 +95,12 @@ const UNLISTED = { where: 'master', repeatable: false } as const
 
 function classify(item: BodyItem): Call | Settled {
   return item.kind === 'rejected' ? { json: item.json } : toCall(item.call)
+}
+
+/** Returns a call of trace_* as it reads in the cluster's format, and any other call unchanged. */
+export function inTraceFormat(call: Call, traceFormat: TraceFormat | undefined): Call {
+  if (call.traceFormat === traceFormat || !hasTraceFormat(call.method)) return call
+  return { ...call, traceFormat, params: toClientParams(call.method, call.given, traceFormat) }
 }
 
 /** Builds a call of the gateway's own. */

@@ -16,6 +16,7 @@ import type { CallLimits, Reply } from '#gateway/routing/route-loop.ts'
 import type { FeedHead } from '#gateway/routing/members.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import { NODE_LOST } from '#rpc/node-load/workload.ts'
+import type { TraceFormat } from '#chain/trace-format.ts'
 
 export interface ForwardRequest {
   readonly method: string
@@ -43,6 +44,8 @@ export interface ForwardRequest {
   readonly isCacheable?: boolean
   /** Set if the operator has allowed the caller work that the server cannot bound. */
   readonly isTrusted?: true | undefined
+  /** A server whose trace_* has another format counts as lacking those methods. */
+  readonly traceFormat?: TraceFormat | undefined
 }
 
 /** Sends one call to one node or upstream. */
@@ -121,12 +124,12 @@ export const HEAVY_CALL_LOST = gatewayError(NODE_LOST)
 export function encodeCall(
   method: string,
   params: unknown,
-  forMaster: Pick<ForwardRequest, 'at' | 'reportHeadFrom' | 'blockNumber' | 'isTrusted'> & {
+  forMaster: Pick<ForwardRequest, 'at' | 'reportHeadFrom' | 'blockNumber' | 'isTrusted' | 'traceFormat'> & {
     readonly finalized?: number | undefined
     readonly transaction?: SentTransaction | undefined
   } = {},
 ): Uint8Array {
-  const { at, reportHeadFrom, finalized, blockNumber, transaction, isTrusted } = forMaster
+  const { at, reportHeadFrom, finalized, blockNumber, transaction, isTrusted, traceFormat } = forMaster
   const call = {
     jsonrpc: '2.0',
     id: 1,
@@ -138,6 +141,7 @@ export function encodeCall(
     blockNumber,
     transaction,
     isTrusted,
+    traceFormat,
   }
   return utf8(wellFormed(JSON.stringify(call)))
 }

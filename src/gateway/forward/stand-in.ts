@@ -20,10 +20,18 @@ import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import { clientTracersOf } from '#rpc/pass-through/tracers.ts'
 import { checkAtHead, checkRange, parentSelectors, unknownBlockResponse } from './block-params.ts'
 import type { Call } from './calls.ts'
-import { type ForwardRequest, type ForwardResponse, toForwardResponse, TOO_LARGE } from './master-request.ts'
+import {
+  type ForwardRequest,
+  type ForwardResponse,
+  gatewayError,
+  toForwardResponse,
+  TOO_LARGE,
+} from './master-request.ts'
 import type { MasterSelector } from './master-selector.ts'
 import { pin, toCheck } from './pin.ts'
 import { timeoutMsOf, traceOptionsOf } from '#rpc/node-load/trace-options.ts'
+import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
 
 /** Results that a replica has without reading anything. A client's own accounts stay hidden. */
 const CONSTANTS: Readonly<Record<string, unknown>> = { eth_accounts: [], net_listening: true }
@@ -38,7 +46,9 @@ export function checkCall(
 ): ForwardResponse | undefined {
   const { method, given } = call
   return orFailure(() => {
-    checkParams(method, given)
+    if (hasTraceFormat(method) && call.traceFormat === undefined)
+      return gatewayError(retryError('no_replica'))
+    checkParams(method, given, call.traceFormat)
     if (Object.hasOwn(CONSTANTS, method)) return toForwardResponse({ result: CONSTANTS[method] })
     if (methodOf(method)?.forwarded && !PASS_THROUGH.has(method)) checkAtHead(call, head, settings)
     return checkLimits(call, head, settings)

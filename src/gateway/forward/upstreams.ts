@@ -26,6 +26,9 @@ import { SKEW_BLOCKS } from './master-selector.ts'
 import { boundOf, refusal, withStructLogLimit } from '#rpc/node-load/bounds.ts'
 import { withTraceOptions } from '#rpc/node-load/trace-options.ts'
 import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
+import type { TraceFormat } from '#chain/trace-format.ts'
+import { hasTraceFormat, probeTraceFormat } from '#rpc/dialect/trace-format.ts'
+import type { RpcError } from '#rpc/errors.ts'
 
 /** How long an upstream's chain id and its list of unsupported methods are cached. */
 const INFO_TTL_MS = 600_000
@@ -42,6 +45,7 @@ const FAILURES = {
   'is about to have the served head': 'deferred',
   'wrong chain': 'lacks',
   'lacks the method': 'lacks',
+  'lacks the trace format': 'lacks',
   'lacks the data': 'lacks',
 } as const
 type Failure = keyof typeof FAILURES
@@ -52,6 +56,8 @@ interface UpstreamInfo {
   readonly atMs: number
   readonly isOurChain: boolean
   readonly unknownMethods: Set<string>
+  /** Probed at the first call of trace_*. */
+  traces?: { readonly format: TraceFormat | undefined } | undefined
 }
 
 interface Deps {
@@ -136,6 +142,11 @@ export class Upstream {
     if (info === undefined) return 'no response'
     if (!info.isOurChain) return 'wrong chain'
     if (info.unknownMethods.has(method)) return 'lacks the method'
+    if (call.traceFormat !== undefined && hasTraceFormat(method)) {
+      info.traces ??= await this.#probeTraces(limits)
+      if (info.traces === undefined) return 'no response'
+      if (info.traces.format !== call.traceFormat) return 'lacks the trace format'
+    }
     const lag = at && (await this.#check(at, limits, place))
     if (lag !== undefined) return lag
     const response = await (method === 'eth_getAccountInfo'
@@ -158,6 +169,19 @@ export class Upstream {
     const response = await this.endpoint.request(method, params, limits)
     if (response === undefined && !limits.caller.signal.aborted) this.#hasFailed = true
     return response
+  }
+
+  async #probeTraces(limits: CallLimits): Promise<UpstreamInfo['traces']> {
+    let hasResponded = true
+    const format = await probeTraceFormat(async (method, params) => {
+      const response = await this.#call(method, params, limits)
+      hasResponded &&= response !== undefined
+      if (response?.kind !== 'error') return undefined
+      return response.errorKind === 'unsupported'
+        ? 'unsupported'
+        : (JSON.parse(response.json) as RpcError).code
+    })
+    return hasResponded ? { format } : undefined
   }
 
   /** Few providers have the method, and they refuse it in many ways. */

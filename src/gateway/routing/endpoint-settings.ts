@@ -5,6 +5,7 @@
 import { lowestLimit } from '#chain/client-settings.ts'
 import type { Link, Status } from '#link/client.ts'
 import { DEFAULT_SETTINGS, type RpcSettings } from '#rpc/settings.ts'
+import { type TraceFormat, traceFormatField } from '#chain/trace-format.ts'
 
 const LIMITS = [
   'batchRequestLimit',
@@ -20,12 +21,15 @@ const LIMITS = [
 export type GatewayEnforced = Pick<
   RpcSettings,
   (typeof LIMITS)[number] | 'minPriorityFee' | 'isGasCapLowered'
->
+> & {
+  /** Undefined until a replica has reported it. It changes once no replica has it any more. */
+  readonly traceFormat: TraceFormat | undefined
+}
 
 export class EndpointSettings {
   /** The text that each replica last reported, by link address. */
   readonly #reported = new Map<string, string>()
-  #settings: GatewayEnforced = DEFAULT_SETTINGS
+  #settings: GatewayEnforced = { ...DEFAULT_SETTINGS, traceFormat: undefined }
 
   readonly now = (): GatewayEnforced => this.#settings
 
@@ -44,17 +48,19 @@ export class EndpointSettings {
     const all = [...this.#reported.values()].map((text) => new Map(text.split(' ').map(toEntry)))
     if (all.length === 0) return
     const valuesOf = (name: keyof GatewayEnforced): number[] =>
-      all.flatMap((one) => one.get(name) ?? []).filter(Number.isSafeInteger)
+      all.map((one) => Number(one.get(name))).filter(Number.isSafeInteger)
     const limits = LIMITS.map((name) => [name, lowestLimit(valuesOf(name)) ?? this.#settings[name]])
+    const formats = all.map((one) => traceFormatField(one.get('traceFormat')).traceFormat ?? 'reth')
     this.#settings = {
       ...Object.fromEntries(limits),
+      traceFormat: formats.find((format) => format === this.#settings.traceFormat) ?? formats[0],
       minPriorityFee: Math.max(0, ...valuesOf('minPriorityFee')),
       isGasCapLowered: valuesOf('isGasCapLowered').includes(1),
     }
   }
 }
 
-function toEntry(pair: string): [string, number] {
+function toEntry(pair: string): [string, string | undefined] {
   const [name = '', value] = pair.split('=')
-  return [name, Number(value)]
+  return [name, value]
 }

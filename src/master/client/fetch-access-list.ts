@@ -1,6 +1,6 @@
 /**
  * Fetches a block access list (EIP-7928), which has every key that the block reads and every value that it writes.
- * Most clients serve it with `eth_getBlockAccessList`; geth 1.17.11 serves it only through the Engine API. The list is
+ * Most clients serve it with `eth_getBlockAccessList`; geth before 1.17.12 serves it only through the Engine API. The list is
  * only decoded here.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'

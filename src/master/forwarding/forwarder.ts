@@ -57,6 +57,7 @@ import { isHeavy, workloadOf } from '#rpc/node-load/workload.ts'
 import { type GatedCall, type GateDeps, NodeGate } from './node-gate.ts'
 import { ResponseMemory } from './response-memory.ts'
 import type { Workload } from '#rpc/pass-through/table.ts'
+import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
 
 /** A replica requests a proof for every cold read. A client that serves none gets one in this many. */
 const REFUSED_PROOFS_PER_RETRY = 256
@@ -84,6 +85,8 @@ interface Body {
   readonly bulk?: unknown
   /** True if the operator has allowed the caller unbounded work. */
   readonly isTrusted?: unknown
+  /** The format in which the caller needs trace_*. */
+  readonly traceFormat?: unknown
 }
 
 interface Call extends Omit<Body, keyof GatedCall>, GatedCall {
@@ -103,6 +106,7 @@ export function createForwarder(
     readonly pool?: Pick<ConnectionPool, 'request'> | undefined
     readonly clientState: () => ClientState
     readonly profile?: () => ClientProfile | undefined
+    readonly isProfileStale?: () => boolean
     readonly chain?: () => ChainView | undefined
     readonly history?: HistoryCache
     /** Receives the client's own message. */
@@ -168,7 +172,7 @@ export function createForwarder(
     if (!hasProofs) sinceRefusedProof = isRefusal(own) ? 0 : undefined
     if ('result' in outcome) return { result: toGethResult(method, outcome.exact ?? outcome.result) ?? null }
     if (isSend(method)) deps.onTransactionRejected?.(String(outcome.error.message))
-    return { error: toGethError(method, outcome.error, params) }
+    return { error: toGethError(method, outcome.error, params, call.traceFormat) }
   }
 
   /** Like `execute`, but concurrent proofs wait for the first, and share its refusal. */
@@ -265,6 +269,12 @@ export function createForwarder(
     const state = clientState()
     if (state !== 'connected') return retryLater(state === 'silent' ? 'stalled' : 'deferred', state)
     if (method === CLIENT_HEAD) return checkHead()
+    const traceFormat = hasTraceFormat(method) ? deps.profile?.()?.traceFormat : undefined
+    if (given.traceFormat !== undefined && hasTraceFormat(method)) {
+      if (given.traceFormat !== traceFormat) return failure(methodNotFound(method))
+      if (deps.isProfileStale?.())
+        return retryLater('deferred', 'it has not been probed since it reconnected')
+    }
     if (
       isDoubtedProof(method) &&
       sinceRefusedProof !== undefined &&
@@ -274,8 +284,8 @@ export function createForwarder(
     const { throttle, beforeSending, release } = memory.reserve()
     work.holdPermit(release)
     try {
-      const gated = gate.classify(method, list, { isTrusted: given.isTrusted === true })
-      const call = { ...given, ...gated, throttle, isSent: false }
+      const gated = gate.classify(method, list, { isTrusted: given.isTrusted === true, traceFormat })
+      const call = { ...given, ...gated, traceFormat, throttle, isSent: false }
       const read = typeof finalized === 'number' ? history?.open({ ...call, finalized }) : undefined
       const response = await (history && read
         ? history.serve(read, work, (caller) => send(call, caller, read))

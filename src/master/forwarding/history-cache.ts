@@ -117,7 +117,7 @@ export class HistoryCache {
     const { historyReads } = this.#deps.metrics
     const key = this.#keyOf(read)
     // The hash of a block may not have been known to be canonical when its entry was stored.
-    const keys = [key, ...(read.named ? [keyOf(read)] : []), read.method]
+    const keys = [key, ...(read.named ? [keyOf(read)] : [])]
     const cached = keys.map((one) => this.#entries.get(one)).find((entry) => this.#fits(entry, read))
     if (cached !== undefined) {
       historyReads.add(1, { result: 'hit' })
@@ -184,7 +184,7 @@ export class HistoryCache {
     const isIncomplete = error === undefined && isOld && mayBeIncomplete(read, result, { client, from })
     const isFinal = this.#isFinal(read) && (!suggestsRewind(method, outcome) || !has('blocks'))
     if (!isFinal) return { isFinal, mark: isIncomplete ? 'incomplete' : undefined }
-    const { metrics, clock } = this.#deps
+    const { metrics } = this.#deps
     metrics.historyReads.add(1, { result: 'miss' })
     const shared = { ...response, history: isIncomplete ? ('incomplete' as const) : ('cached' as const) }
     read.entry = { ...location, response: shared, resources: [] }
@@ -193,10 +193,6 @@ export class HistoryCache {
       this.#learnHashes(read, result)
       if (response.json.length <= ENTRY_SHARE * this.#entries.bytesMax)
         this.#entries.set(this.#keyOf(read), { ...read.entry, resources })
-    } else if (error !== undefined && method.startsWith('trace_') && classifyError(error) === 'unsupported') {
-      // A replica tries the client's own trace_* for each old block, before it traces the block itself.
-      const expiresAtMs = clock.nowMs() + PROVISIONAL_MS
-      this.#entries.set(method, { ...read.entry, range: { from: 0, to: 0 }, expiresAtMs })
     }
     this.#reportSize()
     return { isFinal, mark: isIncomplete ? 'incomplete' : 'fetched' }

@@ -105,6 +105,7 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
           callsMax: options.forwardedCallsMax,
           clientState,
           profile: () => statusSource.now()?.profile,
+          isProfileStale: () => statusSource.now()?.isProfileStale === true,
           chain: () => statusSource.now()?.chain,
           history: new HistoryCache({ ...deps, client: statusSource.now }),
           onTransactionRejected: (message) => statusSource.now()?.settings?.onRejection(message),

@@ -19,6 +19,7 @@ import { WEIGHTS, workloadOf } from '#rpc/node-load/workload.ts'
 import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 import { objectsAt } from '#rpc/node-load/endpoint-limits.ts'
 import { CALL_PATHS } from '#rpc/pass-through/table.ts'
+import type { TraceFormat } from '#chain/trace-format.ts'
 
 /** Struct logs take the most memory, so by default a client builds two at a time. */
 const STRUCT_LOGS_WEIGHT = 8
@@ -42,6 +43,8 @@ export interface GatedCall {
   readonly bound: Bound
   /** True if the operator has allowed the caller unbounded work. */
   readonly isTrusted: boolean
+  /** Set for trace_*: the client's format. */
+  readonly traceFormat?: TraceFormat | undefined
   /** See `WEIGHTS`. */
   readonly weight: number
 }
@@ -68,10 +71,15 @@ export class NodeGate {
    *
    * @throws RpcFailure if its timeout is invalid
    */
-  classify(method: string, given: readonly unknown[], caller: { readonly isTrusted: boolean }): GatedCall {
-    const { isTrusted } = caller
+  classify(
+    method: string,
+    given: readonly unknown[],
+    caller: Pick<GatedCall, 'isTrusted' | 'traceFormat'>,
+  ): GatedCall {
+    const { isTrusted, traceFormat } = caller
     const workload = workloadOf({ method, params: given })
-    let params = WEIGHTS[workload] > 0 ? (toClientParams(method, given) as readonly unknown[]) : given
+    let params =
+      WEIGHTS[workload] > 0 ? (toClientParams(method, given, traceFormat) as readonly unknown[]) : given
     const options = params.length > 0 ? traceOptionsOf({ method, params }) : undefined
     if (options !== undefined) {
       const isLong = typeof options.reexec !== 'number' || options.reexec > REEXEC_BLOCKS_MAX
@@ -88,7 +96,14 @@ export class NodeGate {
         : workload === 'simulation'
           ? simulationWeight(params)
           : WEIGHTS[workload]
-    return { method, params, bound, isTrusted, weight: bound.kind === 'unbounded' && !isTrusted ? 0 : weight }
+    return {
+      method,
+      params,
+      bound,
+      isTrusted,
+      traceFormat,
+      weight: bound.kind === 'unbounded' && !isTrusted ? 0 : weight,
+    }
   }
 
   /**

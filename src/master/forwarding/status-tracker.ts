@@ -43,6 +43,8 @@ export interface MasterStatusSnapshot {
   readonly stopped?: Session['stopped']
   readonly rules?: Session['untrustedRules']
   readonly profile?: ClientProfile | undefined
+  /** True from a reconnect until the next probe. */
+  readonly isProfileStale?: boolean
   /** Undefined while the client's finalized blocks cannot be relied on. */
   readonly finality?: Finality | undefined
   readonly settings?: Session['settings'] | undefined
@@ -87,6 +89,7 @@ export function createStatusTracker(session: () => Session): StatusTracker {
         stopped: session().stopped,
         rules: session().untrustedRules,
         profile: session().profile?.now(),
+        isProfileStale: session().profile?.isCurrent() === false,
         finality: finalityOf(session()),
         settings: session().settings,
         summary: summarizeClient(session(), clientNumber),

@@ -40,6 +40,8 @@ import {
   type Selector,
   type WitnessSupport,
 } from './profile.ts'
+import { type TraceFormat, traceFormatField } from '#chain/trace-format.ts'
+import { probeTraceFormat } from '#rpc/dialect/trace-format.ts'
 
 const ZERO_ADDRESS = `0x${'00'.repeat(20)}`
 /** Some clients build an old proof by reverting every newer block, so deeper proofs are not requested. */
@@ -94,6 +96,7 @@ export async function probeClient(
     isDev,
     heads: client.connection?.().heads ?? 'polling',
     ...served,
+    ...traceFormatField(isDev ? 'reth' : await probeTraces(client)),
   }
 }
 
@@ -121,6 +124,14 @@ const DEV_NODE: DataProfile = {
   logs: EVERYTHING,
   storedReceipts: EVERYTHING,
   tx: EVERYTHING,
+}
+
+function probeTraces(client: ExecutionClient): Promise<TraceFormat | undefined> {
+  return probeTraceFormat(async (...call) => {
+    const found = await attempt(client, call, () => true)
+    if (found.kind === 'offered') return undefined
+    return found.error === 'unsupported' || found.cause !== undefined ? 'unsupported' : found.code
+  })
 }
 
 /** Recognises a dev node by a method that anvil and hardhat both have. */

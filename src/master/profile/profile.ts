@@ -4,6 +4,7 @@
  */
 import type { WitnessMethod } from '#master/client/fetch-witness.ts'
 import type { Resource } from '#link/codec/master-status.ts'
+import type { TraceFormat } from '#chain/trace-format.ts'
 
 export interface ClientProfile extends Readonly<Record<Resource, Retention | Refusal>> {
   /** `web3_clientVersion`, if the client serves it. It is only displayed, and selects the texts of remedies. */
@@ -16,6 +17,8 @@ export interface ClientProfile extends Readonly<Record<Resource, Retention | Ref
   readonly notReadyReason: string | undefined
   readonly heads: 'subscription' | 'polling'
   readonly witness: WitnessSupport
+  /** Absent if the client has no trace_*. */
+  readonly traceFormat?: TraceFormat
   /** How `debug_getRawBlock` accepts a block. */
   readonly rawBlocks: Selector
   /** How `debug_getRawReceipts` accepts a block. */

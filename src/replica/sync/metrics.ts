@@ -23,6 +23,8 @@ export const REPLICA_CONDITIONS = [
   'chain/stalled',
   'head/stale',
   'replica/no-masters',
+  'replica/trace-format-mismatch',
+  'replica/trace-format-pinned',
   'replica/short-history',
   'state-sync/stalled',
   'state-sync/no-source',

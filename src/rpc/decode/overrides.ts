@@ -122,7 +122,12 @@ export function strictAccountOverride(
  */
 export function strictHeaderOverrides(value: unknown, location: StructLocation): RawBlockOverrides {
   checkKeys(value, BLOCK, { ...location, what: () => 'block override' })
-  return unmarshal((state) => headerOverrides(value, location, state))
+  const overrides = unmarshal((state) => headerOverrides(value, location, state))
+  const [, withdrawals] =
+    structFields(value ?? {}, BLOCK.names).find(([name]) => name === 'Withdrawals') ?? []
+  const at = Array.isArray(withdrawals) ? withdrawals.indexOf(null) : -1
+  if (at >= 0) throw invalidArgument(location.index, `block override withdrawals[${at}] is null`)
+  return overrides
 }
 
 /** Rejects the first key, in sorted order, that names no field or the same field as an earlier key. */

@@ -1,4 +1,4 @@
-/** Decodes the parameters of Parity's trace_* methods: filters, trace types and indexes. */
+/** Decodes the parameters of trace_* in reth's format: filters, trace types and indexes. */
 import { callObject } from './call-object.ts'
 import { failed } from '#rpc/errors.ts'
 import { cannotUnmarshal, goKind } from './geth-hex.ts'
@@ -12,6 +12,7 @@ import {
   numberSelector,
   strings,
 } from './params.ts'
+import type { BlockHash } from '#chain/block/block-ref.ts'
 
 /** Converts a block that is a JSON number into a quantity. Erigon's trace_* accepts both, and Ape sends a number. */
 export function toBlockQuantity(value: unknown): unknown {
@@ -30,6 +31,8 @@ export function traceBlockSelector(value: unknown, index: number): BlockSelector
 export interface TraceFilter {
   readonly from: NumberSelector
   readonly to: NumberSelector
+  /** Replaces the range. Only geth's format has it. */
+  readonly blockHash?: BlockHash
   /** Senders and recipients of a call frame. An empty list matches any address. */
   readonly fromAddresses: readonly Uint8Array[]
   readonly toAddresses: readonly Uint8Array[]
@@ -68,7 +71,7 @@ export function traceFilter(value: unknown, index: number): TraceFilter {
   })
 }
 
-const TRACE_TYPES = ['trace', 'stateDiff', 'vmTrace'] as const
+export const TRACE_TYPES = ['trace', 'stateDiff', 'vmTrace'] as const
 export type TraceType = (typeof TRACE_TYPES)[number]
 
 /**

@@ -13,6 +13,7 @@ import { hasTrait } from '#rpc/method-table.ts'
 import { needOf } from '#rpc/need.ts'
 import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import { ERROR_TABLE, HEAD_INDEPENDENT, type ErrorKind } from './error-table.ts'
+import type { TraceFormat } from '#chain/trace-format.ts'
 
 /** Erigon and Nethermind put a category before the reason why their pool rejects a transaction. */
 const POOL_PREFIX =
@@ -69,9 +70,20 @@ export function isIndependentOfHead(error: RpcError): boolean {
 /**
  * Returns the error that geth would have sent for a call. Where the client's message lacks details that
  * geth's has, such as an address or an opcode, the result has geth's wording without them.
+ *
+ * @param format set for trace_*. In geth's format, these methods have error codes of their own
  */
-export function toGethError(method: string, error: RpcError, params?: unknown): RpcError {
-  return withKind(translate(method, error, params), classifyError(error))
+export function toGethError(
+  method: string,
+  error: RpcError,
+  params?: unknown,
+  format?: TraceFormat,
+): RpcError {
+  const kind = classifyError(error)
+  return withKind(
+    format === 'geth' && !ABOUT_THE_SERVER.includes(kind) ? error : translate(method, error, params),
+    kind,
+  )
 }
 
 function translate(method: string, error: RpcError, params: unknown): RpcError {

@@ -12,15 +12,31 @@ import { signatureOf } from '#rpc/signature.ts'
 import { canonicalParams } from './lenient-params.ts'
 import { createParamRewrites, type Rewrite, unchanged, type ValueRewrites } from './param-shapes.ts'
 import { toBlockQuantity } from '#rpc/decode/trace-filter.ts'
+import type { TraceFormat } from '#chain/trace-format.ts'
+import { explicitFilter, knownCallFields } from '#rpc/decode/geth-trace-params.ts'
 
-/** Returns the parameters of a call in a form that all clients read alike. */
-export function toClientParams(method: string, params: unknown): unknown {
+/** Returns the parameters of a call in a form that all clients read alike, if their trace_* has this format. */
+export function toClientParams(method: string, params: unknown, format?: TraceFormat): unknown {
   const rewrites = REWRITES.get(method)
   if (rewrites === undefined || !Array.isArray(params)) return params
   // A replica accepts reth's forms for this method.
   const list = method === 'eth_callMany' ? (canonicalParams(method, params) as unknown[]) : params
-  return list.map((value, i) => (rewrites[i] ?? unchanged)(value))
+  const first = format === 'geth' ? GETH_TRACE_REWRITES.get(method) : undefined
+  return list.map((value, i) => ((i === 0 && first) || (rewrites[i] ?? unchanged))(value))
 }
+
+/** The first parameters that geth's trace_* reads differently. Such a call goes only to a server with that format. */
+const GETH_TRACE_REWRITES = new Map<string, Rewrite>([
+  ['trace_filter', explicitFilter],
+  ['trace_call', knownCallFields],
+  [
+    'trace_callMany',
+    (pairs) =>
+      Array.isArray(pairs)
+        ? pairs.map((pair) => (Array.isArray(pair) ? pair.map(knownCallFields) : pair))
+        : pairs,
+  ],
+])
 
 const hex: Rewrite = (value) =>
   typeof value === 'string' && value.startsWith('0X') ? `0x${value.slice(2)}` : value

@@ -90,7 +90,7 @@ const MISSING_DATA: readonly Row[] = [
   [/^([\w ]+: )?old data not available due to pruning/, 'prunedState', NO_STATE], // Erigon
   [/^eth_\w+ requires commitment history|^proofs are available only/, 'prunedState', NO_STATE], // Erigon
   [/^(block \w+ )?pruned history|^block #\d+ is not available, history has/i, 'prunedHistory', NO_HISTORY],
-  [/^transaction indexing is in progress/, 'prunedHistory'],
+  [/^transaction (indexing is in progress|lookup history unavailable)/, 'prunedHistory'],
   // geth keeps the header of a side block in its cache after it has deleted the rest.
   [/^failed to get logs for block #\d+ /, 'rejected'],
   [/^hash is not currently canonical$/, 'rejected'],
@@ -123,6 +123,7 @@ const VALIDATION: readonly Row[] = [
   [/^chainId is required/i, 'poolPolicy', 'only replay-protected (EIP-155) transactions allowed over RPC'],
   [/^invalid (transaction )?signature$|^InvalidTxSignature/i, 'rejected', 'invalid sender'],
   [/^failed to recover sender|^FailedToResolveSender/, 'rejected', 'invalid sender'],
+  [/^sender not an eoa/, 'rejected'],
   [/^sender is not an EOA|^SenderIsContract/, 'rejected', 'sender not an eoa'],
   [/^initcode too large/, 'rejected', 'max initcode size exceeded'],
   [/^transaction too large|^MaxTxSizeExceeded|^RLPTooLong/, 'rejected', 'oversized data'],

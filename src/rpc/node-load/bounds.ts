@@ -28,6 +28,7 @@ const BOUNDED: Bound = { kind: 'bounded' }
 const unbounded = (what: string): Bound => ({ kind: 'unbounded', what })
 /** Enough for `erc7562Tracer` to ignore every opcode. */
 const CONFIG_CHARACTERS_MAX = 4_096
+const VM_TRACE = fieldNames('vmTrace')
 const DISABLE_CODE = fieldNames('disableCode')
 
 /** The most JSON that one unit of gas can add to each tracer's output. */
@@ -42,6 +43,7 @@ const BYTES_PER_GAS: Readonly<Record<string, number>> = {
   callTracer: Infinity,
   flatCallTracer: Infinity,
   erc7562Tracer: Infinity,
+  parityTracer: Infinity,
 } satisfies Record<(typeof REPLICA_TRACERS)[number] | 'stateGasTracer', number>
 /** The same for `prestateTracer` with `disableCode`: an entry for each cold account or slot. */
 const KEYS_BYTES_PER_GAS = 0.1
@@ -122,6 +124,7 @@ function traceBound(call: NodeCall, code: 'mined' | 'pending' | { readonly gas: 
   const isBuiltIn = tracers.every(({ tracer }) => Object.hasOwn(BYTES_PER_GAS, tracer as string))
   if (isBuiltIn && JSON.stringify(options.tracerConfig ?? null).length > CONFIG_CHARACTERS_MAX)
     return unbounded('the time to read so long a tracerConfig for each transaction')
+  if (tracers.some(hasVmTrace)) return unbounded('the output of vmTrace')
   const rate = tracers.reduce((sum, one) => sum + bytesPerGasOf(one), 0)
   if (code === 'mined' || rate === 0) return BOUNDED
   const fits = code === 'pending' ? rate < Infinity : rate * code.gas <= nodeLimits.nodeTraceBytesMax.value
@@ -133,6 +136,11 @@ function tracersIn(options: TraceOptions): readonly TraceOptions[] {
   const { tracer, tracerConfig } = options
   const inner = tracer === 'muxTracer' && isPlainObject(tracerConfig) ? Object.entries(tracerConfig) : []
   return [options, ...inner.flatMap(([name, own]) => tracersIn({ tracer: name, tracerConfig: own }))]
+}
+
+function hasVmTrace({ tracer, tracerConfig }: TraceOptions): boolean {
+  if (tracer !== 'parityTracer' || !isPlainObject(tracerConfig)) return false
+  return structFields(tracerConfig, VM_TRACE).some(([, value]) => value === true)
 }
 
 function bytesPerGasOf({ tracer, tracerConfig }: TraceOptions): number {

@@ -149,7 +149,7 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
     ...read('reth, Nethermind', latest(1)),
     ...alsoDoes('eth_getBalance', 'eth_getTransactionCount'),
   },
-  eth_getBlockAccessList: accessList('reth, Erigon, Nethermind, Besu'),
+  eth_getBlockAccessList: accessList('geth, reth, Erigon, Nethermind, Besu'),
   eth_getBlockAccessListByBlockHash: { ...accessList('reth'), ...sameAs('eth_getBlockAccessList') },
   eth_getBlockAccessListByBlockNumber: { ...accessList('reth'), ...sameAs('eth_getBlockAccessList') },
   eth_getBlockAccessListRaw: { ...accessList('reth'), raw: true, ...sameAs('eth_getBlockAccessList') },
@@ -229,7 +229,7 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
 
   trace_blockOpcodeGas: like('debug_traceBlockByNumber', replay('reth', block(0))),
   // Only reth takes a block, so the others would reject one that was filled in.
-  trace_rawTransaction: like('debug_traceCall', unbounded('reth, Erigon, Nethermind, Besu', block(2))),
+  trace_rawTransaction: like('debug_traceCall', unbounded('geth, reth, Erigon, Nethermind, Besu', block(2))),
   trace_simulateV1: {
     ...unbounded('Nethermind', latest(1)),
     calls: CALL_PATHS.simulation,
@@ -383,6 +383,7 @@ export const REPLICA_TRACERS = [
   '4byteTracer',
   'erc7562Tracer',
   'keccak256PreimageTracer',
+  'parityTracer',
   'noopTracer',
   'muxTracer',
 ] as const

@@ -4,6 +4,7 @@
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { CLIENT_SETTINGS, type ClientSettings } from '#chain/client-settings.ts'
+import { TRACE_FORMATS, type TraceFormat } from '#chain/trace-format.ts'
 
 const NAMES = [...CLIENT_SETTINGS, 'highestGasCap'] as const
 type Learned = ClientSettings & { readonly highestGasCap?: number }
@@ -11,7 +12,8 @@ type Learned = ClientSettings & { readonly highestGasCap?: number }
 /** Suggestions that are kept. A gateway's head is rarely more than one block behind a replica's. */
 const SUGGESTED_BLOCKS_MAX = 64
 const REVISION = NAMES.length
-const SUGGESTIONS = REVISION + 1
+const TRACE_FORMAT = REVISION + 1
+const SUGGESTIONS = TRACE_FORMAT + 1
 /**
  * The cells that follow a block number. Gateways still serve a head for a moment after a reorg has replaced it, so the
  * first block of each number keeps its fee. Its siblings share another.
@@ -35,13 +37,20 @@ export class SharedSettings {
     return this.#get(REVISION) ?? 0
   }
 
-  learned(): Learned {
-    const entries = NAMES.map((name, i) => [name, this.#get(i)])
+  learned(): Learned & { readonly traceFormat?: TraceFormat } {
+    const entries: [string, unknown][] = NAMES.map((name, i) => [name, this.#get(i)])
+    entries.push(['traceFormat', TRACE_FORMATS[this.#get(TRACE_FORMAT) ?? -1]])
     return Object.fromEntries(entries.filter(([, value]) => value !== undefined))
   }
 
   setLearned(learned: Learned): void {
     for (const [i, name] of NAMES.entries()) this.#set(i, learned[name])
+    this.#set(REVISION, this.revision() + 1)
+  }
+
+  /** Sets the format of trace_* that the feed was created with. */
+  setTraceFormat(format: TraceFormat): void {
+    this.#set(TRACE_FORMAT, TRACE_FORMATS.indexOf(format))
     this.#set(REVISION, this.revision() + 1)
   }
 

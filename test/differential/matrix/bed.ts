@@ -67,7 +67,7 @@ async function addHistory(mixed: MixedChain, net: Devnet): Promise<void> {
 }
 
 /** The test asks the client over HTTP what a gateway asks it over its socket. */
-const ALL_APIS = ['--http.api', 'eth,net,web3,debug,txpool']
+const ALL_APIS = ['--http.api', 'eth,net,web3,debug,trace,txpool']
 /** Undoes two of an archive node's flags in tests, so that it has a socket and serves state sync. */
 const IPC_AND_PEERS = ['--ipcdisable=false', '--maxpeers', '10']
 

@@ -42,7 +42,7 @@ export interface NodeSettings {
     | undefined
 }
 
-const API = 'eth,net,web3,debug,txpool,admin,testing'
+const API = 'eth,net,web3,debug,trace,txpool,admin,testing'
 const START_MS = 30_000
 
 export class GethNode {

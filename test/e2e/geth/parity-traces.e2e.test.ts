@@ -1,5 +1,5 @@
 /**
- * `trace_*` against anvil and reth, and beside geth, which has no such methods. Wherever a cluster lacks the
+ * reth's format of `trace_*`, against anvil and reth, and beside geth, which has another. Wherever a cluster lacks the
  * state, its responses must equal those of a replica that has executed the whole chain.
  */
 import assert from 'node:assert/strict'
@@ -114,7 +114,14 @@ async function assertEqualsFullReplica(
   const { net, programs, full } = await buildChain(stack, chain)
   const node = net.nodes.at(-1) ?? assert.fail()
   const client = chain.hasReth ? `ipc:${node.ipc}` : node.webSocket
-  const cluster = await startCluster({ client, genesisFile: net.genesisFile, replicas: 1, ...options })
+  const replicaOptions = ['--trace-format', 'reth', '--rpc-gas-cap', '50000000']
+  const cluster = await startCluster({
+    client,
+    replicaOptions,
+    genesisFile: net.genesisFile,
+    replicas: 1,
+    ...options,
+  })
   stack.defer(() => cluster.stop())
   const { url } = cluster.gateway
   await waitFor(

@@ -117,6 +117,7 @@ fn run_steps<const TRACED: bool, DB: Database>(evm: &mut Evm<DB>, resumed: Optio
         handler.last_frame_result(evm, &mut result, &mut progress.gas)?;
         result
     } else {
+        evm.inspector.set_unstarted_gas(progress.gas.remaining(), progress.gas.reservoir());
         handler.runtime_oog_result(evm, &progress.initial, &mut progress.gas)?
     };
     let logs = evm.ctx.journaled_state.logs().len();

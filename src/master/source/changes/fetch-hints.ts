@@ -40,9 +40,10 @@ export async function fetchLikelyKeys(
   for (const { address } of body.withdrawals ?? []) keys.add(toHex(address))
   for (const { beneficiary } of body.ommers) keys.add(toHex(beneficiary))
   if (body.transactions.length === 0) return { keys, isTraced: true }
+  // geth's trace_* takes no hash. The keys of another block would only be a poor hint.
   const traces =
     (await trace(client, header.hash, { diffMode: true })) ??
-    (await ask(client, 'trace_replayBlockTransactions', header.hash, ['stateDiff']))
+    (await ask(client, 'trace_replayBlockTransactions', `0x${header.number.toString(16)}`, ['stateDiff']))
   if (!Array.isArray(traces)) return { keys, isTraced: false }
   addTracedKeys(keys, traces)
   return { keys, isTraced: true }

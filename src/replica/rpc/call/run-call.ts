@@ -51,9 +51,12 @@ import type { SettingsOptions } from '#rpc/settings.ts'
 import { fromHex } from '#lib/bytes.ts'
 import { toClientParams } from '#rpc/dialect/client-params.ts'
 import { type Handler, isResumable, type Methods, type Result } from './handler.ts'
+import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
+import { TRACE_PARAMS } from '#rpc/decode/trace-params.ts'
+import { checkGethRange, findStored } from '#replica/rpc/methods/parity-sources.ts'
 
 const FINALITY_TAGS = ['safe', 'finalized'] as const
-const NULL_IF_UNKNOWN = /^trace_(transaction|get|replayBlockTransactions)$/
+const NULL_IF_UNKNOWN = { reth: /^trace_(transaction|get|replayBlockTransactions)$/, geth: /^trace_/ }
 
 export interface CallOptions extends SettingsOptions {
   /** The result of web3_clientVersion. */
@@ -141,7 +144,10 @@ export function* runCallInSteps(
       const { need } = error
       const fallback = isUnfetchable(error, context) ? NO_MASTERS : error.fallback
       if (isOwn && 'error' in fallback) return { ...failure(call, fallback.error), need }
-      return { ...forward(call, fallback, storedBlocks(blocks, context), context.snapshot.prunedBelow), need }
+      return {
+        ...forward(call, fallback, context, { blocks, prunedBelow: context.snapshot.prunedBelow }),
+        need,
+      }
     }
     if (error instanceof BlockNotYetServed || error instanceof OffloadRequired) return error
     if (error instanceof ScanPaused)
@@ -168,12 +174,12 @@ export function internalFailure(call: Call, error: unknown, log: Logger): CallRe
 }
 
 /** Resolves the blocks of a call on the stored chain. It reads the parameters that a gateway would forward. */
-function needAt({ method, params }: Call, { head, snapshot }: RpcContext): Need {
+function needAt({ method, params }: Call, { head, snapshot, settings }: RpcContext): Need {
   const numberOf = ({ hash, by }: NamedHash): number | undefined => {
     if (by === 'block') return snapshot.numberOf(hash)
     return snapshot.holds === 'state' ? undefined : snapshot.transaction(fromHex(hash))?.number
   }
-  return needOf({ method, params: toClientParams(method, params) }, { head, numberOf })
+  return needOf({ method, params: toClientParams(method, params, settings.traceFormat) }, { head, numberOf })
 }
 
 function storedBlocks(blocks: Need['blocks'], { head, snapshot }: RpcContext): ForwardItem['blocks'] {
@@ -192,7 +198,7 @@ function passThrough(call: Call, error: RpcError, context: RpcContext): CallAtte
   const newest = Math.max(...blocks.map(({ number = 0, named }) => (named ? 0 : number)))
   if (newest > context.head.head.number && newest <= context.announcedNumber)
     return new BlockNotYetServed(newest)
-  return forward(call, { reason: 'pass_through', error }, storedBlocks(blocks, context))
+  return forward(call, { reason: 'pass_through', error }, context, { blocks })
 }
 
 /** Forwards a call for a block hash that this replica does not know. `notFound` is the response if no client does. */
@@ -222,17 +228,18 @@ function unknownRules(fault: unknown): ForwardRequired {
  */
 function forwardUnstored(call: Call, context: RpcContext): CallResponse {
   const part = partReadBy(call.method, call.params)
-  if (part === 'all') checkParams(call.method, call.params) // it may reach no other replica
+  if (part === 'all') checkParams(call.method, call.params, context.settings.traceFormat) // it may reach no other replica
   const [tracer] = clientTracersOf({ ...call, params: toClientParams(call.method, call.params) })
   if (tracer !== undefined) throw new ClientTracerRequired(tracer)
   const { holds } = context.snapshot
   const { blocks } = needAt(call, context)
-  const unknown = part === 'all' ? precheckTrace(call.method, blocks, context) : undefined
-  if (unknown !== undefined && NULL_IF_UNKNOWN.test(call.method)) return success(call, null)
+  const unknown = part === 'all' ? precheckTrace(call, blocks, context) : undefined
+  if (unknown !== undefined && NULL_IF_UNKNOWN[context.settings.traceFormat].test(call.method))
+    return success(call, null)
   if (unknown !== undefined) throw failed('server', unknown)
   const message = `${call.method} needs a replica with --serve ${part}: this one has --serve ${holds}`
   const error = { code: CODE.server, message }
-  return forward(call, { reason: 'not_stored', error }, storedBlocks(blocks, context))
+  return forward(call, { reason: 'not_stored', error }, context, { blocks })
 }
 
 function handleNonLocal(call: Call, context: RpcContext): CallAttempt {
@@ -241,7 +248,7 @@ function handleNonLocal(call: Call, context: RpcContext): CallAttempt {
   if (method === undefined) return failure(call, unknownMethod(call))
   if (method.where === 'filter') return failure(call, FILTERS_UNSUPPORTED)
   // All other methods in the table need an execution client, which the gateway may reach through a master.
-  return forward(call, { reason: 'pending', error: NO_CLIENT }, [])
+  return forward(call, { reason: 'pending', error: NO_CLIENT }, context, { blocks: [] })
 }
 
 /**
@@ -312,19 +319,20 @@ const SILENT: ResponseItem = { kind: 'silent' }
 function forward(
   call: Call,
   otherwise: Fallback,
-  blocks: ForwardItem['blocks'],
-  prunedBelow = 0,
+  context: RpcContext,
+  { blocks: selected, prunedBelow = 0 }: { readonly blocks: Need['blocks']; readonly prunedBelow?: number },
 ): CallResponse {
   if (call.notification) return { item: SILENT }
   // A handler may give up before its last check. Without rules, it cannot decode a block.
   const isOpaque = otherwise.reason === 'no_rules' && call.method === 'debug_traceBlock'
-  const invalid = isOpaque ? undefined : paramsErrorOf(call.method, call.params)
+  const invalid = isOpaque ? undefined : paramsErrorOf(call.method, call.params, context.settings.traceFormat)
   if (invalid !== undefined) return failure(call, invalid)
   const text =
     'error' in otherwise
       ? errorText(call.idText, otherwise.error)
       : resultText(call.idText, JSON.stringify(otherwise.result))
   const { reason = 'other' } = otherwise
+  const blocks = storedBlocks(selected, context)
   return {
     item: { kind: 'forward', reason, blocks, otherwise: text, ...(prunedBelow > 0 && { prunedBelow }) },
   }
@@ -337,8 +345,15 @@ function forward(
  *
  * @throws RpcFailure, BlockNotYetServed, ForwardRequired
  */
-function precheckTrace(method: string, blocks: Need['blocks'], context: RpcContext): string | undefined {
-  const { snapshot, head } = context
+function precheckTrace(
+  { method, params }: Call,
+  blocks: Need['blocks'],
+  context: RpcContext,
+): string | undefined {
+  const { snapshot, head, settings } = context
+  const isGethFormat = settings.traceFormat === 'geth' && hasTraceFormat(method)
+  if (isGethFormat && method === 'trace_filter')
+    checkGethRange(context, TRACE_PARAMS.geth.trace_filter(params))
   for (const { param, value, number } of blocks)
     try {
       if (param.by === 'transaction') {
@@ -348,7 +363,7 @@ function precheckTrace(method: string, blocks: Need['blocks'], context: RpcConte
         continue
       }
       // geth's tracers have their own error for an unknown block.
-      const find = method.startsWith('debug_') ? numberOf : findNumber
+      const find = method.startsWith('debug_') ? numberOf : isGethFormat ? findStored : findNumber
       if (find(context, blockSelector(value, param.index)) === undefined) return 'header not found'
     } catch (error) {
       if (!(error instanceof NonCanonicalBlock)) throw error

@@ -106,9 +106,9 @@ export function callFailure(
     case 'halted':
       return failed('server', outcome.reason)
     case 'rejected': {
-      const { reason, suppliedGas } = outcome
+      const { cause, reason, suppliedGas } = outcome
       return failed(
-        'server',
+        cause === 'invalidParams' ? cause : 'server',
         suppliedGas === undefined ? reason : `err: ${reason} (supplied gas ${suppliedGas})`,
       )
     }

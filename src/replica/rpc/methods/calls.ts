@@ -29,7 +29,7 @@ const CALL = [
 ] as const
 
 /** Without a gas cap, geth gives `eth_call` twice as much gas as other calls. */
-const UNCAPPED_GAS = 2n ** 64n - 1n
+export const UNCAPPED_GAS = 2n ** 64n - 1n
 
 export function callMethods(runner: CallRunner) {
   return {

@@ -1,6 +1,6 @@
 /**
- * Handlers for Parity's trace_* methods, with reth's results and geth's errors. They use the same block replay
- * as debug_trace*.
+ * Handlers for Parity's trace_* methods, in the cluster's format, which is geth's or reth's. They use the same
+ * block replay as debug_trace*.
  */
 import type { BlockOverrides, StateOverrides } from '#chain/call-input.ts'
 import { StagedState } from '#chain/delta/staged-state.ts'
@@ -12,18 +12,10 @@ import { balanceOf } from '#evm/pre-check.ts'
 import { changesOfTouched } from '#evm/trace/touched-changes.ts'
 import { isActive } from '#chain/fork/rules.ts'
 import { toHex } from '#lib/bytes.ts'
-import { type CallObject, callObject } from '#rpc/decode/call-object.ts'
-import { blockOverrides, stateOverrides } from '#rpc/decode/overrides.ts'
-import { type BlockSelector, hash32, LATEST, optional, readParams, required } from '#rpc/decode/params.ts'
-import {
-  callsWithTypes,
-  traceBlockSelector,
-  type TraceFilter,
-  traceFilter,
-  traceIndexes,
-  type TraceType,
-  traceTypes,
-} from '#rpc/decode/trace-filter.ts'
+import type { CallObject } from '#rpc/decode/call-object.ts'
+import type { BlockSelector } from '#rpc/decode/params.ts'
+import type { TraceFilter, TraceType } from '#rpc/decode/trace-filter.ts'
+import { TRACE_PARAMS } from '#rpc/decode/trace-params.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { JsonBytes } from '#rpc/encode/json-bytes.ts'
 import { failed } from '#rpc/errors.ts'
@@ -41,20 +33,27 @@ import {
 } from '#replica/rpc/view/rpc-context.ts'
 import { callContext, callMergeRule } from './call-context.ts'
 import { withSourceAt } from './parity-pending.ts'
-import { type Replayable, requireBlock, type TraceSource, withSource } from './parity-sources.ts'
+import {
+  checkGethRange,
+  type Replayable,
+  requireBlock,
+  type TraceSource,
+  withSource,
+} from './parity-sources.ts'
 import { createLocatedTracer, createReplayTracer, type FlatTrace } from './parity-tracer.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import { exceeds } from '#chain/client-settings.ts'
-import { traceRangeTooLarge } from '#rpc/size-errors.ts'
+import { type BlockRange, traceRangeTooLarge } from '#rpc/size-errors.ts'
+import type { TraceFormat } from '#chain/trace-format.ts'
+import { gethFilterRange } from '#rpc/dialect/trace-format.ts'
+import { toClientParams } from '#rpc/dialect/client-params.ts'
+import { rpcLimits } from '#rpc/limits.ts'
+import { UNCAPPED_GAS } from './calls.ts'
+import { runGethCall, withGethOverrideErrors } from './parity-geth.ts'
 
 /** A turn of trace_filter also ends every so many blocks, because the time to fetch state is limited for each turn. */
 const BLOCKS_PER_TURN = 16
-const AT = optional<BlockSelector>(traceBlockSelector, LATEST)
-const TYPES = required(traceTypes)
-const OVERRIDES = [
-  optional<StateOverrides>(stateOverrides, new Map()),
-  optional<BlockOverrides>(blockOverrides, {}),
-] as const
+const GETH_TRACES_MAX = rpcLimits.gethTraceFilterTracesMax.value
 
 interface TracedCall {
   readonly call: CallObject
@@ -65,40 +64,58 @@ interface TracedCall {
 interface TracedCalls {
   readonly calls: readonly TracedCall[]
   readonly where: BlockSelector
-  readonly state?: StateOverrides
-  readonly block?: BlockOverrides
+  readonly state: StateOverrides | undefined
+  readonly block: BlockOverrides | undefined
+  /** Set for `trace_callMany`. */
+  readonly isList?: true
 }
 
 export function parityMethods() {
   const runner = createCallRunner()
   return {
     trace_block: (params, context) => {
-      const [where] = readParams(params, required(traceBlockSelector))
-      return withSourceAt(context, where, (source) => tracesOf(source, requireBlock(source, where)))
+      const [where] = decoders(context).trace_block(params)
+      return withSourceAt(context, where, (source) => tracesOf(context, source, requireBlock(source, where)))
     },
     trace_transaction: (params, context) =>
-      transactionTraces(context, ...readParams(params, required(hash32))) ?? null,
+      transactionTraces(context, ...decoders(context).trace_transaction(params)) ?? null,
     trace_get: (params, context) => {
-      const [hash, [index, ...more]] = readParams(params, required(hash32), required(traceIndexes))
-      // As in reth, this is a position in the list of traces. Parity took a trace address.
+      const [hash, path] = decoders(context).trace_get(params)
+      if (context.settings.traceFormat === 'geth')
+        return (
+          transactionTraces(context, hash)?.find(
+            ({ traceAddress }) => (traceAddress as number[]).join() === path.join(),
+          ) ?? null
+        )
+      // reth takes a position in the list of traces, and not a trace address.
+      const [index, ...more] = path
       return index === undefined || more.length > 0
         ? null
         : (transactionTraces(context, hash)?.[index] ?? null)
     },
-    trace_filter: (params, context) => filterTraces(context, ...readParams(params, required(traceFilter))),
+    trace_filter: (params, context) => filterTraces(context, decoders(context).trace_filter(params)),
     trace_replayTransaction: (params, context) => {
-      const [hash, types] = readParams(params, required(hash32), TYPES)
+      const [hash, types] = decoders(context).trace_replayTransaction(params)
+      const format = context.settings.traceFormat
       return withSource(context, 'request', (source) => {
         const found = source.findTransaction(hash)
+        if (found === undefined && format === 'geth') return null
         if (found === undefined) throw failed('server', 'transaction not found')
         const replay = source.replay(found.number, found.index)
         return writeTrace(context, (output) =>
-          replay.trace({ tracer: (deps) => createReplayTracer({ types }, deps), around: unwrapped }, output),
+          replay.trace(
+            {
+              tracer: (deps) => createReplayTracer({ format, types, of: 'transaction' }, deps),
+              around: unwrapped,
+            },
+            output,
+          ),
         )
       })
     },
     trace_replayBlockTransactions: (params, context) => {
-      const [where, types] = readParams(params, required(traceBlockSelector), TYPES)
+      const [where, types] = decoders(context).trace_replayBlockTransactions(params)
+      const format = context.settings.traceFormat
       return withSourceAt(context, where, (source) => {
         const number = source.findBlock(where)
         if (number === undefined) return null
@@ -111,7 +128,7 @@ export function parityMethods() {
           }
           output.out.text('[')
           replay.trace(
-            { tracer: (deps) => createReplayTracer({ types, isOfBlock: true }, deps), around },
+            { tracer: (deps) => createReplayTracer({ format, types, of: 'block' }, deps), around },
             output,
           )
           output.out.text(']')
@@ -119,14 +136,8 @@ export function parityMethods() {
       })
     },
     trace_call: (params, context) => {
-      const [call, types, where, state, block] = readParams(
-        params,
-        required(callObject),
-        TYPES,
-        AT,
-        ...OVERRIDES,
-      )
-      const given = params as readonly unknown[]
+      const [call, types, where, state, block] = decoders(context).trace_call(params)
+      const given = toClientParams('trace_call', params, context.settings.traceFormat) as readonly unknown[]
       const raw = { call: given[0], stateOverrides: given[3], blockOverrides: given[4] }
       const traced = { calls: [{ call, types, raw }], where, state, block }
       return withSourceAt(context, where, (source) =>
@@ -134,11 +145,13 @@ export function parityMethods() {
       )
     },
     trace_callMany: (params, context) => {
-      const [calls, where] = readParams(params, required(callsWithTypes), AT)
+      const [pairs, where, state, block] = decoders(context).trace_callMany(params)
+      const [, , stateOverrides, blockOverrides] = params as readonly unknown[]
+      const calls = pairs.map((pair) => ({ ...pair, raw: { ...pair.raw, stateOverrides, blockOverrides } }))
       return withSourceAt(context, where, (source) =>
         writeTrace(context, (output) => {
           output.out.text('[')
-          traceCalls(context, source, { calls, where }, output)
+          traceCalls(context, source, { calls, where, state, block, isList: true }, output)
           output.out.text(']')
         }),
       )
@@ -149,30 +162,45 @@ export function parityMethods() {
   function traceCalls(
     context: RpcContext,
     source: TraceSource,
-    { calls, where, state = new Map(), block = {} }: TracedCalls,
+    { calls, where, state = new Map(), block = {}, isList }: TracedCalls,
     output: TraceOutput,
   ): void {
+    const format = context.settings.traceFormat
+    const isGeth = format === 'geth'
     const rawCalls = calls.map(({ raw }) => raw)
     source.withState(requireBlock(source, where), rawCalls, (blockState) => {
-      const base = callContext(context, blockState, { state, block, isMerged: callMergeRule(block) })
+      const override = () =>
+        callContext(context, blockState, { state, block, isMerged: callMergeRule(block) })
+      const base = isGeth ? withGethOverrideErrors(override) : override()
       const view = new StagedState(base.view)
-      const { spec, chain } = base.environment ?? environmentOf(base.header, base.rules, 'call')
+      const environment = base.environment ?? environmentOf(base.header, base.rules, 'call')
+      const { spec, chain, precompiles: moved } = environment
       const { pace, start } = createDeadline(context)
-      const at: CallContext = { ...base, view, pace }
+      const gasMax = isGeth && context.settings.callGasMax === 0 ? UNCAPPED_GAS : base.gasMax
+      const at: CallContext = { ...base, view, pace, gasMax }
       for (const [i, { call, types }] of calls.entries()) {
         if (i > 0) output.out.text(',')
-        const gas = gasOf(call, at)
+        const gas = isGeth ? (call.gas ?? gasMax) : gasOf(call, at)
         const touched: TouchedAccount[] = []
-        const tracer = createReplayTracer({ types, touched }, { traced: { gas, spec, chain }, ...output })
-        // As in reth, a call pays no fees. The fees of other chains cannot be turned off.
-        const watcher = { ...tracer.watcher, isFree: chain === undefined }
+        const tracer = createReplayTracer(
+          { format, moved, types, touched },
+          { traced: { gas, spec, chain }, ...output },
+        )
+        // In reth's format, a call pays no fees. The fees of other chains cannot be turned off.
+        const watcher = { ...tracer.watcher, isFree: !isGeth && chain === undefined }
         start()
-        tracer.write(executionResultOf(runner.call({ ...call, gas }, { ...at, watcher }), context))
+        const run = () => runner.call({ ...call, gas }, { ...at, watcher })
+        const outcome = isGeth ? runGethCall({ call, index: isList && i }, environment, run) : run()
+        tracer.write(executionResultOf(outcome, context))
         output.budget.endTransaction()
         if (i < calls.length - 1) view.apply(changesOfTouched(touched))
       }
     })
   }
+}
+
+function decoders({ settings }: RpcContext) {
+  return TRACE_PARAMS[settings.traceFormat]
 }
 
 /** As in reth, a call with a gas price but no gas limit gets the gas that its sender could pay for. */
@@ -188,22 +216,30 @@ function gasOf(call: CallObject, { view, header, environment, gasMax }: CallCont
 function transactionTraces(context: RpcContext, hash: Uint8Array): readonly FlatTrace[] | undefined {
   return withSource(context, 'request', (source) => {
     const found = source.findTransaction(hash)
-    return found && tracesOf(source, found.number, found.index)
+    return found && tracesOf(context, source, found.number, found.index)
   })
 }
 
 /** Returns the traces of a block including its rewards, or of the transaction at `index`. */
-function tracesOf(source: TraceSource, number: number, index?: number): readonly FlatTrace[] {
+function tracesOf(
+  { settings: { traceFormat } }: RpcContext,
+  source: TraceSource,
+  number: number,
+  index?: number,
+): readonly FlatTrace[] {
   // The genesis block has no transactions, and pays no reward.
   const ready = number === 0 ? [] : source.readyTraces(number, index)
   if (ready !== undefined) return ready
   const replay = source.replay(number, index)
   const lists: (readonly FlatTrace[])[] = []
   replay.trace(
-    { tracer: (deps) => createLocatedTracer(deps, (traces) => void lists.push(traces)), around: unwrapped },
+    {
+      tracer: (deps) => createLocatedTracer(traceFormat, deps, (traces) => void lists.push(traces)),
+      around: unwrapped,
+    },
     { out: new JsonBytes(), budget: createTraceBudget() },
   )
-  if (index === undefined) lists.push(rewardTraces(replay))
+  if (index === undefined) lists.push(rewardTraces(replay, traceFormat))
   return lists.flat()
 }
 
@@ -211,7 +247,7 @@ function unwrapped(_index: number, trace: () => void): void {
   trace()
 }
 
-function rewardTraces({ header, rules, ommers }: Replayable): FlatTrace[] {
+function rewardTraces({ header, rules, ommers }: Replayable, format: TraceFormat): FlatTrace[] {
   if (isActive(rules, 'merge')) return []
   return rewardsOf({ header, ommers: ommers() }, rules).map(({ address, wei }, i) => ({
     action: { author: toHex(address), rewardType: i === 0 ? 'block' : 'uncle', value: quantityText(wei) },
@@ -220,6 +256,7 @@ function rewardTraces({ header, rules, ommers }: Replayable): FlatTrace[] {
     result: null,
     subtraces: 0,
     traceAddress: [],
+    ...(format === 'geth' && { transactionHash: null, transactionPosition: null }),
     type: 'reward',
   }))
 }
@@ -244,6 +281,8 @@ function filterTraces(context: RpcContext, filter: TraceFilter): Json {
         throw new ScanPaused({ next, last, toSkip, found, bytes } satisfies FilterProgress)
       for (const trace of tracesAt(context, next)) {
         if (found.length === filter.count || !matches(trace) || toSkip-- > 0) continue
+        if (found.length === GETH_TRACES_MAX && context.settings.traceFormat === 'geth')
+          throw failed('server', 'trace_filter result limit exceeded; use count and after')
         const { length } = JSON.stringify(trace)
         budget.reserve(length)
         bytes += length
@@ -268,10 +307,27 @@ function filterTraces(context: RpcContext, filter: TraceFilter): Json {
 function tracesAt(context: RpcContext, number: number): readonly FlatTrace[] {
   const where: BlockSelector =
     number > context.head.head.number ? { kind: 'tag', tag: 'pending' } : { kind: 'number', number }
-  return withSourceAt(context, where, (source) => tracesOf(source, number), number)
+  return withSourceAt(context, where, (source) => tracesOf(context, source, number), number)
 }
 
 function startFilter(context: RpcContext, filter: TraceFilter): FilterProgress {
+  const { from, to } = (context.settings.traceFormat === 'geth' ? gethRange : rethRange)(context, filter)
+  return { next: from, last: to, toSkip: filter.after, found: [], bytes: 0 }
+}
+
+function gethRange(context: RpcContext, filter: TraceFilter): BlockRange {
+  const { blockHash: hash } = filter
+  const only =
+    hash &&
+    withSource(context, 'request', (source) =>
+      source.findBlock({ kind: 'hash', hash, requireCanonical: true }),
+    )
+  if (only === undefined) return checkGethRange(context, filter) as BlockRange
+  gethFilterRange(filter, context.head, 0) // checks the count
+  return { from: only, to: only }
+}
+
+function rethRange(context: RpcContext, filter: TraceFilter): BlockRange {
   const [next, last] = withSource(context, 'request', (source) =>
     [filter.from, filter.to].map((end) =>
       end.kind === 'tag' && end.tag === 'pending' ? context.head.head.number + 1 : requireBlock(source, end),
@@ -280,7 +336,7 @@ function startFilter(context: RpcContext, filter: TraceFilter): FilterProgress {
   if (next > last) throw failed('invalidParams', 'invalid block range params')
   const { traceFilterBlocksMax } = context.settings
   if (exceeds(last - next, traceFilterBlocksMax)) throw traceRangeTooLarge(traceFilterBlocksMax)
-  return { next, last, toSkip: filter.after, found: [], bytes: 0 }
+  return { from: next, to: last }
 }
 
 function matcher({ fromAddresses, toAddresses, mode }: TraceFilter): (trace: FlatTrace) => boolean {

@@ -1,5 +1,5 @@
 /**
- * The source of trace_* at `pending`, beside an execution client that has no trace_* of its own. It fetches the
+ * The source of trace_* at `pending`, beside an execution client that lacks reth's trace_*. It fetches the
  * client's pending block once, and replays it on the served head, so all reads see one version of that block.
  */
 import { blockFromJson } from '#chain/block/block-json.ts'
@@ -42,7 +42,8 @@ export function withSourceAt<T>(
 ): T {
   if (where.kind !== 'tag' || where.tag !== 'pending') return withSource(context, of, trace)
   const client = new ClientCalls(context, of)
-  if (context.supplied === undefined || client.results(PROBE)[0] !== undefined) throw forwarded()
+  if (context.supplied === undefined) throw forwarded()
+  if (context.settings.traceFormat === 'reth' && client.results(PROBE)[0] !== undefined) throw forwarded()
   try {
     return client.speculate(() => trace(pendingSource(context, client)))
   } catch (error) {

@@ -1,7 +1,7 @@
 /**
  * The two sources of the blocks and state that trace_* runs on: the store, and the execution client for what
- * the store lacks. Call traces come from the client's own trace_* if it has them. Otherwise a replica takes the
- * block and the state that each transaction reads from the client, and runs its own tracers.
+ * the store lacks. Call traces come from the client's own trace_* if it has them in the cluster's format. Otherwise a
+ * replica takes the block and the state that each transaction reads from the client, and runs its own tracers.
  *
  * If both fail, the call is forwarded, and a client or upstream with its own trace_* may still serve it.
  */
@@ -25,9 +25,11 @@ import { replayOf, stateAfter } from '#replica/rpc/tracers/replayed-block.ts'
 import { type TracedRange, traceTransactions } from '#replica/rpc/tracers/trace-block.ts'
 import type { Tracer, TracerDeps } from '#replica/rpc/tracers/tracer.ts'
 import {
+  BlockNotYetServed,
   type BlockState,
   findNumber,
   ForwardRequired,
+  isUnsetFinalityTag,
   NonCanonicalBlock,
   notSynced,
   prunedHistory,
@@ -36,6 +38,9 @@ import {
 import type { TraceOutput } from '#replica/rpc/view/trace-output.ts'
 import { requireRules, rulesOfBlock } from '#replica/rpc/view/block-rules.ts'
 import type { FlatTrace } from './parity-tracer.ts'
+import { gethFilterRange, gethUnknownBlock } from '#rpc/dialect/trace-format.ts'
+import type { TraceFilter } from '#rpc/decode/trace-filter.ts'
+import type { BlockRange } from '#rpc/size-errors.ts'
 
 export interface TransactionLocation {
   readonly number: number
@@ -51,7 +56,7 @@ export interface Replayable {
 }
 
 export interface TraceSource {
-  /** Returns the number of a block on the served chain, or undefined if that chain has no such block. */
+  /** Returns the number of a block. For an unknown one, reth's format returns undefined, and geth's throws its error. */
   findBlock(where: BlockSelector): number | undefined
   findTransaction(hash: Uint8Array): TransactionLocation | undefined
   /** Returns the traces of a block or transaction if the source has them without a replay. */
@@ -100,7 +105,7 @@ export function requireBlock(source: TraceSource, where: BlockSelector): number 
   throw failed('server', where.kind === 'hash' ? 'header for hash not found' : 'header not found')
 }
 
-/** The fallback error is not retryable, because geth has no trace_* for the forwarded call. */
+/** The fallback error is not retryable, because the client may have no trace_* for the forwarded call. */
 function untraceable({ snapshot, head }: RpcContext, reason: string): ForwardRequired {
   const range = `${snapshot.historyFrom + 1} to ${head.head.number}`
   const message = `cannot trace: this replica has state history for blocks ${range}, and ${reason}`
@@ -110,7 +115,7 @@ function untraceable({ snapshot, head }: RpcContext, reason: string): ForwardReq
 function storeSource(context: RpcContext): TraceSource {
   const { snapshot, head } = context
   return {
-    findBlock: (where) => findCanonical(context, where),
+    findBlock: (where) => findStored(context, where),
     findTransaction(hash) {
       const found = snapshot.transaction(hash)
       if (found !== undefined) return found.number <= head.head.number ? found : undefined
@@ -134,14 +139,50 @@ function storeSource(context: RpcContext): TraceSource {
   }
 }
 
-/** As in reth, a block that has left the chain is unknown. */
-function findCanonical(context: RpcContext, where: BlockSelector): number | undefined {
+/**
+ * Implements `findBlock` on the store. To reth, a block that has left the chain is unknown, whereas geth runs calls on it.
+ *
+ * @throws RpcFailure, and as `findNumber` does
+ */
+export function findStored(context: RpcContext, where: BlockSelector): number | undefined {
+  const isGeth = context.settings.traceFormat === 'geth'
+  if (isGeth && isUnsetFinalityTag(context, where)) throw gethUnknownBlock(where)
   try {
-    return findNumber(context, where.kind === 'hash' ? { ...where, requireCanonical: false } : where)
+    return (
+      findNumber(context, where.kind === 'hash' ? { ...where, requireCanonical: false } : where) ??
+      unknownBlock(context, where)
+    )
   } catch (error) {
-    if (error instanceof NonCanonicalBlock) return undefined
-    throw error
+    if (!(error instanceof NonCanonicalBlock)) throw error
+    return sideBlock(context, where, error)
   }
+}
+
+/**
+ * Resolves the range of a filter in geth's format, unless it names a block by its hash.
+ *
+ * @throws RpcFailure, BlockNotYetServed
+ */
+export function checkGethRange(
+  { head, announcedNumber, settings }: RpcContext,
+  filter: TraceFilter,
+): BlockRange | undefined {
+  for (const end of [filter.from, filter.to])
+    if (end.kind === 'number' && end.number > head.head.number && end.number <= announcedNumber)
+      throw new BlockNotYetServed(end.number)
+  return filter.blockHash ? undefined : gethFilterRange(filter, head, settings.traceFilterBlocksMax)
+}
+
+function unknownBlock({ settings }: RpcContext, where: BlockSelector): undefined {
+  if (settings.traceFormat === 'geth') throw gethUnknownBlock(where)
+}
+
+/** @param elsewhere makes the call run where the state of that block is */
+function sideBlock({ settings }: RpcContext, where: BlockSelector, elsewhere: Error): undefined {
+  if (settings.traceFormat !== 'geth') return
+  throw where.kind === 'hash' && where.requireCanonical
+    ? failed('notFound', `block ${where.hash} is not canonical`)
+    : elsewhere
 }
 
 /** Its methods throw a `chain/malformed` Fault if the client fails to trace, or its response is unusable. */
@@ -157,14 +198,20 @@ class ClientSource implements TraceSource {
   findBlock(where: BlockSelector): number | undefined {
     const { head } = this.#context
     try {
-      return findCanonical(this.#context, where)
+      return findStored(this.#context, where)
     } catch (error) {
       // Only the client has a pending block. Any other block that is forwarded is older than the store.
       if (!(error instanceof ForwardRequired)) throw error
       if (where.kind === 'number') return where.number
       if (where.kind === 'hash') {
         const json = this.#lookUp(['eth_getBlockByHash', [where.hash, false]])
-        return json === null ? undefined : this.#onChain(checkedHeaderFromJson(json, where.hash))
+        const header = json === null ? undefined : checkedHeaderFromJson(json, where.hash)
+        if (header === undefined || header.number > head.head.number)
+          return unknownBlock(this.#context, where)
+        return (
+          this.#onChain(header) ??
+          sideBlock(this.#context, where, untraceable(this.#context, 'none for this side chain'))
+        )
       }
       if (where.tag === 'pending') throw error
       return where.tag === 'earliest' ? 0 : head[where.tag === 'latest' ? 'head' : where.tag].number
@@ -176,6 +223,9 @@ class ClientSource implements TraceSource {
     const stored = snapshot.transaction(hash)
     if (stored !== undefined) return stored.number <= head.head.number ? stored : undefined
     const json = this.#lookUp(['eth_getTransactionReceipt', [toHex(hash)]])
+    // geth's trace_* fails if the transaction may be older than its index.
+    if (json === null && this.#context.settings.traceFormat === 'geth')
+      throw new ForwardRequired({ reason: 'old_block', result: null })
     if (json === null) return undefined
     const { blockNumber, blockHash, transactionIndex } = jsonObject(json, 'a receipt')
     const number = this.#onChain({

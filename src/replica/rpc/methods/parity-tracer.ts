@@ -1,12 +1,12 @@
 /**
- * Tracers for the Parity (OpenEthereum) format: `trace`, `stateDiff` and `vmTrace`. Clients differ in its
- * details, and these follow reth (docs/develop/consistency.md). Unlike in geth's flatCallTracer, the outermost frame
+ * Tracers for the Parity (OpenEthereum) format: `trace`, `stateDiff` and `vmTrace`. Its details are
+ * geth's or reth's (docs/develop/traces.md). Unlike in geth's flatCallTracer, the outermost frame
  * excludes the intrinsic gas, the refund and the calldata floor.
  */
 import { precompilesOf } from '#evm/precompiles.ts'
 import { equalBytes, type Hex, toHex } from '#lib/bytes.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
-import { SPEC } from '#wasm/evm-values.ts'
+import { type PrecompileChange, SPEC } from '#wasm/evm-values.ts'
 import {
   type EnteredFrame,
   type ExitedFrame,
@@ -15,9 +15,12 @@ import {
   type TouchedAccount,
 } from '#wasm/run-watcher.ts'
 import type { TraceType } from '#rpc/decode/trace-filter.ts'
-import { FRAME_BYTES, isCreation } from '#replica/rpc/tracers/call-frames.ts'
+import { FRAME_BYTES, isCreation, stateGasText } from '#replica/rpc/tracers/call-frames.ts'
 import { nameOf } from '#replica/rpc/tracers/frame-names.ts'
 import type { Tracer, TracerDeps } from '#replica/rpc/tracers/tracer.ts'
+import type { TraceFormat } from '#chain/trace-format.ts'
+import { JsonBytes } from '#rpc/encode/json-bytes.ts'
+import { gethAccountDiff, gethHaltLabel } from './parity-geth.ts'
 
 export type FlatTrace = Readonly<Record<string, Json | undefined>>
 
@@ -26,10 +29,11 @@ export type FlatTrace = Readonly<Record<string, Json | undefined>>
  * callback.
  */
 export function createLocatedTracer(
+  format: TraceFormat,
   deps: TracerDeps,
   onTraces: (traces: readonly FlatTrace[]) => void,
 ): Tracer {
-  const { frames, traces } = watchCalls(deps)
+  const { frames, traces } = watchCalls({ format }, deps)
   const { location } = deps.traced
   const block = location && { blockHash: location.header.hash, blockNumber: location.header.number }
   const transaction = location && {
@@ -37,7 +41,7 @@ export function createLocatedTracer(
     transactionPosition: location.index,
   }
   return {
-    watcher: { frames, hasRevmHalts: true },
+    watcher: { frames, hasRevmHalts: format === 'reth' },
     write: () =>
       onTraces(
         traces().map(({ type, action, ...rest }) => ({ action, ...block, ...rest, ...transaction, type })),
@@ -49,21 +53,30 @@ export function createLocatedTracer(
 const ACCOUNT_BYTES = 1_600
 const SLOT_BYTES = 800
 
-interface ReplayOptions {
+interface FrameOptions {
+  readonly format: TraceFormat
+  /** The precompiles that state overrides have moved or replaced. */
+  readonly moved?: readonly PrecompileChange[] | undefined
+}
+
+interface ReplayOptions extends FrameOptions {
   readonly types: readonly TraceType[]
-  /** In the replay of a whole block, a result names its transaction, and its vmTrace has no code. */
-  readonly isOfBlock?: boolean
+  /** What is replayed. In reth's format, only the results of a block name their transactions, and lack code in vmTrace. */
+  readonly of?: 'block' | 'transaction'
   /** Receives the accounts that the run touched. */
   readonly touched?: TouchedAccount[]
 }
 
-/** Creates the tracer for trace_replay* and trace_call*. */
-export function createReplayTracer(
-  { types, isOfBlock = false, touched }: ReplayOptions,
-  deps: TracerDeps,
-): Tracer {
-  const { traced, budget, out } = deps
-  const { frames, traces } = watchCalls(deps)
+/** Creates the tracer for trace_replay* and trace_call*, which is also geth's parityTracer. */
+export function createReplayTracer(options: ReplayOptions, deps: TracerDeps): Tracer {
+  const { format, types, of, touched } = options
+  const { traced, budget, isNested } = deps
+  const out = isNested ? new JsonBytes() : deps.out
+  const namesTransaction = format === 'geth' ? of !== undefined : of === 'block'
+  const { frames, traces } = watchCalls(options, deps)
+  const listed = types.includes('trace') ? frames : undefined
+  /** geth's `output` is that of the outermost frame, even if it is code that could not be stored. */
+  let lastOutput: Uint8Array | undefined
   const accounts = touched ?? []
   const hasDiff = types.includes('stateDiff')
   const hasOperations = types.includes('vmTrace')
@@ -71,17 +84,23 @@ export function createReplayTracer(
   out.text(hasOperations ? '{"vmTrace":' : '{"vmTrace":null')
   return {
     watcher: {
-      hasRevmHalts: true,
+      hasRevmHalts: format === 'reth',
       ...(hasOperations && {
         operations: {
-          hasCodes: !isOfBlock,
+          form: format === 'reth' && of === 'block' ? 'rethWithoutCodes' : format,
           text(piece) {
             out.raw(piece)
-            budget.recordOutput(piece.length)
+            budget[isNested ? 'reserve' : 'recordOutput'](piece.length)
           },
         },
       }),
-      ...(types.includes('trace') && { frames }),
+      frames: {
+        enter: (entered) => listed?.enter(entered),
+        exit(exited) {
+          if (format === 'geth') lastOutput = exited.output
+          listed?.exit(exited)
+        },
+      },
       ...((hasDiff || touched !== undefined) && {
         touched: {
           hasCodes: true,
@@ -95,15 +114,17 @@ export function createReplayTracer(
         },
       }),
     },
-    write({ output }) {
+    write(ended) {
+      const output = lastOutput ?? ended.output
       budget.reserve(2 * output.length)
       const result: Json = {
         output: toHex(output),
-        stateDiff: hasDiff ? stateDiff(accounts) : null,
+        stateDiff: hasDiff ? stateDiff(accounts, format) : null,
         trace: traces(),
-        ...(isOfBlock && traced.location && { transactionHash: toHex(traced.location.hash) }),
+        ...(namesTransaction && traced.location && { transactionHash: toHex(traced.location.hash) }),
       }
       out.text(',').text(JSON.stringify(result).slice(1))
+      if (isNested) deps.out.raw(out.view())
     },
   }
 }
@@ -120,11 +141,15 @@ const INDEX_BYTES = 16
 const NO_ADDRESS = new Uint8Array(20)
 
 /** Collects a transaction's frames in order of entry. Inner calls to precompiles count only if they carry ether. */
-function watchCalls({ traced, budget }: TracerDeps): {
+function watchCalls(
+  { format, moved = [] }: FrameOptions,
+  { traced, budget }: TracerDeps,
+): {
   readonly frames: NonNullable<RunWatcher['frames']>
   traces(): FlatTrace[]
 } {
-  const precompiles = precompilesOf(traced)
+  const precompiles = new Set(precompilesOf(traced))
+  if (format === 'geth') for (const { at, runs } of moved) precompiles[runs ? 'add' : 'delete'](toHex(at))
   const calls: Call[] = []
   /** The frames from the outermost to the running one. A hidden frame is undefined. */
   const open: (Call | undefined)[] = []
@@ -133,13 +158,14 @@ function watchCalls({ traced, budget }: TracerDeps): {
   const created = new Set<Hex>()
   /** From Cancun on, an older contract that names itself as the beneficiary changes nothing (EIP-6780). */
   const hasNoEffect = ({ opcode, from, to }: EnteredFrame): boolean =>
+    format === 'reth' &&
     opcode === FRAME_OPCODE.selfDestruct &&
     traced.spec >= SPEC.cancun &&
     equalBytes(from, to) &&
     !created.has(toHex(from)) &&
     !open.some((call) => call && isCreation(call.entered.opcode) && equalBytes(call.entered.to, from))
   return {
-    traces: () => calls.map(traceOf),
+    traces: () => calls.map((call) => traceOf(call, format, traced.spec)),
     frames: {
       enter(frame) {
         const parent = open.at(-1)
@@ -162,15 +188,25 @@ function watchCalls({ traced, budget }: TracerDeps): {
   }
 }
 
-function traceOf({ entered, exited, subtraces, traceAddress }: Call): FlatTrace {
+function traceOf(
+  { entered, exited, subtraces, traceAddress }: Call,
+  format: TraceFormat,
+  spec: number,
+): FlatTrace {
   const type = typeOf(entered.opcode)
-  const error = exited && errorOf(exited)
+  const isGeth = format === 'geth'
+  const hasStateGas = isGeth && spec >= SPEC.amsterdam && type !== 'suicide'
+  const error =
+    isGeth && exited?.kind === 'halt' ? gethHaltLabel(entered, exited, spec) : exited && errorOf(exited)
+  const isCreated = type === 'create' && !(isGeth && error === REVERTED)
   const hasResult = exited !== undefined && type !== 'suicide' && (error === undefined || error === REVERTED)
   return {
     type,
-    action: actionOf(entered),
+    action: hasStateGas
+      ? { ...actionOf(entered), stateGasReservoir: quantityText(entered.reservoir) }
+      : actionOf(entered),
     ...(error !== undefined && { error }),
-    result: hasResult ? resultOf(entered, exited) : null,
+    result: hasResult ? resultOf(exited, { created: isCreated ? entered.to : undefined, hasStateGas }) : null,
     subtraces,
     traceAddress,
   }
@@ -180,7 +216,14 @@ function typeOf(opcode: number): 'create' | 'suicide' | 'call' {
   return isCreation(opcode) ? 'create' : opcode === FRAME_OPCODE.selfDestruct ? 'suicide' : 'call'
 }
 
-function actionOf({ opcode, from, to, gas, input, value = 0n }: EnteredFrame): Json {
+function actionOf({
+  opcode,
+  from,
+  to,
+  gas,
+  input,
+  value = 0n,
+}: EnteredFrame): Readonly<Record<string, Json>> {
   const [sender, wei, name] = [toHex(from), quantityText(value), nameOf(opcode).toLowerCase()]
   switch (typeOf(opcode)) {
     case 'suicide':
@@ -199,14 +242,20 @@ function actionOf({ opcode, from, to, gas, input, value = 0n }: EnteredFrame): J
   }
 }
 
-function resultOf({ opcode, to }: EnteredFrame, { gasUsed, output }: ExitedFrame): Json {
-  return isCreation(opcode)
-    ? { address: toHex(to), code: toHex(output), gasUsed: quantityText(gasUsed) }
-    : { gasUsed: quantityText(gasUsed), output: toHex(output) }
+function resultOf(
+  { gasUsed, regularGasUsed, stateGasUsed, output, reason }: ExitedFrame,
+  { created, hasStateGas }: { readonly created: Uint8Array | undefined; readonly hasStateGas: boolean },
+): Json {
+  const gas = hasStateGas
+    ? { gasUsed: quantityText(regularGasUsed), stateGasUsed: stateGasText(stateGasUsed) }
+    : { gasUsed: quantityText(gasUsed) }
+  return created
+    ? { address: toHex(created), code: reason === 'CodeNotStored' ? '0x' : toHex(output), ...gas }
+    : { ...gas, output: toHex(output) }
 }
 
 const REVERTED = 'Reverted'
-/** Parity's messages by revm's halt reason. Any other reason is reported by its name. */
+/** reth's messages by revm's halt reason. Any other reason is reported by its name. */
 const ERRORS: Readonly<Record<string, string>> = {
   OutOfGas: 'Out of gas',
   OutOfFunds: 'Insufficient balance for transfer',
@@ -227,12 +276,12 @@ function errorOf({ kind, reason }: ExitedFrame): string | undefined {
 
 /**
  * Builds Parity's stateDiff: each account that a transaction changed, in order of address. `=` means
- * unchanged and `*` changed, with both values. `+` is only for a new contract whose address had no ether, and
- * only a creation counts as a change of code. `-` is never used.
+ * unchanged and `*` changed, with both values. In reth's format, `+` is only for a new contract whose address had no
+ * ether, and only a creation counts as a change of code. `-` is never used.
  */
-export function stateDiff(accounts: readonly TouchedAccount[]): Json {
+export function stateDiff(accounts: readonly TouchedAccount[], format: TraceFormat = 'reth'): Json {
   const diffs = accounts.flatMap((account) => {
-    const diff = accountDiff(account)
+    const diff = format === 'geth' ? gethAccountDiff(account) : accountDiff(account)
     return diff === undefined ? [] : [[toHex(account.address), diff] as const]
   })
   return Object.fromEntries(diffs.sort(byKey))

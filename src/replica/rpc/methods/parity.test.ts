@@ -63,11 +63,14 @@ test('return data and touched accounts count towards the trace size limit', () =
     output: new Uint8Array(100),
   }
   assert.throws(
-    () => createReplayTracer({ types: [] }, { ...parts, budget: createTraceBudget(199) }).write(ended),
+    () =>
+      createReplayTracer({ format: 'reth', types: [] }, { ...parts, budget: createTraceBudget(199) }).write(
+        ended,
+      ),
     /response too large/,
   )
   const { watcher } = createReplayTracer(
-    { types: ['stateDiff'] },
+    { format: 'reth', types: ['stateDiff'] },
     { ...parts, budget: createTraceBudget(1_000) },
   )
   const account = touched(1n, { before: values(0n), after: values(5n) })
@@ -83,7 +86,7 @@ test('a stateDiff reports missing code that the call itself did not need', () =>
     code: () => undefined,
   }
   const deps = { traced: { gas: 0n, spec: SPEC.osaka }, out: new JsonBytes(), budget: createTraceBudget() }
-  const { watcher } = createReplayTracer({ types: ['stateDiff'] }, deps)
+  const { watcher } = createReplayTracer({ format: 'reth', types: ['stateDiff'] }, deps)
   const context = { view, header, rules, gasMax: 100_000n, pace: unpaced, watcher }
   assert.equal(
     createCallRunner().call({ from: address(1), input: code(`${toHex(address(3))} BALANCE`) }, context).kind,

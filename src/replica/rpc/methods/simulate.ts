@@ -43,6 +43,8 @@ const CODE_OF = {
   clientLimit: 'clientLimit',
   impossible: 'server',
   resultSize: 'tooLarge',
+  invalidParams: 'invalidParams',
+  floorGas: 'internal',
   other: 'internal',
 } as const satisfies Record<FailureCause, keyof typeof CODE>
 

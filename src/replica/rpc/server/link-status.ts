@@ -85,7 +85,7 @@ export function linkStatus({
         indexProgress(snapshot, sharedStatus),
       ].filter((fill) => fill !== undefined),
       settings: Object.entries({ ...settings, tip: sharedStatus.settings.suggestedTip(head.head) })
-        .map(([name, value]) => `${name}=${Number(value ?? 0)}`)
+        .map(([name, value]) => `${name}=${typeof value === 'string' ? value : Number(value ?? 0)}`)
         .join(' '),
       joinFrom: copied?.joinFrom || undefined,
     }

@@ -153,10 +153,10 @@ export function createMasterClient(
     await Promise.all(masters.map(measure))
   }
   const request: ExecutionClientRpc = async (method, params, caller = {}) => {
-    const { client, onUnavailable, onLost, hasLostNode } = caller
+    const { client, onUnavailable, onLost, hasLostNode, traceFormat } = caller
     const heavy = isHeavy({ method, params })
     const finalized = options.usesCache ? Number.MAX_SAFE_INTEGER : undefined
-    const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params, finalized }))
+    const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params, finalized, traceFormat }))
     const { masters } = options
     const deadlineMs = method.startsWith('debug_traceBlock') ? BLOCK_TRACE_DEADLINE_MS : DEADLINE_MS
     const [first, untilMs] = [preferred, deps.clock.nowMs() + deadlineMs]

@@ -14,6 +14,7 @@ import type { BaseStore, FetchedValue } from '#store/base-state/base.ts'
 import type { MissingKeys } from './missing-keys.ts'
 import { provenAccount } from './proven-keys.ts'
 import type { FetchCaller } from './state-need.ts'
+import type { TraceFormat } from '#chain/trace-format.ts'
 
 /** Missing accounts queued for fetching; further ones are left to a later call. */
 const ACCOUNTS_MAX = 10_000
@@ -25,6 +26,8 @@ const SLOTS_MAX = 1_024
 export interface FetchOptions extends FetchCaller {
   /** Called if no client has responded, so that a retry may succeed. */
   readonly onUnavailable?: () => void
+  /** A client whose trace_* has another format counts as lacking those methods. */
+  readonly traceFormat?: TraceFormat | undefined
 }
 
 /** Calls a JSON-RPC method on an execution client. Resolves to undefined if no result is available. */

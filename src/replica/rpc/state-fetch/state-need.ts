@@ -6,6 +6,7 @@ import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { FetchedValue } from '#store/base-state/base.ts'
 import type { MissingKeys } from './missing-keys.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
+import type { TraceFormat } from '#chain/trace-format.ts'
 
 /** What is being traced: a block by its number, calls, or whatever the request selects. */
 export type Subject = number | 'calls' | 'request'
@@ -47,7 +48,11 @@ export type StateNeed = { readonly of: Subject } & Resumable &
     /** The parameters of one debug_traceCall for each call. */
     | { readonly kind: 'prestates'; readonly calls: readonly (readonly unknown[])[] }
     | { readonly kind: 'keys'; readonly cold: MissingKeys }
-    | { readonly kind: 'responses'; readonly calls: readonly ClientCall[] }
+    | {
+        readonly kind: 'responses'
+        readonly calls: readonly ClientCall[]
+        readonly traceFormat?: TraceFormat
+      }
   )
 
 /** Requests the keys that a call has missed, as far as they are fetched at the same block as the first. */

@@ -62,6 +62,11 @@ export class ClientCalls {
   #requireWanted(): void {
     if (this.#wanted.size === 0) return
     const calls = [...this.#wanted.values()]
-    throw new ForwardRequired(notSynced().fallback, { of: this.#of, kind: 'responses', calls })
+    throw new ForwardRequired(notSynced().fallback, {
+      of: this.#of,
+      kind: 'responses',
+      calls,
+      traceFormat: this.#settings.traceFormat,
+    })
   }
 }

@@ -55,7 +55,7 @@ export function createStateSupplierFactory(deps: SupplierDeps): (account: FetchA
     let subject: Subject | undefined
     let responses = new Map<string, unknown>()
     return async (need, signal) => {
-      // geth cannot take over a `trace_filter`, so each of its blocks gets the whole time.
+      // The client may be unable to take over a `trace_filter`, so each of its blocks gets the whole time.
       if (need.of !== subject && need.kind === 'responses') untilMs = deps.clock.nowMs() + TIME_MAX_MS
       if (need.of !== subject)
         fetchesMax = Math.min(account.fetches + FETCHES_MAX, SUBJECTS_MAX * FETCHES_MAX)
@@ -148,7 +148,11 @@ function createNeedHandler({ fetcher }: SupplierDeps) {
         const onUnavailable = (): void => void (isUnavailable = true)
         const requestNext = async (): Promise<void> => {
           for (const call of calls)
-            if (!isUnavailable) responses.set(callKey(call), await request(...call, { onUnavailable }))
+            if (!isUnavailable)
+              responses.set(
+                callKey(call),
+                await request(...call, { onUnavailable, traceFormat: need.traceFormat }),
+              )
         }
         await Promise.all(Array.from({ length: CALLS_IN_FLIGHT_MAX }, requestNext))
         // The trace would take a missing response for pruned data, and fail with an error that nobody retries.

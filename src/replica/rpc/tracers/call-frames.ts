@@ -20,6 +20,8 @@ export interface Frame extends EnteredFrame {
   readonly calls: Frame[]
   readonly logs: FrameLog[]
   gasUsed: bigint
+  regularGasUsed: bigint
+  stateGasUsed: bigint
   output: Uint8Array
   /** Undefined if the frame succeeded. */
   error: string | undefined
@@ -77,6 +79,8 @@ export function watchFrames(
           calls: [],
           logs: [],
           gasUsed: 0n,
+          regularGasUsed: 0n,
+          stateGasUsed: 0n,
           output: NO_BYTES,
           error: undefined,
           isOutOfGas: false,
@@ -110,6 +114,8 @@ const NO_BYTES = new Uint8Array(0)
 
 function finish(frame: Frame, left: ExitedFrame, spec: number): void {
   frame.gasUsed = left.gasUsed
+  frame.regularGasUsed = left.regularGasUsed
+  frame.stateGasUsed = left.stateGasUsed
   frame.error = errorOf(frame, left, spec)
   frame.isOutOfGas = frame.error === undefined ? left.reason === 'CodeNotStored' : isOutOfGas(frame.error)
   if (left.kind !== 'halt') frame.output = left.output
@@ -119,6 +125,11 @@ function errorOf({ opcode }: Frame, left: ExitedFrame, spec: number): string | u
   if (left.kind === 'success') return undefined
   if (left.kind === 'revert') return REVERTED
   return tracedHaltText(left, isCreation(opcode), spec)
+}
+
+/** Formats state gas, which may be negative, as a quantity. */
+export function stateGasText(gas: bigint): string {
+  return gas < 0n ? `-0x${(-gas).toString(16)}` : `0x${gas.toString(16)}`
 }
 
 export function isCreation(opcode: number): boolean {

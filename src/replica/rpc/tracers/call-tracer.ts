@@ -2,7 +2,7 @@
 import { JSON_TEXT, type JsonBytes, memberNames } from '#rpc/encode/json-bytes.ts'
 import { revertReason } from '#rpc/encode/revert.ts'
 import { type GasSettlement, SPEC } from '#wasm/evm-values.ts'
-import { type Frame, type FrameLog, isCreation, REVERTED, watchFrames } from './call-frames.ts'
+import { type Frame, type FrameLog, isCreation, REVERTED, stateGasText, watchFrames } from './call-frames.ts'
 import { nameOf } from './frame-names.ts'
 import type { Tracer, TracerDeps } from './tracer.ts'
 import { FAILED_DEPOSIT } from '#evm/error-text/halt-text.ts'
@@ -40,7 +40,7 @@ function writeFailedDeposit(out: JsonBytes, { gasUsed, error }: Frame): void {
   out.text(`,"input":"0x","error":"${error}","type":"STOP"}`)
 }
 
-/** Present from Amsterdam on (EIP-8037). Every frame shows its reservoir, and the top frame also the settlement. */
+/** Present from Amsterdam on (EIP-8037). The top frame shows the transaction's settlement in place of its own gas. */
 interface StateGas {
   readonly settlement?: GasSettlement
 }
@@ -51,17 +51,16 @@ function writeFrame(out: JsonBytes, frame: Frame, stateGas: StateGas | undefined
   if (calls.length > 0) writeList(out.put(N.calls), calls, (_, call) => writeFrame(out, call, stateGas && {}))
   if (logs.length > 0) writeList(out.put(N.logs), logs, writeLog)
   if (value !== undefined) out.put(N.value).integer(value)
-  if (stateGas?.settlement !== undefined) {
-    const { regular, state, refund } = stateGas.settlement
+  if (stateGas !== undefined) {
+    const { regular = frame.regularGasUsed, state = frame.stateGasUsed, refund } = stateGas.settlement ?? {}
     out
       .put(N.regularGasUsed)
       .integer(regular)
       .put(N.stateGasUsed)
-      .integer(state)
-      .put(N.gasRefund)
-      .integer(refund)
+      .text(`"${stateGasText(state)}"`)
+    if (refund !== undefined) out.put(N.gasRefund).integer(refund)
+    out.put(N.stateGasReservoir).integer(frame.reservoir)
   }
-  if (stateGas !== undefined) out.put(N.stateGasReservoir).integer(frame.reservoir)
   out.text(',"type":"').text(nameOf(opcode)).text('"}')
 }
 

@@ -20,6 +20,8 @@ import {
 } from './small-tracers.ts'
 import { createStructLogger } from './struct-logger.ts'
 import type { Tracer, TracerDeps } from './tracer.ts'
+import { createReplayTracer } from '#replica/rpc/methods/parity-tracer.ts'
+import { TRACE_TYPES } from '#rpc/decode/trace-filter.ts'
 
 type Create = (config: unknown, deps: TracerDeps) => Tracer
 
@@ -41,11 +43,16 @@ const TRACERS: Readonly<Record<(typeof REPLICA_TRACERS)[number], Create>> = {
   '4byteTracer': (_, deps) => createFourByteTracer(deps),
   erc7562Tracer: (config, deps) => createErc7562Tracer(erc7562Config(config), deps),
   keccak256PreimageTracer: (_, deps) => createPreimageTracer(deps),
+  parityTracer: (config, deps) => {
+    const read = flags(config, 'Config', TRACE_TYPES, 'parity')
+    const types = TRACE_TYPES.filter((type) => read[type])
+    return createReplayTracer({ format: 'geth', types: types.length > 0 ? types : ['trace'] }, deps)
+  },
   noopTracer: (_, deps) => createNoopTracer(deps),
   muxTracer: (config, deps) => {
     if (config !== null && !isPlainObject(config)) throw wrongKind(config, 'map[string]json.RawMessage')
     const tracers = Object.entries(config ?? {}).map(
-      ([name, own]) => [name, createNamed(name, own, deps)] as const,
+      ([name, own]) => [name, createNamed(name, own, { ...deps, isNested: true })] as const,
     )
     return createMuxTracer(tracers, deps)
   },
@@ -86,9 +93,10 @@ function flags<const N extends string>(
   value: unknown,
   struct: string,
   names: readonly N[],
+  goPackage = 'native',
 ): { readonly [K in N]?: boolean } {
   if (value === null) return {}
-  if (!isPlainObject(value)) throw wrongKind(value, `native.${struct}`)
+  if (!isPlainObject(value)) throw wrongKind(value, `${goPackage}.${struct}`)
   if (Object.keys(value).length === 0) return {} // fast path: this runs for each transaction of a block
   const read: { [K in N]?: boolean } = {}
   let error: RpcFailure | undefined

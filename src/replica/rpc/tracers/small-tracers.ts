@@ -90,7 +90,11 @@ function combineWatchers(watchers: readonly RunWatcher[]): RunWatcher {
   const opcodes = watchers.flatMap((watcher) => watcher.opcodes ?? [])
   const preimages = watchers.flatMap((watcher) => watcher.preimage ?? [])
   const touched = watchers.flatMap((watcher) => watcher.touched ?? [])
+  const operations = watchers.flatMap((watcher) => watcher.operations ?? [])
   return {
+    ...(operations[0] && {
+      operations: { ...operations[0], text: (piece) => operations.forEach((each) => each.text(piece)) },
+    }),
     ...(frames.length > 0 && {
       frames: {
         enter: (frame) => frames.forEach((each) => each.enter(frame)),

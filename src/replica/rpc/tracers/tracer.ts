@@ -38,4 +38,6 @@ export interface Tracer {
 
 export interface TracerDeps extends TraceOutput {
   readonly traced: TracedTransaction
+  /** Set inside a muxTracer, where a tracer must write nothing before its result. */
+  readonly isNested?: boolean
 }

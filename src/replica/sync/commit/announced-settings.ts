@@ -8,16 +8,18 @@ import { Fault } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
-import type { FeedRecord } from '#feed/records/records.ts'
+import type { FeedRecord, Heartbeat } from '#feed/records/records.ts'
 import type { SharedSettings } from '#store/progress/shared-settings.ts'
 import { readRange } from '#replica/sync/read-ahead/read-range.ts'
 import { MISSED_HEARTBEATS_MAX } from './fork-schedule.ts'
+import type { TraceFormat } from '#chain/trace-format.ts'
 
 /** Records that a starting replica reads again. They include a heartbeat unless the master was catching up. */
 const RECALLED_RECORDS = 32
 
 interface Master {
   settings: ClientSettings
+  traceFormat?: TraceFormat | undefined
   /** Its latest suggestion, and the hash of the block that it is for. */
   suggestion: { readonly hash: string; readonly tip: number } | undefined
   /** The count of all heartbeats at its last record. */
@@ -28,11 +30,18 @@ export class AnnouncedSettings {
   readonly #shared: SharedSettings
   readonly #log: Logger
   readonly #masters = new Map<string, Master>()
+  readonly #onTraceFormats: ((formats: readonly TraceFormat[]) => void) | undefined
   #heartbeats = 0
   /** The distinct settings that were last shared, as JSON. */
   #sharedText = ''
 
-  constructor(shared: SharedSettings, log: Logger) {
+  /** @param onTraceFormats receives the formats of the clients that have trace_*, after each heartbeat */
+  constructor(
+    shared: SharedSettings,
+    log: Logger,
+    onTraceFormats?: (formats: readonly TraceFormat[]) => void,
+  ) {
+    this.#onTraceFormats = onTraceFormats
     this.#shared = shared
     this.#log = log
   }
@@ -57,18 +66,20 @@ export class AnnouncedSettings {
     this.#masters.set(producer, master)
     master.seenAt = this.#heartbeats
     master.suggestion = tip === undefined ? undefined : { hash: head.hash, tip }
-    if (body.kind === 'heartbeat') this.#onHeartbeat(master, body.settings ?? {})
+    if (body.kind === 'heartbeat') this.#onHeartbeat(master, body)
     const suggestions = [...this.#masters.values()].flatMap(({ suggestion }) => suggestion ?? [])
     const tips = suggestions.flatMap((one) => (one.hash === head.hash ? one.tip : []))
     if (tips.length > 0) this.#shared.setSuggestedTip(head, Math.max(...tips))
     else if (suggestions.length === 0 && body.kind === 'heartbeat') this.#shared.clearSuggestedTips()
   }
 
-  #onHeartbeat(master: Master, settings: ClientSettings): void {
+  #onHeartbeat(master: Master, { settings = {}, traceFormat }: Heartbeat): void {
+    master.traceFormat = traceFormat
     master.settings = settings
     this.#heartbeats++
     for (const [id, { seenAt }] of this.#masters)
       if (this.#heartbeats - seenAt > MISSED_HEARTBEATS_MAX) this.#masters.delete(id)
+    this.#onTraceFormats?.([...this.#masters.values()].flatMap((one) => one.traceFormat ?? []))
     const all = [...this.#masters.values()].map((one) => one.settings)
     const text = [...new Set(all.map((one) => JSON.stringify(one)))].sort().join()
     if (text === this.#sharedText) return

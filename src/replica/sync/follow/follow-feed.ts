@@ -66,7 +66,11 @@ type FollowContext = FollowDeps & { readonly conditions: Conditions<ReplicaCondi
  * @throws Fault codec/*, feed/foreign, replica/reorg-too-deep, store/*, and those of `prepareStore`
  */
 export async function followFeed(
-  options: ApplierOptions & { readonly staleAfterMs: number; readonly feedRetentionMinMs?: number },
+  options: ApplierOptions & {
+    readonly staleAfterMs: number
+    readonly feedRetentionMinMs?: number
+    readonly traceFormat?: string | undefined
+  },
   baseDeps: FollowDeps,
   signal: AbortSignal,
 ): Promise<void> {
@@ -78,7 +82,16 @@ export async function followFeed(
     changed: sharedStatus.setConditions, // gateways receive them with the next status
   })
   const deps: FollowContext = { ...baseDeps, conditions }
-  const settings = new AnnouncedSettings(sharedStatus.settings, deps.log)
+  const shareTraceFormat = (): void =>
+    sharedStatus.settings.setTraceFormat(store.identity()?.traceFormat ?? 'reth')
+  shareTraceFormat()
+  const settings = new AnnouncedSettings(sharedStatus.settings, deps.log, (formats) => {
+    const isChosen = options.traceFormat !== undefined
+    const served = options.traceFormat ?? sharedStatus.settings.learned().traceFormat
+    const client = formats.find((format) => format !== served)
+    conditions.set('replica/trace-format-mismatch', client !== undefined && !isChosen, { served, client })
+    conditions.set('replica/trace-format-pinned', client !== undefined && isChosen, { served, client })
+  })
   let current: RecordLog | undefined
   let applier: Applier | undefined
   let forks: ForkTracker | undefined
@@ -114,6 +127,7 @@ export async function followFeed(
       if (applier === undefined) {
         const feed = current
         await retryWhileDiskFull(() => open(deps, feed, signal), deps, signal)
+        shareTraceFormat()
         forks = createForkTracker(genesis?.config, deps)
         const start = await retryWhileDiskFull(
           () => catchUp(options, { ...deps, feed, forks }, signal),

@@ -24,6 +24,7 @@ import { decodeRecord } from '#feed/codec/record.ts'
 import { decodeFeedProgress, encodeFeedProgress } from '#store/progress/feed-progress.ts'
 import { SideChainStore } from '#replica/sync/side-chain/side-chain-store.ts'
 import { commonAncestorNumber, readPlan, type CommitPlan } from '#store/progress/commit-plan.ts'
+import { traceFormatField } from '#chain/trace-format.ts'
 
 /** The state of the store when sync starts. */
 export interface StartingPoint {
@@ -149,6 +150,7 @@ function initialise(
     generation: generation.generation,
     feed,
     ...(networkId !== undefined && { networkId: String(networkId) }),
+    ...traceFormatField(generation.settings.traceFormat),
   }
   if (startBlock !== undefined) {
     const { chainConfig, hashesBelow } = startBlock

@@ -281,6 +281,13 @@ export declare type ClusterSettings = Message<"drover.feed.v1.ClusterSettings"> 
    * @generated from field: bool allow_rewind = 2;
    */
   allowRewind: boolean;
+
+  /**
+   * The format of trace_* that the first master found at its execution client: "geth" or "reth". Empty counts as "reth".
+   *
+   * @generated from field: string trace_format = 3;
+   */
+  traceFormat: string;
 };
 
 /**
@@ -504,6 +511,13 @@ export declare type Heartbeat = Message<"drover.feed.v1.Heartbeat"> & {
    * @generated from field: drover.feed.v1.RulesRecord rules = 12;
    */
   rules?: RulesRecord | undefined;
+
+  /**
+   * The format of the execution client's trace_*, or empty if it has none.
+   *
+   * @generated from field: string trace_format = 21;
+   */
+  traceFormat: string;
 
   /**
    * The number of a block that the master can neither execute nor prove in another way.
