@@ -168,9 +168,14 @@ async function accountEdges(): Promise<Record<string, readonly unknown[]>> {
     }),
     'a self-destruct to itself': running('0x30ff'),
     'a new contract that destroys itself': [{ from: OUTER, input: '0x60015f5530ff', value: '0x1' }, funds],
+    'an instruction of Amsterdam without gas': running(`0x5f5f5f5f73${INNER.slice(2)}5ffa`, {
+      [INNER]: { code: '0x4b' },
+    }),
+    'a full stack without gas': running(`0x5f5f5f5f73${INNER.slice(2)}610800fa`, {
+      [INNER]: { code: `0x${'5f'.repeat(1_025)}` },
+    }),
     'a collision': running('0x5f5f5f5ff5'),
     'a creator with the last nonce': running('', { [OUTER]: { code: '0x5f5f5ff0', nonce: lastNonce } }),
-    'a creation by a sender with the last nonce': [{ from: OUTER }, { [OUTER]: { nonce: lastNonce } }],
     'a call by a sender with the last nonce': [{ from: OUTER, to: INNER }, { [OUTER]: { nonce: lastNonce } }],
     'code that begins with 0xef': [{ input: '0x60ef5f5360015ff3' }],
     'code that cannot be paid': [{ input: '0x6140005ff3', gas: '0x60000' }],

@@ -16,7 +16,7 @@ use crate::{
     vm_trace::VmTrace,
 };
 use revm::{
-    bytecode::opcode::{CREATE, CREATE2, DUPN, EXCHANGE},
+    bytecode::opcode::{CREATE, CREATE2, DUPN, EXCHANGE, OPCODE_INFO},
     context::{result::HaltReason, TxEnv},
     context_interface::context::ContextError,
     handler::FrameResult,
@@ -24,7 +24,7 @@ use revm::{
         instructions::GasTable,
         interpreter_types::{InputsTr, Jumps, LegacyBytecode, LoopControl},
         CallInputs, CallOutcome, CallScheme, CreateInputs, CreateOutcome, CreateScheme, FrameInput, InstructionResult,
-        Interpreter, InterpreterAction, InterpreterResult, SuccessOrHalt,
+        Interpreter, InterpreterAction, InterpreterResult, SuccessOrHalt, STACK_LIMIT,
     },
     primitives::{hardfork::SpecId, Address, Bytes, Log, TxKind, U256},
     Database, Inspector,
@@ -154,9 +154,13 @@ impl Tracer {
         self.struct_logger.refund = gas as i64;
     }
 
-    /// Sets the gas that was left when a charge before the first frame failed (EIP-2780).
+    /// Sets the gas that was left when a charge before the first frame failed (EIP-2780). The first call counts.
     pub fn set_unstarted_gas(&mut self, gas: u64, reservoir: u64) {
-        self.unstarted_gas = Some((gas, reservoir));
+        self.unstarted_gas.get_or_insert((gas, reservoir));
+    }
+
+    pub fn has_frames(&self) -> bool {
+        self.kinds & FRAMES != 0
     }
 
     /// Emits the remaining events. Call it after the execution, before the journal is committed or discarded.
@@ -423,6 +427,15 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
         }
         if result == InstructionResult::StateChangeDuringStaticCall && self.kinds & REVM_HALTS == 0 {
             self.error = self.gas_error_of_write(interpreter, context);
+        }
+        // revm charges the static gas first, and geth last.
+        if result == InstructionResult::OutOfGas && self.kinds & REVM_HALTS == 0 {
+            let grows = OPCODE_INFO[self.opcode as usize].is_some_and(|info| info.io_diff() > 0);
+            if is_of_later_fork(self.opcode, context.cfg.spec) {
+                self.error = Some("NotActivated".into());
+            } else if grows && self.stack as usize == STACK_LIMIT {
+                self.error = Some("StackOverflow".into());
+            }
         }
         if result == InstructionResult::SelfDestruct {
             self.emit_selfdestruct(interpreter.input.target_address());

@@ -220,12 +220,24 @@ impl<DB: Database> Handler for ChainHandler<DB> {
             FeeMode::GasAndSurcharge(surcharge) => surcharge.charge(&mut evm.ctx)?,
             FeeMode::Gas | FeeMode::System => (),
         }
-        pre_execution::validate_against_state_and_deduct_caller(&mut evm.ctx)
+        pre_execution::validate_against_state_and_deduct_caller::<_, HandlerError<DB>>(&mut evm.ctx)?;
+        // Only a call with an override can start at the highest nonce. It wraps around in geth, and stays in revm.
+        if let Some(sender) = evm.ctx.journaled_state.inner.state.get_mut(&evm.ctx.tx.caller) {
+            if sender.info.nonce == u64::MAX && evm.ctx.tx.kind.is_call() && sender.original_info().nonce == u64::MAX {
+                sender.info.nonce = 0;
+            }
+        }
+        Ok(())
     }
 
     fn apply_eip7702_auth_list(&self, evm: &mut Evm<DB>, gas: &mut GasTracker) -> Result<Option<u64>, HandlerError<DB>> {
         if evm.ctx.cfg.spec.is_enabled_in(SpecId::AMSTERDAM) {
             hide_empty_authorities(&mut evm.ctx)?;
+            if evm.inspector.has_frames() {
+                if let Some(left) = gas_at_unpaid_authorization(&mut evm.ctx, *gas)? {
+                    evm.inspector.set_unstarted_gas(left.remaining(), left.reservoir());
+                }
+            }
         }
         let refund = pre_execution::apply_eip7702_auth_list::<_, HandlerError<DB>>(&mut evm.ctx, gas)?;
         evm.inspector.set_initial_refund(refund.unwrap_or(0));
@@ -257,6 +269,30 @@ impl<DB: Database> Handler for ChainHandler<DB> {
             _ => Err(error),
         }
     }
+}
+
+/// Returns the gas before the first authorization that cannot be paid, if there is one, and changes no state. geth charges
+/// for an authorization at once and revm in steps, so this searches for the longest list that revm can pay.
+#[inline(never)]
+fn gas_at_unpaid_authorization<DB: Database>(
+    context: &mut Ctx<DB>,
+    gas: GasTracker,
+) -> Result<Option<GasTracker>, HandlerError<DB>> {
+    let all = context.tx.authorization_list.len();
+    let (mut paid, mut unpaid, mut count, mut left) = (0, all + 1, all, gas);
+    while count > paid {
+        let rest = context.tx.authorization_list.split_off(count);
+        let (checkpoint, mut trial) = (context.journaled_state.checkpoint(), gas);
+        let outcome = pre_execution::apply_eip7702_auth_list::<_, HandlerError<DB>>(context, &mut trial);
+        context.journaled_state.checkpoint_revert(checkpoint);
+        context.tx.authorization_list.extend(rest);
+        match outcome? {
+            Some(_) => (paid, left) = (count, trial),
+            None => unpaid = count,
+        }
+        count = (paid + unpaid) / 2;
+    }
+    Ok((paid < all).then_some(left))
 }
 
 /// Marks empty authorities as absent, because geth charges for a new account in both cases (EIP-2780), and revm only for

@@ -3,7 +3,7 @@
  * client's pending block once, and replays it on the served head, so all reads see one version of that block.
  */
 import { blockFromJson } from '#chain/block/block-json.ts'
-import { jsonList, jsonObject } from '#chain/codec/json-fields.ts'
+import { jsonHash, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
 import { unverifiedHeaderFromJson } from '#chain/header/header-json.ts'
 import type { StateView } from '#chain/state-view.ts'
 import { type ReplayedBlock, stateBeforeTransaction } from '#evm/trace/block-session.ts'
@@ -24,6 +24,7 @@ import {
 } from '#replica/rpc/view/rpc-context.ts'
 import { rulesOfBlock } from '#replica/rpc/view/block-rules.ts'
 import { type TraceSource, withSource } from './parity-sources.ts'
+import type { BlockHash } from '#chain/block/block-ref.ts'
 
 const zeros = (bytes: number): string => `0x${'00'.repeat(bytes)}`
 /** A client that has trace_* returns null. */
@@ -101,7 +102,11 @@ function pendingBlock({ head: { head } }: RpcContext, client: ClientCalls): Repl
   const { number, parentHash, hash } = unverifiedHeaderFromJson(json)
   if (number - 1 > head.number) throw new BlockNotYetServed(number - 1)
   if (parentHash !== head.hash) throw notSynced()
-  return blockFromJson({ ...json, hash }, hash)
+  const block = blockFromJson({ ...json, hash }, hash)
+  // Only the transactions show the hash that geth itself has for the block.
+  const [first = {}] = jsonList(given['transactions'], 'transactions')
+  const own = jsonHash(jsonObject(first, 'a transaction')['blockHash'] ?? hash, 'blockHash') as BlockHash
+  return { ...block, header: { ...block.header, hash: own } }
 }
 
 /**

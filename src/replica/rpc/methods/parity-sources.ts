@@ -34,6 +34,7 @@ import {
   notSynced,
   prunedHistory,
   type RpcContext,
+  UnknownBlockHash,
 } from '#replica/rpc/view/rpc-context.ts'
 import type { TraceOutput } from '#replica/rpc/view/trace-output.ts'
 import { requireRules, rulesOfBlock } from '#replica/rpc/view/block-rules.ts'
@@ -153,6 +154,8 @@ export function findStored(context: RpcContext, where: BlockSelector): number | 
       unknownBlock(context, where)
     )
   } catch (error) {
+    // The client may have it on a side chain.
+    if (isGeth && error instanceof UnknownBlockHash && context.supplied) throw prunedHistory(context)
     if (!(error instanceof NonCanonicalBlock)) throw error
     return sideBlock(context, where, error)
   }
