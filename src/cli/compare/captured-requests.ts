@@ -2,7 +2,7 @@
 import { createReadStream } from 'node:fs'
 import { createInterface } from 'node:readline'
 import { Fault, messageOf } from '#lib/fault.ts'
-import type { Call, Request } from './calls.ts'
+import type { Call, Request } from '#rpc/compare/calls.ts'
 
 /**
  * Yields the request of each line: a call, a batch, or a JSON string that contains either, as a proxy logs a body.

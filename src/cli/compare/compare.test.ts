@@ -5,11 +5,11 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { json } from 'node:stream/consumers'
 import { METHODS } from '#rpc/method-table.ts'
-import { NO_RESPONSE, pinCall, type Reply, whyNotSent } from './calls.ts'
+import { NO_RESPONSE, pinCall, type Reply, whyNotSent } from '#rpc/compare/calls.ts'
 import { parseRequest } from './captured-requests.ts'
 import { Comparison } from './comparison.ts'
 import { Endpoint } from './endpoint.ts'
-import { firstDifference, judge } from './judge.ts'
+import { firstDifference, judge } from '#rpc/compare/judge.ts'
 
 const error = (code: number, message: string): Reply => ({ error: { code, message } })
 

@@ -19,9 +19,9 @@ import {
   type Request,
   type Tags,
   whyNotSent,
-} from './calls.ts'
+} from '#rpc/compare/calls.ts'
 import type { Endpoint } from './endpoint.ts'
-import { judge, judgeGenerated, type Verdict } from './judge.ts'
+import { judge, judgeGenerated, type Verdict } from '#rpc/compare/judge.ts'
 
 /** The common block is looked up again after this long, so that the client never prunes its state. */
 const BLOCK_AGE_MS_MAX = 1_000

@@ -4,7 +4,7 @@ import type { WebSocketConnection } from '#io/net/web-socket.ts'
 import { createHttpClient } from '#io/node/http/client.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
-import { NO_RESPONSE, type Reply, type Request } from './calls.ts'
+import { NO_RESPONSE, type Reply, type Request } from '#rpc/compare/calls.ts'
 
 const RESPONSE_BYTES_MAX = 256 * 1024 * 1024
 

@@ -6,11 +6,11 @@ import { boundOf, refusal } from '#rpc/node-load/bounds.ts'
 import { traceOptionsOf } from '#rpc/node-load/trace-options.ts'
 import { isHeavy, workloadOf } from '#rpc/node-load/workload.ts'
 import { CLIENT_TRACERS, PASS_THROUGH, REPLICA_TRACERS } from '#rpc/pass-through/table.ts'
-import { nameOf, quantity, type Reply, whyNotSent } from './calls.ts'
+import { nameOf, quantity, type Reply, whyNotSent } from '#rpc/compare/calls.ts'
 import { Coverage } from './coverage.ts'
-import { whyNoExample } from './example-calls.ts'
+import { whyNoExample } from '#rpc/compare/example-calls.ts'
 import { generateRequests, sampleBlocks } from './generated-requests.ts'
-import { judge, judgeGenerated } from './judge.ts'
+import { judge, judgeGenerated } from '#rpc/compare/judge.ts'
 
 const HEAD = 2_000
 const ADDRESS = `0x${'1a'.repeat(20)}`

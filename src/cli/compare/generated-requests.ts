@@ -2,8 +2,8 @@
 import type { Prng } from '#lib/prng.ts'
 import { methodOf, METHODS } from '#rpc/method-table.ts'
 import { isHeavy } from '#rpc/node-load/workload.ts'
-import { type Call, isUnpinnable, quantity, type Reply, type Request } from './calls.ts'
-import { type Block, exampleCalls, METHOD_NAMES, type Transaction } from './example-calls.ts'
+import { type Call, isUnpinnable, quantity, type Reply, type Request } from '#rpc/compare/calls.ts'
+import { type Block, exampleCalls, METHOD_NAMES, type Transaction } from '#rpc/compare/example-calls.ts'
 
 /** How far below the head the sampled blocks are. The older ones are likely to predate the feed. */
 const DEPTHS = [0, 1, 2, 3, 4, 5, 6, 7, 12, 20, 32, 48, 64, 100, 250, 1_000]

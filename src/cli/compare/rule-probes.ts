@@ -2,7 +2,7 @@
  * Generates calls that show the rules of an EVM: each runs one opcode or one precompile, and returns its result and
  * the remaining gas. Recent transactions are weak evidence by themselves, because they need not use what a fork added.
  */
-import type { Call } from './calls.ts'
+import type { Call } from '#rpc/compare/calls.ts'
 
 const GAS = '0xf4240'
 /** Enough operands for SWAP16. */

@@ -9,7 +9,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'no
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
-import { nameOf } from '#cli/compare/calls.ts'
+import { nameOf } from '#rpc/compare/calls.ts'
 import type { Summary } from '#cli/compare/report.ts'
 import { METHODS } from '#rpc/method-table.ts'
 import { REPLICA_TRACERS } from '#rpc/pass-through/table.ts'

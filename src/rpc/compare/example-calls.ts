@@ -8,7 +8,7 @@ import type { Prng } from '#lib/prng.ts'
 import { methodOf, METHODS } from '#rpc/method-table.ts'
 import { CLIENT_TRACERS, PASS_THROUGH, REPLICA_TRACERS } from '#rpc/pass-through/table.ts'
 import { signatureOf } from '#rpc/signature.ts'
-import { type Call, quantity, whyNotSent } from './calls.ts'
+import { type Call, quantity, whyNotSent } from '#rpc/compare/calls.ts'
 
 export interface Transaction {
   readonly hash: string

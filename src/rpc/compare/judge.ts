@@ -7,7 +7,7 @@ import { CODE, NEEDS_CLIENT, type RpcError } from '#rpc/errors.ts'
 import { boundOf } from '#rpc/node-load/bounds.ts'
 import { clientTracersOf } from '#rpc/pass-through/tracers.ts'
 import { isSizeError } from '#rpc/size-errors.ts'
-import { type Call, isSubmission, isUnpinnable, NO_RESPONSE, type Reply } from './calls.ts'
+import { type Call, isSubmission, isUnpinnable, NO_RESPONSE, type Reply } from '#rpc/compare/calls.ts'
 
 export interface Difference {
   /** Where the replies first differ, such as `result.logs[2].data`. */
