@@ -183,6 +183,7 @@ function spawnTestProcess(files: readonly string[]) {
         // Without the cache, each process strips the types of hundreds of modules again.
         NODE_COMPILE_CACHE: compileCacheDir(),
         DROVER_MIN_FREE_DISK: '0', // tests must pass on a nearly full disk, and on the small ones that they mount
+        DROVER_SKIP_SELF_CHECK: '*', // many tests count the calls that reach a node
         ...process.env,
         ...(full && { TEST_DROVER_SIZE: 'full' }),
         ...(rig !== undefined && { DROVER_TEST_RIG: rig }),

@@ -46,7 +46,7 @@ function render() {
   document.title = `${TITLE_PREFIXES[verdict.level]}Drover: ${verdict.title}`
   setHtml('chain', chainText(status))
   renderVerdict(verdict)
-  renderReads(status.reads)
+  renderReads(status)
   renderStats(status)
   renderCluster(status)
   renderTimeline(status)

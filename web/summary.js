@@ -19,13 +19,20 @@ export function renderVerdict({ level, title, effect, since, advice }) {
 
 /**
  * Renders the share of reads served without the node, its split by source, and the top forwarded methods.
- * @param {ClusterStatus['reads']} reads
+ * @param {ClusterStatus} status
  */
-export function renderReads(reads) {
+export function renderReads({ reads, selfCheck }) {
+  const differing = selfCheck?.differences.map(({ name }) => name).join(', ') || 'none'
+  const checked = selfCheck?.checked
+    ? `<p class="muted">${pluralize(selfCheck.checked, 'answer')} checked against the node. Differences: ${escapeHtml(differing)}.</p>`
+    : ''
   const title = '<h2>Reads served without the node <span>last 60 s</span></h2>'
   if (reads === null || reads.withoutNode === null) {
     const why = reads === null ? 'no data from the gateway' : 'no reads yet'
-    return setHtml('reads', `<div>${title}<p class="headline">${UNKNOWN} <small>${why}</small></p></div>`)
+    return setHtml(
+      'reads',
+      `<div>${title}<p class="headline">${UNKNOWN} <small>${why}</small></p>${checked}</div>`,
+    )
   }
   const headline = `<p class="headline">${formatShare(reads.withoutNode)} <small>of ${pluralize(reads.total, 'read')}</small></p>`
   let left = 0
@@ -53,7 +60,7 @@ export function renderReads(reads) {
       : ''
   setHtml(
     'reads',
-    `<div>${title}${headline}${bar}<ul>${legend.join('')}</ul></div><div>${forwarded}${compared}</div>`,
+    `<div>${title}${headline}${bar}<ul>${legend.join('')}</ul>${checked}</div><div>${forwarded}${compared}</div>`,
   )
 }
 

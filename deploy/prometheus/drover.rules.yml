@@ -524,6 +524,24 @@ groups:
           summary: "{{ $labels.instance }}: the masters' execution clients disagree about an upcoming fork"
           description: Upgrade all execution clients before the fork.
           runbook: docs/operations/runbooks.md#droverforkschedulesdiffer
+      - alert: DroverGatewayDiffersFromNode
+        expr: drover_gateway_condition{code="gateway/differs-from-node"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: replicas answer a request differently from the execution client"
+          description: Drover status shows the request and the field; upgrade drover, or list the method or tracer in --prefer-node.
+          runbook: docs/operations/runbooks.md#drovergatewaydiffersfromnode
+      - alert: DroverGatewayReplicaDiffers
+        expr: drover_gateway_condition{code="gateway/replica-differs"} == 1
+        for: 15s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: one replica answers a request differently from the others and the execution client"
+          description: Drover status names the replica, the request and the field; stop that replica, and rebuild its store.
+          runbook: docs/operations/runbooks.md#drovergatewayreplicadiffers
       - alert: DroverMemberUnreachable
         expr: drover_gossip_condition{code="member/unreachable"} == 1
         for: 5m

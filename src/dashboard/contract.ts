@@ -5,6 +5,7 @@
  * however long it was disconnected. Times are Unix milliseconds, durations are milliseconds and sizes are
  * bytes. `null` means unknown.
  */
+import type { SelfCheckReport } from '#link/self-check-report.ts'
 export interface ClusterStatus extends Network {
   readonly at: number
   readonly chain: {
@@ -30,6 +31,7 @@ export interface ClusterStatus extends Network {
   readonly traffic: Traffic
   /** Null while no gateway responds. */
   readonly reads: Reads | null
+  readonly selfCheck?: SelfCheckReport | undefined
   /** Null unless the cluster is attached to a running node. */
   readonly independence: Independence | null
   /** The commands that the page may send. Null outside of a dev cluster. */

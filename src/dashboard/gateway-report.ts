@@ -7,6 +7,7 @@ import type { SyncProgress } from '#link/codec/link.ts'
 import type { ClientSummary, DisputeReport, StopReport, UntrustedRules } from '#link/codec/master-status.ts'
 import type { Service } from './contract.ts'
 import type { ClientPhase, ReplicaPhase } from './states.ts'
+import type { SelfCheckReport } from '#link/self-check-report.ts'
 
 export interface GatewayReport {
   readonly id: string
@@ -35,6 +36,7 @@ export interface GatewayReport {
     readonly compared?: number
     readonly forwarded: readonly { readonly method: string; readonly text: string; readonly count: number }[]
   }
+  readonly selfCheck?: SelfCheckReport
   readonly leader: string | null
   readonly dispute?: DisputeReport | undefined
   readonly stopped?: StopReport | undefined

@@ -10,6 +10,7 @@ import type { DisputeReport } from '#link/codec/master-status.ts'
 import { CONDITIONS } from '#telemetry/condition-table.ts'
 import type { Verdict } from './contract.ts'
 import type { RulesReport } from './gateway-report.ts'
+import type { DifferenceReport } from '#link/self-check-report.ts'
 
 export interface ProblemValues {
   /** The affected members: `r1 and r2`. */
@@ -41,6 +42,7 @@ export interface ProblemValues {
   readonly isDev: boolean
   /** Present if a master has reported it. */
   readonly dispute?: DisputeReport | undefined
+  readonly difference?: DifferenceReport | undefined
   readonly rules?: RulesReport | undefined
   /** What callers get at each gateway: `g2 refuses reads. g1 and g3 are serving.` Absent in an alert. */
   readonly callers?: string
@@ -179,6 +181,11 @@ export const PROBLEMS = {
     effect: sentences(cause, rejected),
     advice: CHECK_NETWORK,
   }),
+  replicaDiffers: ({ difference }) => ({
+    level: 'critical',
+    title: `${listNames(difference?.replicas ?? [])}: an answer differs from that of the node and the other replicas`,
+    ...describeDifference(difference),
+  }),
   hostLost: ({ finding = '', cause = '', callers = '', failures }) => ({
     level: 'warning',
     title: finding,
@@ -285,6 +292,11 @@ export const PROBLEMS = {
     effect: 'Copies, caches and backfill are paused. New blocks stop at half of --min-free-disk.',
     advice: FREE_SPACE,
   }),
+  differsFromNode: ({ difference }) => ({
+    level: 'warning',
+    title: `${difference?.name} differs from the node`,
+    ...describeDifference(difference),
+  }),
   noRules: ({ rules }) => ({
     level: 'warning',
     title: 'Following without rules',
@@ -334,6 +346,17 @@ export function sentence(text: string): string {
 export function listNames(names: readonly string[], max = 4): string {
   const shown = names.length > max ? [...names.slice(0, max - 1), `${names.length - max + 1} more`] : names
   return shown.length < 3 ? shown.join(' and ') : `${shown.slice(0, -1).join(', ')} and ${shown.at(-1)}`
+}
+
+/** Describes a finding of the self-check: the field, both values and the request. */
+export function describeDifference(
+  difference: DifferenceReport | undefined,
+): Record<'effect' | 'advice', string> {
+  const { field, replicaValue, nodeValue, node, request, remedy = '' } = difference ?? {}
+  return {
+    effect: `${field} is ${replicaValue} in Drover, but ${nodeValue} at the node of ${node}. The request: ${request}`,
+    advice: sentence(remedy),
+  }
 }
 
 function timeLeft(left: string | null): string {

@@ -19,6 +19,7 @@ import {
   sentence,
   sentences,
 } from './problems.ts'
+import type { SelfCheckReport } from '#link/self-check-report.ts'
 
 export interface VerdictInput {
   readonly chain: { readonly hasPartialState: boolean }
@@ -31,6 +32,7 @@ export interface VerdictInput {
   readonly dev: Pick<DevCapabilities, 'stopped'> | null
   readonly dispute?: DisputeReport | undefined
   readonly stopped?: StopReport | undefined
+  readonly selfCheck?: SelfCheckReport | undefined
   readonly rules?: RulesReport | undefined
 }
 
@@ -156,6 +158,7 @@ const RULES = {
   headStale: ({ serving }) =>
     serving.every(({ conditions }) => conditions.includes('head/stale')) ? nonEmpty(serving) : undefined,
   noMasterReachable: (facts) => gatewaysWhere(facts, ({ reachesMaster }) => reachesMaster === false),
+  replicaDiffers: ({ selfCheck }) => (selfCheck?.differences[0]?.replicas.length ? [] : undefined),
   hostLost: ({ network }) => (network.lostHosts.length > 0 ? [] : undefined),
   noQuorum: ({ network }) => (network.control?.hasQuorum === false ? [] : undefined),
   oneGatewayDown: ({ gatewayMembers }) =>
@@ -187,6 +190,7 @@ const RULES = {
   gatewayDegraded: (facts) => gatewaysWhere(facts, isDegraded),
   diskLow: ({ network }) => (network.lowDisks.length > 0 ? [] : undefined),
   // These can last for months, so they must not hide another problem.
+  differsFromNode: ({ selfCheck }) => (selfCheck?.differences.length ? [] : undefined),
   noRules: ({ members }) => notDown(members.filter(({ conditions }) => conditions.includes('fork/no-rules'))),
   noStateSource: ({ replicas }) =>
     notDown(replicas.filter(({ conditions }) => conditions.includes('state-sync/no-source'))),
@@ -256,6 +260,8 @@ const COVERED_CONDITIONS = [
   'chain/stalled',
   'head/stale',
   'gateway/head-behind',
+  'gateway/differs-from-node',
+  'gateway/replica-differs',
   'fork/no-rules',
   'state-sync/no-source',
 ]
@@ -295,6 +301,7 @@ function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Fac
     condition: { message, detail, remedy: stop?.text ?? condition?.remedy ?? '' },
     dispute: facts.dispute,
     rules: facts.rules,
+    difference: facts.selfCheck?.differences[0],
     failures: describeFailures(facts),
     serving: `${serving.length} of ${replicas.length} replicas ${serving.length === 1 ? 'is' : 'are'} serving.`,
   })

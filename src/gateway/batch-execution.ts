@@ -36,6 +36,8 @@ import type { Routed, RouteResult } from './routing/router.ts'
 import type { Transactions } from './transactions/transactions.ts'
 import { withEndpointLimits } from '#rpc/node-load/endpoint-limits.ts'
 import { denialOf } from './forward/policy.ts'
+import { isListed } from './forward/prefer-node.ts'
+import { nonceRequestOf } from './transactions/next-nonce.ts'
 
 /** How often a body is repeated so that a replica can fetch the state of a call that the client has failed. */
 const REFETCHES_MAX = 3
@@ -62,6 +64,8 @@ export interface BatchDeps {
   readonly transactions: Transactions
   readonly devNodeOverride: DevNodeOverride
   readonly links: Pick<Links, 'identity'>
+  /** Returns the current value of `--prefer-node`. */
+  readonly preferNode: () => readonly string[]
   readonly syncStatus: () => SyncStatus | undefined
   readonly options: ForwardLists & { readonly preconfirmations?: boolean | undefined }
   readonly clock: Clock
@@ -175,7 +179,8 @@ export class BatchExecution {
     if (call.notification) return {}
     if (routed.kind === 'late') return failure(call, TIMED_OUT)
     if (routed.kind === 'unavailable') return this.#unavailable(call)
-    if (routed.kind === 'standIn') return this.#route(call, routed)
+    if (routed.kind === 'standIn')
+      return prefersNode(call, this.#deps) ? this.#fromNodeFirst(call, routed) : this.#route(call, routed)
     const item = routed.response.items[this.#toReplicas.indexOf(call)]
     // Only a faulty replica omits an item.
     if (item === undefined) return failure(call, NO_REPLICA)
@@ -183,6 +188,15 @@ export class BatchExecution {
       ? this.#route(call, routed, item)
       : this.#fromItem(call, item, routed.head))
     return { origin: originOfItem(item, routed.isCached), ...settled }
+  }
+
+  async #fromNodeFirst(call: Call, routed: Routed): Promise<Settled> {
+    // The other half of the time is for a replica, in case the node hangs.
+    const untilMs = (this.#deps.clock.nowMs() + this.#limits.untilMs) / 2
+    const response = await this.#openRoute(call, routed, undefined).beside(call, untilMs).fromNodes()
+    if (response === undefined) return this.#route(call, routed)
+    this.#forwards.set(call, originOfForward('preferred', response))
+    return this.#forwardedResponse(call, response)
   }
 
   #fromItem(call: Call, item: ResponseItem, head: HeadContext): Promise<Settled> | Settled {
@@ -347,6 +361,11 @@ export class BatchExecution {
       : router.head(this.#limits.minBlock, this.#limits.caller, this.#limits.untilMs)
     return this.#head
   }
+}
+
+/** Returns true if `--prefer-node` lists a call. One that needs the pool reaches the nodes by its usual route. */
+export function prefersNode(call: Call, { preferNode }: BatchDeps): boolean {
+  return isListed(call, preferNode()) && !needOf(call).isPending && nonceRequestOf(call) === undefined
 }
 
 /** Returns true for a replica's null, which with `--preconfirmations` is not the last word on a receipt. */

@@ -29,6 +29,7 @@ import {
   type BatchDeps,
   BatchExecution,
   mayBePreconfirmed,
+  prefersNode,
   type RequestLimits,
   result,
   validateLocalCall,
@@ -38,6 +39,7 @@ import { originOfItem } from './forward/origin.ts'
 import { runInOrder } from './batch-order.ts'
 import { limitRanges, queriesRange } from './auth/key-limits.ts'
 import type { ResponseCache } from './cache/cache.ts'
+import { mayBeListed } from './forward/prefer-node.ts'
 
 /** The response objects in the order of the calls, without the notifications. */
 export interface DispatchResult {
@@ -80,7 +82,8 @@ export function createDispatcher(deps: DispatcherDeps): Dispatcher {
           (isRestricted ? undefined : serveAtOnce(deps, input, limits)) ??
           dispatchCalls(deps, input, { limits })
         )
-      if (isRestricted || deps.devNodeOverride.isActive() || deps.sources.coverage.lacksPart)
+      const mayPreferNode = input.methods.some((method) => mayBeListed(method, deps.preferNode()))
+      if (isRestricted || mayPreferNode || deps.devNodeOverride.isActive() || deps.sources.coverage.lacksPart)
         return parseAndDispatch(deps, input, { limits })
       const finish = (routed: RouteResult): DispatchResult | string | Promise<DispatchResult> => {
         const passed = confirmsScan(routed) ? passThrough(deps, input, routed) : undefined
@@ -161,13 +164,24 @@ async function dispatchCalls(
 }
 
 async function routeCalls(
-  { sources: { router }, devNodeOverride }: DispatcherDeps,
+  deps: DispatcherDeps,
   { body, toReplicas }: { readonly body: Uint8Array; readonly toReplicas: readonly Call[] },
   limits: RequestLimits,
 ): Promise<RouteResult> {
+  const {
+    sources: { router },
+    devNodeOverride,
+  } = deps
   const isConfirmed = toReplicas.some(devNodeOverride.isActive)
   // Used as `minBlock`, this also releases the body from an older head that its burst was bound to.
   const newest = isConfirmed ? await devNodeOverride.waitForDevNodeHead(toReplicas, limits) : 0
+  // Such a body is only bound to a head, and its calls are routed one by one.
+  if (toReplicas.some((call) => prefersNode(call, deps))) {
+    const head = await router.head(Math.max(newest, limits.minBlock), limits.caller, limits.untilMs)
+    return head === undefined
+      ? { kind: 'unavailable' }
+      : { kind: 'standIn', head, silences: [], failures: [] }
+  }
   return router.route(
     body,
     optionsFor(toReplicas, newest > limits.minBlock ? { ...limits, minBlock: newest } : limits),

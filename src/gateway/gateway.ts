@@ -95,10 +95,14 @@ import type { Tracking } from './transactions/tracker.ts'
 import { startTransactions } from './transactions/transactions.ts'
 import { denialOf } from './forward/policy.ts'
 import type { SendOptions } from './transactions/send.ts'
+import { createPrng } from '#lib/prng.ts'
+import type { MethodLists } from './forward/prefer-node.ts'
+import { SelfCheck } from './self-check/self-check.ts'
 
 /** Response buffers of 32 KiB kept for reuse (16 MiB). */
 const POOLED_CHUNKS_MAX = 512
 const NONCE_BYTES = 4
+const NO_METHODS: readonly string[] = []
 
 export interface GroupConfig {
   readonly settings: Omit<GroupSettings, 'id' | 'secret'>
@@ -139,6 +143,8 @@ export interface GatewayDeps {
     | undefined
   /** Without a guard, the gateway never detects memory pressure. */
   readonly memory?: MemoryGuard
+  /** Without the lists, there is no self-check. */
+  readonly methodLists?: (() => MethodLists) | undefined
   /** Undefined if tracing is off. */
   readonly tracer?: Tracer | undefined
 }
@@ -389,9 +395,32 @@ function startServices(context: Context, cluster: Layers['cluster'], routing: La
     pendingObjects: createPendingTransactionFetcher({ masters, clock }),
     filterCache: new FilterCache({ pending, clock }),
     heads: createServedHeads(),
+    selfCheck: startSelfCheck(context, cluster),
     devNodeOverride: createDevNodeOverride({ forward, head, clock, conditions }),
     health: new Health(options.maxLag, { head, standIn, links, pins, times, conditions, condition, clock }),
   }
+}
+
+function startSelfCheck({ options, deps, monitoring, scope }: Context, cluster: Layers['cluster']) {
+  const { methodLists: lists, clock, random, log } = deps
+  if (lists === undefined) return undefined
+  const { metrics, conditions, isShort } = monitoring
+  const { head, group, links, masters } = cluster
+  const isResponsible = () => group?.status().isCoordinator ?? true
+  const prng = createPrng(randomId(random))
+  const sources = { head, links, masters, isResponsible, isShort }
+  const selfCheck = new SelfCheck({
+    ...sources,
+    lists,
+    policy: options,
+    prng,
+    clock,
+    log,
+    metrics,
+    conditions,
+  })
+  scope.spawn('self-check', (signal) => selfCheck.run(signal))
+  return selfCheck
 }
 
 /** Passes each new head, and whatever members report, to the components that need it. Then dials the members. */
@@ -494,7 +523,7 @@ function createFilters({ deps, monitoring }: Context, { cluster, routing, servic
 /** Creates the dispatcher, with the filters and the response cache that it serves from. */
 function createDispatch(context: Context, layers: Layers): Dispatcher {
   const { options } = context
-  const { clock } = context.deps
+  const { clock, methodLists } = context.deps
   const { head, links, masters, settings } = layers.cluster
   const { served, local, responses } = layers.routing
   const { transactions, devNodeOverride, health } = layers.services
@@ -514,6 +543,7 @@ function createDispatch(context: Context, layers: Layers): Dispatcher {
       transactions,
       devNodeOverride,
       links,
+      preferNode: () => methodLists?.().preferNode ?? NO_METHODS,
       syncStatus,
       options,
       clock,
@@ -637,7 +667,7 @@ function statusOf({ options: { id }, deps, monitoring }: Context, layers: Layers
   const { clock, unlisted } = deps
   const { times, conditions, isShort } = monitoring
   const { head, group, links } = layers.cluster
-  const { health, transactions } = layers.services
+  const { health, transactions, selfCheck } = layers.services
   const { rate, admission, failures, calls } = layers.traffic
   const feed = group?.served()?.feed
   return describeGateway({
@@ -659,6 +689,7 @@ function statusOf({ options: { id }, deps, monitoring }: Context, layers: Layers
       recent: { requests: rate.recently(), failed: failures.recently() },
       readsInLastMinute: calls.recentReads(clock.nowMs()),
       pendingTransactions: transactions.waitingCount(),
+      ...(selfCheck && { selfCheck: selfCheck.report() }),
     },
   })
 }

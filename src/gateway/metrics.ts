@@ -25,6 +25,8 @@ export const GATEWAY_CONDITIONS = [
   'gateway/feed-missing',
   'gateway/no-masters',
   'gateway/part-missing',
+  'gateway/differs-from-node',
+  'gateway/replica-differs',
   'client/state-changed',
 ] as const satisfies readonly ConditionCode[]
 export type GatewayConditions = Conditions<(typeof GATEWAY_CONDITIONS)[number]>
@@ -100,6 +102,11 @@ export function createGatewayMetrics(meter: Meter) {
     headMismatches: meter.counter(
       'drover_gateway_head_mismatches_total',
       'Head mismatches: times that a replica or master reported a different head than the majority.',
+    ),
+    selfChecks: meter.counter(
+      'drover_gateway_self_checks_total',
+      "Self-checks: answers of replicas that were compared with an execution client's, by outcome.",
+      { outcome: ['same', 'different'] },
     ),
     routableReplicas: meter.gauge(
       'drover_gateway_routable_replicas',

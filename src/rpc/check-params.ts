@@ -43,7 +43,7 @@ import { tracedBlock } from './decode/traced-block.ts'
 import { type Method, METHODS } from './method-table.ts'
 import { signatureOf } from './signature.ts'
 import { signingMethods } from './signing.ts'
-import { type RpcError, RpcFailure } from './errors.ts'
+import { type RpcError, RpcFailure, UnsupportedInput } from './errors.ts'
 
 type Check = (params: unknown) => unknown
 type Read = Param<unknown>['read']
@@ -120,7 +120,11 @@ const CHECKS: ReadonlyMap<string, Check> = new Map(
  * @throws RpcFailure if geth would reject the call at any block
  */
 export function checkParams(method: string, params: unknown): void {
-  if (!hasClientParams({ method, params })) CHECKS.get(method)?.(params)
+  try {
+    if (!hasClientParams({ method, params })) CHECKS.get(method)?.(params)
+  } catch (error) {
+    if (!(error instanceof UnsupportedInput)) throw error
+  }
 }
 
 /** Returns the error with which {@link checkParams} rejects a call, or undefined if it is valid. */

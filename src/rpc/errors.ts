@@ -56,6 +56,9 @@ export class RpcFailure extends Error {
   }
 }
 
+/** Valid input that replicas cannot represent. A node serves the call, and the error applies only if none can. */
+export class UnsupportedInput extends RpcFailure {}
+
 /** Creates an `RpcFailure` from the name of an error code, a message and optional `data`. */
 export function failed(code: keyof typeof CODE, message: string, data?: unknown): RpcFailure {
   return new RpcFailure({ code: CODE[code], message, ...(data === undefined ? {} : { data }) })

@@ -19,6 +19,7 @@ export const FORWARD_REASONS = {
   no_rules: 'block has no trusted rules',
   pass_through: 'replicas lack the method or tracer',
   stand_in: 'no replica is available',
+  preferred: 'listed in --prefer-node',
   dev_node: 'compared with the dev node',
   other: 'reason not reported',
 } as const

@@ -401,6 +401,22 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'warn',
   },
+  'gateway/differs-from-node': {
+    message: 'replicas answer a request differently from the execution client',
+    resolved: 'this gateway no longer finds a difference from the execution client',
+    remedy:
+      'drover status shows the request and the field; upgrade drover, or list the method or tracer in --prefer-node',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'gateway/replica-differs': {
+    message: 'one replica answers a request differently from the others and the execution client',
+    resolved: 'this gateway no longer finds a replica that differs',
+    remedy:
+      'drover status names the replica, the request and the field; stop that replica, and rebuild its store',
+    ready: 'ready',
+    level: 'error',
+  },
   'client/state-changed': {
     message: 'a dev node has changed its state without a block: it serves the reads that differ',
     resolved: 'the state read from the dev node matches its blocks again',

@@ -6,6 +6,7 @@ import { KNOWN_DIFFERENCES, type RpcReply } from '#rpc/dialect/known-differences
 import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import type { Request } from './requests.ts'
 import { Fields, jsonText, Raw } from './json-text.ts'
+import { OVERRIDE_TOO_LARGE } from '#rpc/errors.ts'
 
 export interface ResponsePair {
   readonly request: Request
@@ -52,6 +53,9 @@ export const DEVIATIONS = {
    */
   'client-rules': ({ ours, by }) =>
     by === 'replica' && (ours.error?.message ?? '').startsWith('on this chain only an execution client has'),
+  /** Only a node can override the block number or time with 2^53 or more, or a fee with more bits than its type has. */
+  'large-block-override': ({ ours, by }) =>
+    by === 'replica' && (ours.error?.message ?? '').endsWith(OVERRIDE_TOO_LARGE),
   /** The trie covers only the canonical chain, so a standalone replica has no proofs for reorged blocks. */
   'side-proof': ({ request, ours, by, sides }) => {
     const text = jsonText(request.params).toLowerCase()

@@ -158,6 +158,8 @@ const RULES = {
 /** The alerts for conditions, for one gateway and for unreachable peers already fire with these problems. */
 type CoveredProblem =
   | 'impaired'
+  | 'replicaDiffers'
+  | 'differsFromNode'
   | 'allImpaired'
   | 'gatewayRefuses'
   | 'gatewayDegraded'

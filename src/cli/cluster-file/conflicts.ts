@@ -15,6 +15,7 @@ import type { Report } from './document.ts'
 import { keyOf, PROCESS_OPTIONS } from './layout.ts'
 import { addressOf, isWildcard, type Member, memberOptions, membersOn, snapshotJobsOn } from './processes.ts'
 import { type Host, optionsIn, parseHost, splitAddress, type Topology } from './topology.ts'
+import { checkMethodLists } from '#gateway/forward/prefer-node.ts'
 
 /** Something that only one process may have. */
 interface Claim {
@@ -144,6 +145,8 @@ function checksOf({ role, options }: Process): Record<string, () => unknown> {
     },
     'forward-methods': () => checkForwardLists({ forwardMethods: values.forwardMethods }),
     'deny-methods': () => checkForwardLists(values),
+    'prefer-node': () => checkMethodLists({ preferNode: values.preferNode }),
+    'skip-self-check': () => checkMethodLists({ skipSelfCheck: values.skipSelfCheck }),
     costs: () => parseCosts(values.costs, values.forwardMethods),
     [values.consistency === 'session' ? 'consistency' : 'max-memory']: () => checkProcesses(values),
     'trusted-proxies': () => checkProxies(values),

@@ -23,12 +23,15 @@ import { openScope } from '#lib/scope.ts'
 import { type Machine, mistakesFault } from './cluster-file.ts'
 import { type ClusterContext, openCluster, requireMachine } from './machine.ts'
 import type { Process } from './processes.ts'
+import { methodListOptions } from '#gateway/forward/options.ts'
 
 const MAIN = fileURLToPath(new URL('../main.ts', import.meta.url))
 /** Time for a process to stop after it has drained. A role kills itself sooner if its own shutdown hangs. */
 const STOP_MS = 45_000
 /** The files that a process reads at its start. */
 const INPUT_FILES = /^(.*-(file|cert|key|ca)|genesis|engine-jwt|keys)$/
+/** The seeds matter only at the start, and a gateway follows its lists of methods by itself. */
+const WITHOUT_RESTART = ['join', ...Object.values(methodListOptions).map(({ flag }) => flag)]
 
 export const runCommand = defineCommand({
   name: 'run',
@@ -204,10 +207,9 @@ function stopMsOf({ options }: Process): number {
   )
 }
 
-/** The seeds matter only at the start, so a new machine elsewhere restarts nothing because of them. */
 function fingerprintOf({ role, args, options }: Process): string {
   const values = Object.entries(options).flatMap(([flag, { text }]) =>
-    flag === 'join' ? [] : `${flag}=${text}`,
+    WITHOUT_RESTART.includes(flag) ? [] : `${flag}=${text}`,
   )
   return JSON.stringify([role, args, values.sort()])
 }

@@ -2,8 +2,9 @@
  * Sends requests to a client and a gateway at the same block, and reports a verdict for each call.
  *
  * Block tags are replaced by the newest block that both have. That is not enough on a live chain, so a mismatch is
- * sent again in two cases: a reorg has replaced the block meanwhile, or the client was ahead and one side lacked what
- * the other returned. Any other mismatch is reported at once, even if a second attempt would hide it.
+ * sent again in three cases: a reorg has replaced the block meanwhile, the call reads a head that has moved, or the
+ * client was ahead and one side lacked what the other returned.
+ * Any other mismatch is reported at once, even if a second attempt would hide it.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault } from '#lib/fault.ts'
@@ -11,6 +12,7 @@ import { CODE } from '#rpc/errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import {
   type Call,
+  hasSameInputs,
   isSubmission,
   type Mode,
   pinCall,
@@ -29,6 +31,12 @@ const BLOCK_AGE_MS_MAX = 1_000
 const CATCH_UP_MS_MAX = 20_000
 const POLL_INTERVAL_MS = 200
 const ATTEMPTS_MAX = 3
+const EXCUSES = {
+  reorg: 'a reorg replaced the block',
+  ahead: 'the gateway was behind the client',
+  behind: 'the gateway was behind the client',
+  moment: 'it differs, but the two sides had different heads or suggested tips',
+}
 
 export interface Pair {
   readonly client: Endpoint
@@ -107,12 +115,11 @@ export class Comparison {
       const cause = mismatches.length === 0 ? undefined : await this.#explain(mismatches, block, pair)
       if (cause !== undefined && attempt < ATTEMPTS_MAX && !hasSubmission && cause !== 'behind') continue
       // A mismatch that has outlasted the gateway's catching up is real.
-      const isUnproven = cause === 'reorg' || cause === 'behind' || (cause === 'ahead' && hasSubmission)
-      const reason = cause === 'reorg' ? 'a reorg replaced the block' : 'the gateway was behind the client'
+      const reason = cause === undefined || (cause === 'ahead' && !hasSubmission) ? undefined : EXCUSES[cause]
       for (const { call, verdict } of outcomes)
         this.#observer.verdict(
           call,
-          isUnproven && verdict.kind === 'different' ? { kind: 'skipped', reason } : verdict,
+          reason !== undefined && verdict.kind === 'different' ? { kind: 'skipped', reason } : verdict,
           request,
         )
       return
@@ -127,7 +134,7 @@ export class Comparison {
     mismatches: readonly Mismatch[],
     block: CommonBlock,
     pair: Pair,
-  ): Promise<'reorg' | 'ahead' | 'behind' | undefined> {
+  ): Promise<keyof typeof EXCUSES | undefined> {
     const hashes = await Promise.all([pair.client, pair.gateway].map((side) => hashAt(side, block.number)))
     if (hashes.some((hash) => hash !== block.hash)) {
       this.#common = undefined
@@ -136,6 +143,14 @@ export class Comparison {
     let excused = 0
     for (const mismatch of mismatches) if (await lacksSideBlock(mismatch, pair)) excused++
     if (excused === mismatches.length) return 'reorg'
+    const sides = [pair.client, pair.gateway].map(
+      (side) => (call: Call) => side.call(call.method, ...(call.params as unknown[])),
+    )
+    for (const { call } of mismatches) if (!(await hasSameInputs(call, block.hash, sides))) excused++
+    if (excused === mismatches.length) {
+      this.#common = undefined
+      return 'moment'
+    }
     const clientHead = await headOf(pair.client, '--client')
     if (clientHead <= block.number || !mismatches.every((one) => mayConcernNewerBlock(one, block.number)))
       return undefined

@@ -1,10 +1,8 @@
 /** Tracks which methods and tracers have been compared. Only a result counts: equal errors say nothing about it. */
 import { createPrng } from '#lib/prng.ts'
 import { type Call, nameOf } from '#rpc/compare/calls.ts'
-import { type Block, exampleCalls, METHOD_NAMES, whyNoExample } from '#rpc/compare/example-calls.ts'
+import { EMPTY_BLOCK, exampleCalls, METHOD_NAMES, whyNoExample } from '#rpc/compare/example-calls.ts'
 import type { Verdict } from '#rpc/compare/judge.ts'
-
-const EMPTY_BLOCK: Block = { number: '0x0', hash: '0x', miner: '0x', timestamp: '0x0', transactions: [] }
 
 /** Methods, tracers (see `nameOf`) and namespaces that were not compared for the same reason. */
 export interface NotCompared {

@@ -3,6 +3,7 @@ import { formatColumns } from '#cli/shared/options/format.ts'
 import { progressBar } from '#cli/shared/progress.ts'
 import { renderGateways, renderServices, renderUnreachable } from './cluster-view.ts'
 import type { ClusterStatus, ResourceUsage, Independence, Level, Member, Reads } from '#dashboard/contract.ts'
+import { describeDifference } from '#dashboard/problems.ts'
 
 /** A symbol for each health level. As on the dashboard, the shape conveys the level even without colour. */
 export const LEVEL_SYMBOLS = { ok: '●', warning: '▲', critical: '■' } as const satisfies Record<Level, string>
@@ -26,6 +27,7 @@ export function renderStatusView(status: ClusterStatus): readonly string[] {
     '',
     ...renderUnreachable(status),
     ...renderReads(status.reads),
+    ...renderSelfCheck(status),
     ...formatColumns(keyFigures(status).map((cells) => ['', ...cells])),
     ...(cluster.length === 0 ? [] : ['', ...cluster.map((line) => `  ${line}`)]),
     '',
@@ -47,6 +49,19 @@ export function renderReads(reads: Reads | null): readonly string[] {
         ]
       : []),
     ...(rows.length > 0 ? formatColumns([['', 'forwarded', 'share', 'reason'], ...rows]) : []),
+    '',
+  ]
+}
+
+/** Renders how many answers were checked, and the differences that the verdict does not show. */
+export function renderSelfCheck({ selfCheck, verdict }: ClusterStatus): readonly string[] {
+  if (!selfCheck?.checked) return []
+  const others = selfCheck.differences
+    .map(describeDifference)
+    .filter(({ advice }) => advice !== verdict.advice)
+  return [
+    `Answers checked against the node: ${count(selfCheck.checked)}`,
+    ...others.flatMap(({ effect, advice }) => [`  ${effect}`, `    ${advice}`]),
     '',
   ]
 }

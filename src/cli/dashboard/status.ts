@@ -7,7 +7,7 @@ import type { GatewayReport, MasterReport, ReplicaReport } from '#dashboard/gate
 import type { GatewayStatus } from '#gateway/status/status.ts'
 import { httpRequest, jsonOf } from '#cli/shared/http-request.ts'
 import { limitRows, renderGateways, renderServices, renderUnreachable, ROWS_MAX } from './cluster-view.ts'
-import { renderReads, renderSyncProgress } from './status-view.ts'
+import { renderReads, renderSelfCheck, renderSyncProgress } from './status-view.ts'
 import { type MasterPosition, findMissingMasters } from '#cli/feed/master-positions.ts'
 import type { ScheduledFork } from '#chain/fork/rules.ts'
 import { describeRules, listNames } from '#dashboard/problems.ts'
@@ -97,6 +97,7 @@ export function renderStatus(
     '',
     ...renderUnreachable(status),
     ...renderReads(status.reads),
+    ...renderSelfCheck(status),
     ...(report === undefined ? [] : headLines(report, details)),
     ...renderServices(status),
     '',

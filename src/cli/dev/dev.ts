@@ -37,7 +37,7 @@ import type { Logger } from '#io/logger.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import { masterOptions } from '#master/options.ts'
-import { routeOptions } from '#gateway/forward/options.ts'
+import { methodListOptions, routeOptions } from '#gateway/forward/options.ts'
 import { checkForwardLists } from '#gateway/forward/policy.ts'
 import { gatewayOptions } from '#gateway/options.ts'
 import { formatValue } from '#cli/shared/options/format.ts'
@@ -51,9 +51,19 @@ import { makeDirectory } from '#io/node/disk/make-directory.ts'
 import { vhostOptions } from '#io/net/ports.ts'
 import { corsOptions, parseCorsOrigins } from '#rpc/cors.ts'
 import { rpcSettingsOptions } from '#rpc/settings.ts'
+import { checkMethodLists } from '#gateway/forward/prefer-node.ts'
 
 const { bodyBytesMax, requestTimeMaxMs } = gatewayOptions
-const gatewaySettings = { bodyBytesMax, requestTimeMaxMs, ...corsOptions, ...vhostOptions }
+const { txSyncTimeoutMs, txSyncTimeoutMaxMs } = routeOptions
+const gatewaySettings = {
+  bodyBytesMax,
+  requestTimeMaxMs,
+  txSyncTimeoutMs,
+  txSyncTimeoutMaxMs,
+  ...methodListOptions,
+  ...corsOptions,
+  ...vhostOptions,
+}
 
 const options = {
   port: {
@@ -144,6 +154,7 @@ const options = {
   forwardMethods: { ...routeOptions.forwardMethods, group: 'JSON-RPC' },
   denyMethods: { ...routeOptions.denyMethods, group: 'JSON-RPC' },
   preconfirmations: { ...routeOptions.preconfirmations, group: 'JSON-RPC' },
+  idempotentSends: { ...routeOptions.idempotentSends, group: 'JSON-RPC' },
   ...rpcSettingsOptions,
   ...gatewaySettings,
   horizon: replicaOptions.horizon,
@@ -222,6 +233,7 @@ export const devCommand = defineCommand({
         values.freeDiskBytesMin,
       )
     checkForwardLists(values)
+    checkMethodLists(values)
     parseCorsOrigins(values)
     const log = loggerFor('dev', values)
     const scope = openScope('dev')
@@ -337,6 +349,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
     gatewayArgs: [
       ...argsOf(gatewaySettings, values),
       ...(values.lenientParams ? ['--lenient-params'] : []),
+      ...(values.idempotentSends ? ['--idempotent-sends'] : []),
       ...(values.preconfirmations ? ['--preconfirmations'] : []),
       ...(values.forwardMethods.length > 0 ? ['--forward-methods', values.forwardMethods.join()] : []),
       ...(values.denyMethods.length > 0 ? ['--deny-methods', values.denyMethods.join()] : []),

@@ -32,6 +32,7 @@ import { checkProcesses } from './processes/worker-options.ts'
 import { type ClusterAccess, type Serving, startGatewayIn } from './serving.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { checkGroupAddress, generateGatewayId, openGroupConfig } from '#cli/control/gateway-group.ts'
+import { checkMethodLists } from '#gateway/forward/prefer-node.ts'
 
 export const gatewayCommand = defineCommand({
   name: 'gateway',
@@ -73,13 +74,15 @@ export const gatewayCommand = defineCommand({
     ...accessLimits,
     ...processLimits,
   },
-  async run({ values: given, cluster }, opened) {
+  async run({ values: given, origins, cluster }, opened) {
     const values = {
       ...given,
       id: given.id ?? generateGatewayId(given),
       maxLag: readMaxLag(given.maxLagText),
+      listSource: cluster && { path: cluster.file.path, machine: cluster.machine?.name, origins },
     }
     checkForwardLists(values)
+    checkMethodLists(values)
     checkProcesses(values)
     parseCorsOrigins(values)
     const runtime = createRuntime(values.id, values)

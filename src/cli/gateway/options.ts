@@ -3,7 +3,7 @@ import { logOptions } from '#cli/shared/logging.ts'
 import { secretOptions } from '#cli/shared/secret.ts'
 import { httpsOptions, tlsOptions } from '#cli/shared/tls.ts'
 import { traceOptions } from '#cli/shared/traces.ts'
-import { routeOptions } from '#gateway/forward/options.ts'
+import { type methodListOptions, routeOptions } from '#gateway/forward/options.ts'
 import type { MaxLag } from '#gateway/group/freshness.ts'
 import { gatewayGroupOptions } from '#gateway/group/options.ts'
 import { gatewayOptions } from '#gateway/options.ts'
@@ -13,6 +13,7 @@ import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { vhostOptions } from '#io/net/ports.ts'
 import { floorOptions } from '#io/storage/disk-floor.ts'
 import { corsOptions } from '#rpc/cors.ts'
+import type { Origin } from '#cli/shared/options/parse.ts'
 
 /** Options of the public and admin ports: API keys, HTTPS, the audit log and health checks. */
 const edgeOptions = {
@@ -124,4 +125,12 @@ export const commandOptions = {
 export type GatewayValues = OptionValues<typeof commandOptions> & {
   readonly id: string
   readonly maxLag: MaxLag | undefined
+  readonly listSource?: ListSource | undefined
+}
+
+/** The cluster file that a gateway watches, and where the options that it may change came from. */
+export interface ListSource {
+  readonly path: string
+  readonly machine: string | undefined
+  readonly origins: Readonly<Record<keyof typeof methodListOptions, Origin>>
 }

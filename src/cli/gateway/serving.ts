@@ -58,9 +58,12 @@ export async function startGatewayIn(
   scope.spawn('run the gateway', () => gatewayScope.failed)
   scope.defer(() => gatewayScope.close())
   const guard = startMemoryGuard({ memory, clock, log, meter }, scope)
+  const methodLists = values.listSource
+    ? await (await import('./method-lists.ts')).followMethodLists(values, values.listSource, runtime)
+    : () => values
   return startGateway(
     { ...values, secret },
-    { transport, peers, clock, outside, random, log, meter, memory: guard, tracer, ...deps },
+    { transport, peers, clock, outside, random, log, meter, memory: guard, tracer, methodLists, ...deps },
     gatewayScope,
   )
 }

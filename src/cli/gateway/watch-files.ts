@@ -13,27 +13,42 @@ const POLL_INTERVAL_MS = 1_000
  *
  * @throws whatever the first call of `load` throws
  */
-export function watchFiles(paths: readonly string[], load: () => void, { clock, log, scope }: Runtime): void {
-  let seen = fingerprintOf(paths)
+export function watchFiles(paths: readonly string[], load: () => void, runtime: Runtime): void {
+  watchChanges(paths, load, runtime)
   load()
+}
+
+/** Calls `load` whenever one of the files changes. */
+export function watchChanges(
+  paths: readonly string[],
+  load: () => unknown,
+  { clock, log, scope }: Runtime,
+): void {
+  let seen = fingerprintOf(paths)
   scope.spawn(`watch ${paths.join()}`, async (signal) => {
     for (;;) {
       await clock.sleep(POLL_INTERVAL_MS, signal)
       const fingerprint = fingerprintOf(paths)
       if (fingerprint === seen) continue
       seen = fingerprint
-      try {
-        load()
-        log.info('reloaded changed file', { paths })
-      } catch (error) {
-        if (!(error instanceof Fault)) throw error
-        log.error('cannot reload changed file; keeping the previous version', {
-          code: error.code,
-          error: error.message,
-        })
-      }
+      if (await reload(load, log)) log.info('reloaded changed file', { paths })
     }
   })
+}
+
+/** Calls `load`. Logs a fault, and then returns false. */
+export async function reload(load: () => unknown, log: Runtime['log']): Promise<boolean> {
+  try {
+    await load()
+    return true
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
+    log.error('cannot reload changed file; keeping the previous version', {
+      code: error.code,
+      error: error.message,
+    })
+    return false
+  }
 }
 
 function fingerprintOf(paths: readonly string[]): string {

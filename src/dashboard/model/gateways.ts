@@ -2,6 +2,7 @@
 import type { Gateway } from '#dashboard/contract.ts'
 import type { GatewayReport, MasterReport, ReplicaReport } from '#dashboard/gateway-report.ts'
 import { compare, hostOfPeer, type Peer, type Reachability } from './reachability.ts'
+import { sumSelfChecks } from '#link/self-check-report.ts'
 
 /** A gateway counts as failing requests if this many, and this share, have failed in the last few seconds. */
 const FAILURES_MIN = { count: 2, share: 0.01 }
@@ -59,6 +60,7 @@ export function mergeGateways(reachability: Reachability): GatewayReport | undef
     requestsPerSecond: sum(all.map(({ requestsPerSecond }) => requestsPerSecond)),
     failedInLastMinute: sum(all.map(({ failedInLastMinute }) => failedInLastMinute)),
     ...(reads.length > 1 && { readsInLastMinute: sumReads(reads) }),
+    selfCheck: sumSelfChecks(all),
     ...mergeMembers(all, reachability),
   }
 }

@@ -201,6 +201,7 @@ export class ViewModel {
       served,
       traffic,
       dev: this.#dev(),
+      selfCheck: merged?.selfCheck,
     }
     const network = summarizeNetwork(reachability)
     const { lostHosts, feed, control, roundTrips, unreachable } = reachability

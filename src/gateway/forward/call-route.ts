@@ -204,10 +204,10 @@ export class CallRoute {
    * @param untilMs an earlier deadline than the request's
    */
   beside(call: Call, untilMs = this.#context.limits.untilMs): CallRoute {
-    const { routed, limits, budget, hold } = this.#context
+    const { routed, limits, budget, hold, preconfirmations } = this.#context
     return new CallRoute(
       call,
-      { routed, limits: { untilMs, caller: limits.caller }, budget, hold },
+      { routed, limits: { untilMs, caller: limits.caller }, budget, hold, preconfirmations },
       this.#deps,
     )
   }
@@ -249,6 +249,26 @@ export class CallRoute {
     const { preconfirmations } = this.#context
     const searched = { ...this.searched, ...(isFound && { chainFrom: Infinity }), preconfirmations }
     return atServedHead(method, withinLogLimits(pinned, served, settings().logsMax), searched)
+  }
+
+  /**
+   * Serves the call at a node, in place of the replicas (`--prefer-node`). Returns undefined if no node has served it,
+   * for example because it has pruned the data, or must not get such work. The route cannot be used afterwards.
+   */
+  async fromNodes(): Promise<ForwardResponse | undefined> {
+    const { call, head } = this
+    const { forwarder, settings } = this.#deps
+    if (checkCall(call, head, settings()) !== undefined) return undefined
+    const { pinned } = this
+    this.#isBeyondReplicas = true
+    this.forwardedFor = 'preferred'
+    const send = (ask: Ask, limits: CallLimits) => this.#attemptAt(ask, call, limits)
+    const sources = () => forwarder.sourcesFor<Served>({ ...pinned, isOptional: true }, this.#attempts, send)
+    const served = answerOf(await this.#run(() => sources().filter(({ tier }) => tier === 'node')))
+    if (served === undefined || !isForwarded(served) || served.isOwn || served.errorKind === 'tooLarge')
+      return undefined
+    const searched = { ...this.searched, preconfirmations: this.#context.preconfirmations }
+    return atServedHead(call.method, withinLogLimits(pinned, served, settings().logsMax), searched)
   }
 
   #run(others: () => readonly Server<Served>[], searchMs?: number): Promise<End<Served>> {
@@ -349,7 +369,7 @@ export class CallRoute {
     }
     const failure = () => withoutResponse(replies.at(-1) ?? { kind: 'lacks' })
     const context = { head, settings, request, readHeader: () => this.#readHeader() }
-    if (hasTrait(call.method, 'fee')) {
+    if (hasTrait(call.method, 'fee') && this.forwardedFor !== 'preferred') {
       // These methods name no block, so their results are derived from calls that can be pinned.
       const fee = await feeResponse(call.method, context)
       if (fee !== undefined) return { kind: 'answer', value: withOriginOf(replies, fee) }

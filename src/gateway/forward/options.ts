@@ -4,6 +4,26 @@ import type { OptionTable } from '#lib/options.ts'
 /** geth's `--rpc.txsync.defaulttimeout` and `--rpc.txsync.maxtimeout`. */
 export const TX_SYNC_SECONDS = { default: 20, max: 60 } as const
 
+/** A gateway applies a change of these in the cluster file without a restart. */
+export const methodListOptions = {
+  preferNode: {
+    flag: 'prefer-node',
+    type: 'list',
+    default: '',
+    value: 'method,...',
+    group: 'Routing',
+    help: 'Send these methods and tracers to an execution client, and to a replica only if no client can serve the call, as in trace_*,callTracer. A change in the cluster file applies at once',
+  },
+  skipSelfCheck: {
+    flag: 'skip-self-check',
+    type: 'list',
+    default: '',
+    value: 'method,...',
+    group: 'Routing',
+    help: "Do not compare the replicas' answers to these methods and tracers with the execution client's; * turns the self-check off. A change in the cluster file applies at once",
+  },
+} as const satisfies OptionTable
+
 export const routeOptions = {
   upstreams: {
     flag: 'upstreams',
@@ -41,6 +61,7 @@ export const routeOptions = {
     group: 'Routing',
     help: 'Reject these methods and all with the same effect, whoever serves them, and these tracers of the execution client, such as debug_* or jsTracers. A bare * stands for all that only the client has',
   },
+  ...methodListOptions,
   preconfirmations: {
     flag: 'preconfirmations',
     type: 'switch',

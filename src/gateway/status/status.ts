@@ -22,6 +22,7 @@ import type { Identity, LinksView } from '#gateway/routing/links.ts'
 import type { SyncStatus } from '#rpc/sync-status.ts'
 import type { ServedHead, StatusTimestamps } from './status-timestamps.ts'
 import type { ReadsSummary } from './recent-reads.ts'
+import type { SelfCheckReport } from '#link/self-check-report.ts'
 
 export interface GatewayStatus {
   readonly id: string
@@ -78,6 +79,7 @@ export interface GatewayStatus {
   readonly readsInLastMinute?: ReadsSummary
   /** Transactions that the gateway tracks until a block includes them. */
   readonly pendingTransactions: number
+  readonly selfCheck?: SelfCheckReport
   /** With `--processes`: the worker processes that are running. */
   readonly workers?: readonly WorkerSummary[]
 }
@@ -166,6 +168,7 @@ export interface StatusInputs
     | 'recent'
     | 'readsInLastMinute'
     | 'pendingTransactions'
+    | 'selfCheck'
   >
 }
 

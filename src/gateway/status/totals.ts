@@ -2,6 +2,7 @@
 import type { Source } from '#gateway/forward/origin.ts'
 import { FORWARDED_MAX, type ReadsSummary } from './recent-reads.ts'
 import type { GatewayStatus, WorkerSummary } from './status.ts'
+import { sumSelfChecks } from '#link/self-check-report.ts'
 
 type Summed = 'requests' | 'inFlight' | 'requestsPerSecond' | 'failedInLastMinute'
 
@@ -9,7 +10,7 @@ export interface Totals {
   /** The fields that replace those of a worker's own status. */
   readonly fields: Pick<
     GatewayStatus,
-    Summed | 'id' | 'recent' | 'upSeconds' | 'conditions' | 'readsInLastMinute' | 'workers'
+    Summed | 'id' | 'recent' | 'upSeconds' | 'conditions' | 'readsInLastMinute' | 'selfCheck' | 'workers'
   >
   /** Requests in flight, by the address of the replica or master. */
   readonly inFlight: ReadonlyMap<string, number>
@@ -44,6 +45,7 @@ export function sumStatuses(
       failed: statuses.reduce((total, { recent }) => total + recent.failed, 0),
     },
     conditions: [...new Set(statuses.flatMap(({ conditions }) => conditions))],
+    selfCheck: sumSelfChecks(statuses),
     readsInLastMinute: sumReads(statuses.flatMap(({ readsInLastMinute }) => readsInLastMinute ?? [])),
   }
   return { fields, inFlight }

@@ -11,7 +11,7 @@ import { openScope } from '#lib/scope.ts'
 import { createMemoryTransport, type MemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { Fault } from '#lib/fault.ts'
-import { type GatewaySettings, type GroupConfig, startGateway } from '#gateway/gateway.ts'
+import { type GatewayDeps, type GatewaySettings, type GroupConfig, startGateway } from '#gateway/gateway.ts'
 import { createMemoryStore } from '#gateway/group/memory-store.ts'
 import type { GroupStore } from '#gateway/group/store.ts'
 import type { ResponseItem } from '#rpc/response.ts'
@@ -40,6 +40,7 @@ interface HarnessOptions {
   readonly lenientParams?: boolean
   readonly forwardMethods?: readonly string[]
   readonly denyMethods?: readonly string[] | undefined
+  readonly methodLists?: GatewayDeps['methodLists']
   readonly maxLag?: GatewaySettings['maxLag']
   readonly isShort?: () => boolean
   readonly timeoutMs?: number
@@ -138,7 +139,12 @@ export async function openHarness(config: HarnessOptions) {
       forwardMethods: config.forwardMethods,
       denyMethods: config.denyMethods,
     },
-    { ...deps, ...own, sharing: config.isInGroup ? group.sharing(FOLLOWER) : undefined },
+    {
+      ...deps,
+      ...own,
+      methodLists: config.methodLists,
+      sharing: config.isInGroup ? group.sharing(FOLLOWER) : undefined,
+    },
     scope,
   )
   await clock.advance(50)

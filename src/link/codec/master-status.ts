@@ -81,6 +81,8 @@ export interface ClientSummary {
   /** The source of the state on which the master executes blocks, such as `witness`, or `none`. */
   readonly source: string
   readonly sideChains: SideChains
+  /** Set if it is neither geth nor a fork of it, so that some of its results are known to differ. */
+  readonly isOtherClient?: boolean
   /** The oldest block for which the client has each resource. A resource that it does not serve is absent. */
   readonly oldest: Readonly<Partial<Record<Resource, number>>>
   /** The oldest block whose receipts and logs the client stores. `oldest` may only say where its indexes end. */
@@ -143,15 +145,24 @@ function readUntrustedRules(reader: LinkReader): UntrustedRules {
 function writeClientSummary(out: LinkWriter, summary: ClientSummary): void {
   const { version, source, sideChains, oldest } = summary
   out.text(version).text(source).u8(SIDE_CHAINS.indexOf(sideChains))
+  out.u8(summary.isOtherClient ? 1 : 0)
   for (const resource of RESOURCES) out.optionalU64(oldest[resource])
   out.optionalU64(summary.oldestReceipts)
 }
 
 function readClientSummary(reader: LinkReader): ClientSummary {
   const [version, source, sideChains] = [reader.text(), reader.text(), reader.oneOf(SIDE_CHAINS)]
+  const other = reader.flag() && { isOtherClient: true }
   const oldest: Partial<Record<Resource, number>> = {}
   for (const resource of RESOURCES) if (reader.flag()) oldest[resource] = reader.u64()
-  return { version, source, sideChains, oldest, ...(reader.flag() && { oldestReceipts: reader.u64() }) }
+  return {
+    version,
+    source,
+    sideChains,
+    ...other,
+    oldest,
+    ...(reader.flag() && { oldestReceipts: reader.u64() }),
+  }
 }
 
 /** Maximum number of pending transactions per message. */

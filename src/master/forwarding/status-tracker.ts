@@ -11,6 +11,7 @@ import type { Session } from '#master/session/session.ts'
 import type { Finality } from '#master/session/shared-finality.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import type { ChainView } from './sent-transactions.ts'
+import { isOtherClient } from '#master/profile/remedies.ts'
 
 export interface MasterStatusSource {
   /** Resolves once this master has joined its feed. */
@@ -115,6 +116,7 @@ function summarizeClient({ profile, source }: Session, head: number): ClientSumm
     version: now.version ?? '',
     source: profile.isSufficient() ? source() : 'none',
     sideChains: profile.sideChains(),
+    ...(isOtherClient(now) && { isOtherClient: true }),
     oldest,
     ...(now.storedReceipts.kind === 'offered' && { oldestReceipts: oldestAt(now.storedReceipts, head) }),
   }

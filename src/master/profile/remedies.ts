@@ -1,6 +1,6 @@
 /**
  * Remedies: how to make each execution client offer what it lacks. This is the only place where anything depends
- * on a client's name, and it yields only text. `npm run check` enforces that.
+ * on a client's name, and it affects only what operators are told. `npm run check` enforces that.
  */
 import type { Source } from '#chain/block/frame.ts'
 import {
@@ -93,6 +93,11 @@ export function remedyFor(
   { version = '' }: Pick<ClientProfile, 'version'>,
 ): string | undefined {
   return (CLIENTS.find(({ name }) => name.test(version)) ?? ANY_CLIENT)[feature]
+}
+
+/** Returns true for a known client that is neither geth nor one of its forks. */
+export function isOtherClient({ version = '' }: Pick<ClientProfile, 'version'>): boolean {
+  return CLIENTS.slice(1).some(({ name }) => name.test(version))
 }
 
 /** Explains why a master without a store cannot verify this client's blocks, and what to change. */

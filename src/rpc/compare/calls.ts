@@ -29,7 +29,7 @@ export interface Reply {
 
 /** Other methods whose result depends on the moment or the server, whatever the parameters are. */
 const UNPINNABLE =
-  /^(net_(peerCount|listening)$|rpc[_.]|txpool_|debug_printBlock$|eth_(blockNumber|syncing|fillTransaction|accounts)$)/
+  /^(net_(peerCount|listening)$|rpc[_.]|txpool_|debug_printBlock$|eth_(blockNumber|syncing|maxPriorityFeePerGas|accounts)$)/
 
 /** The block numbers, as quantities, that replace the tags. A tag that is absent is left as it is. */
 export type Tags = Readonly<Partial<Record<'latest' | 'safe' | 'finalized', string>>>
@@ -68,9 +68,36 @@ export function whyNotSent({ method, params }: Call, allowed: Mode): string | un
 
 /** Returns true if two correct servers may give different results, even at the same block. */
 export function isUnpinnable({ method, params }: Call): boolean {
-  if (hasTrait(method, 'readsHead') || isPlainObject(params)) return true
+  if (dependsOnHead({ method, params })) return false
+  if (hasTrait(method, 'readsHead') || method === 'eth_fillTransaction' || isPlainObject(params)) return true
   if (!isSubmission(method) && needOf({ method, params }).isPending) return true
-  return UNPINNABLE.test(method) || hasTrait(method, 'fee')
+  return UNPINNABLE.test(method)
+}
+
+/**
+ * Returns false if a call has no block parameter, and the two sides may have served it at different heads or with
+ * different suggested tips. Call it after both have responded.
+ *
+ * @param hash the block that both had reached before the call
+ */
+export async function hasSameInputs(
+  call: Call,
+  hash: string,
+  sides: readonly ((call: Call) => Promise<Reply | undefined>)[],
+): Promise<boolean> {
+  if (!dependsOnHead(call)) return true
+  const read = (method: string, ...params: unknown[]) =>
+    Promise.all(sides.map(async (send) => (await send({ method, params }))?.result))
+  // Each node suggests a tip of its own, and an operator can set a floor.
+  if (call.method === 'eth_gasPrice' && new Set(await read('eth_maxPriorityFeePerGas')).size > 1) return false
+  const heads = await read('eth_getBlockByNumber', 'latest', false)
+  return heads.every((head) => (head as { readonly hash?: unknown } | null | undefined)?.hash === hash)
+}
+
+function dependsOnHead({ method, params }: Call): boolean {
+  if (method !== 'eth_fillTransaction') return /^eth_(config|gasPrice|baseFee|blobBaseFee)$/.test(method)
+  const { nonce, maxPriorityFeePerGas } = ([params].flat()[0] ?? {}) as Readonly<Record<string, unknown>>
+  return nonce != null && maxPriorityFeePerGas != null
 }
 
 /** Replaces the block tags of a call with numbers, including a `latest` that the call leaves out. */

@@ -31,6 +31,15 @@ export interface Block {
   readonly rlp?: unknown
 }
 
+/** Lets a caller list the examples without a chain. */
+export const EMPTY_BLOCK: Block = {
+  number: '0x0',
+  hash: '0x',
+  miner: '0x',
+  timestamp: '0x0',
+  transactions: [],
+}
+
 export const METHOD_NAMES: readonly string[] = [
   ...Object.keys(METHODS),
   'eth_subscribe',
@@ -139,7 +148,9 @@ function irregularParams(values: ReturnType<typeof valuesOf>): Readonly<Record<s
     eth_estimateGas: [PROBE, replayed].map((call) => [call && { ...call, gas: undefined }, 'latest']),
     // Without a price, each side would use the one that it suggests.
     eth_createAccessList: [[{ ...PROBE, gasPrice: quantity(2 ** 50) }, 'latest', funds]],
-    eth_fillTransaction: [[{ from, to: PROBE.from }]],
+    eth_fillTransaction: [
+      [{ from, to: PROBE.from, nonce: '0x0', gas: PROBE.gas, maxPriorityFeePerGas: '0x1' }],
+    ],
     debug_traceCall: [
       { limit, enableMemory: true, enableReturnData: true },
       ...TRACERS,

@@ -32,6 +32,7 @@ const TRANSIENT: readonly ErrorKind[] = ['overloaded', 'unavailable', 'timeout']
 const PRUNED: readonly ErrorKind[] = ['prunedState', 'prunedHistory']
 const REFUSALS: readonly ErrorKind[] = [...TRANSIENT, ...PRUNED, 'unsupported', 'tooLarge']
 
+/** Returns the verdict on a client's and a gateway's replies to one call at the same block. */
 export function judge(call: Call, client: Reply, gateway: Reply): Verdict {
   const theirs = kindOf(client.error)
   if (theirs !== undefined && TRANSIENT.includes(theirs)) return { kind: 'skipped', reason: CLIENT_FAILED }
@@ -61,6 +62,23 @@ export function judgeGenerated(call: Call, client: Reply, gateway: Reply): Verdi
   if (verdict.kind !== 'refused' || gateway.error?.code !== CODE.server) return verdict
   const isOptional = clientTracersOf(call).length > 0 || boundOf(call, 0).kind !== 'bounded'
   return isOptional ? { ...verdict, kind: 'skipped' } : verdict
+}
+
+/**
+ * Judges like {@link judge}, but ignores the wording of errors, also inside a trace or a simulation. Apart from a
+ * revert, an error of the client proves nothing, because Drover may answer more than a node does.
+ */
+export function judgeResults(call: Call, client: Reply, gateway: Reply): Verdict {
+  if (client.error !== undefined && client.error.code !== CODE.reverted)
+    return { kind: 'skipped', reason: 'the client returned an error' }
+  const verdict = judge(call, client, gateway)
+  if (verdict.kind !== 'different') return verdict
+  const difference = firstDifference(client, gateway, isWording)
+  return difference === undefined ? { kind: 'same' } : { kind: 'different', ...difference }
+}
+
+function isWording({ path, client, gateway }: Difference): boolean {
+  return /\berror(\.message)?$/.test(path) && typeof client === 'string' && typeof gateway === 'string'
 }
 
 /** Recognizes a rejected API key or origin, and an error that names the option or the client that would help. */
@@ -105,11 +123,15 @@ function knownDifference({ method, params }: Call, client: Reply, gateway: Reply
 }
 
 /** Finds the first place at which two JSON values differ. The order of an object's keys does not matter. */
-export function firstDifference(client: unknown, gateway: unknown): Difference | undefined {
+export function firstDifference(
+  client: unknown,
+  gateway: unknown,
+  isIgnored?: (difference: Difference) => boolean,
+): Difference | undefined {
   const pending: Difference[] = [{ path: '', client, gateway }]
   for (let next = pending.pop(); next !== undefined; next = pending.pop()) {
     const { path, client: a, gateway: b } = next
-    if (a === b) continue
+    if (a === b || isIgnored?.(next)) continue
     if (!isContainer(a) || !isContainer(b) || Array.isArray(a) !== Array.isArray(b)) return next
     // If only one side failed, both whole replies say more than the missing half of one.
     if (path === '' && 'error' in a !== 'error' in b) return { ...next, path: 'response' }

@@ -5,7 +5,7 @@
 import type { Withdrawal } from '#chain/block/frame.ts'
 import { checksumAddress } from '#chain/codec/checksum.ts'
 import { type Hex, toHex } from '#lib/bytes.ts'
-import { failed, OVERRIDE_TOO_LARGE } from '#rpc/errors.ts'
+import { CODE, OVERRIDE_TOO_LARGE, UnsupportedInput } from '#rpc/errors.ts'
 import type { AccountOverride, HeaderOverrides, StateOverrides } from '#chain/call-input.ts'
 import { anyBytes, fixedBytes, type DecodeTarget, invalidArgument, quantity } from './geth-hex.ts'
 import {
@@ -174,7 +174,7 @@ export function headerOverrides(
 /**
  * Range-checks block overrides and converts the block number and time to numbers.
  *
- * @throws RpcFailure if a value exceeds {@link BITS}
+ * @throws UnsupportedInput if a value exceeds {@link BITS}
  */
 export function checkBlockOverrides(given: RawBlockOverrides): HeaderOverrides {
   const number = checkBits(given.number, 'Number')
@@ -247,5 +247,8 @@ const BITS = { Number: 53n, Time: 53n, BaseFeePerGas: 64n, BlobBaseFee: 128n } a
 
 function checkBits(value: bigint | undefined, name: keyof typeof BITS): bigint | undefined {
   if (value === undefined || value < 1n << BITS[name]) return value
-  throw failed('server', `block override "${name}" of 2^${BITS[name]} ${OVERRIDE_TOO_LARGE}`)
+  throw new UnsupportedInput({
+    code: CODE.server,
+    message: `block override "${name}" of 2^${BITS[name]} ${OVERRIDE_TOO_LARGE}`,
+  })
 }

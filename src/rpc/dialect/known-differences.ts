@@ -2,7 +2,6 @@
  * Intended differences between a gateway and geth, by their names in docs/reference/errors.md. `drover compare` and the
  * differential tests share them. The tests add those that concern standalone replicas or malformed input.
  */
-import { OVERRIDE_TOO_LARGE } from '#rpc/errors.ts'
 
 export interface RpcReply {
   readonly result?: unknown
@@ -24,21 +23,9 @@ export const KNOWN_DIFFERENCES = {
     request.method === 'eth_syncing' && geth.result === false && typeof ours.result === 'object',
   /** The two support different block ranges, but report them in the same format. */
   capabilities: ({ request, ours }) => request.method === 'eth_capabilities' && ours.error === undefined,
-  /**
-   * A call cannot override the block number or time with 2^53 or more, or a fee with more bits than its type
-   * has.
-   */
-  'large-block-override': ({ ours }) =>
-    ours.error?.code === -32_000 && ours.error.message?.endsWith(OVERRIDE_TOO_LARGE) === true,
-  /** geth lets a sender without funds pay for blobs, and its balance falls below zero. */
-  'simulated-blobs': ({ request, ours }) =>
-    request.method === 'eth_simulateV1' &&
-    ours.error?.code === -38_014 &&
-    JSON.stringify(request.params ?? null).includes('blobVersionedHashes'),
-  /** An override has replaced the code of a system contract. */
-  'system-contract': ({ request, geth }) =>
-    request.method === 'eth_simulateV1' &&
-    /^failed to (process [\w ]+ queue|parse deposit logs)/.test(geth.error?.message ?? ''),
+  /** Both reject a simulation in which the deposit contract emits a malformed log, each with its own message. */
+  'deposit-log': ({ geth, ours }) =>
+    ours.error !== undefined && geth.error?.message?.startsWith('failed to parse deposit logs') === true,
   /** Both reject the bytes passed to debug_traceBlock, each with its own decoder's message. */
   'block-rlp': ({ geth, ours }) =>
     [geth, ours].every(({ error }) => error?.message?.startsWith('could not decode block: ')),

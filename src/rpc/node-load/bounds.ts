@@ -129,7 +129,7 @@ function traceBound(call: NodeCall, code: 'mined' | 'pending' | { readonly gas: 
 }
 
 /** Lists a tracer, and those at any depth of a `muxTracer`. */
-function tracersIn(options: TraceOptions): readonly TraceOptions[] {
+export function tracersIn(options: TraceOptions): readonly TraceOptions[] {
   const { tracer, tracerConfig } = options
   const inner = tracer === 'muxTracer' && isPlainObject(tracerConfig) ? Object.entries(tracerConfig) : []
   return [options, ...inner.flatMap(([name, own]) => tracersIn({ tracer: name, tracerConfig: own }))]

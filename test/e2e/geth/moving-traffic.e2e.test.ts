@@ -27,11 +27,18 @@ const WAIT_MS = 60_000
 const ADDRESS = `0x${'1a'.repeat(20)}` as const
 /** These describe the server, its pool or its head, or need an uncle or a bad block. */
 const NOT_COMPARABLE =
-  /^(rpc|txpool)|_(clientVersion|listening|peerCount|syncing|accounts|capabilities|config|fillTransaction|gasPrice)$|Fee(PerGas)?$|UncleBy|BadBlock/
+  /^(rpc|txpool)|_(clientVersion|listening|peerCount|syncing|accounts|capabilities|gasPrice)$|FeePerGas$|UncleBy|BadBlock/
 const OPTIONS = { ...needs('geth'), timeout: scaled(400_000) }
 
 test('a gateway beside geth can be compared, checked and drained', OPTIONS, async (t) => {
-  const rig = await startAttachedRig({ accounts: 50, slots: 100, seed: 'moving', history: 8, finalityLag: 6 })
+  const rig = await startAttachedRig({
+    accounts: 50,
+    slots: 100,
+    seed: 'moving',
+    history: 8,
+    finalityLag: 6,
+    client: { kind: 'ordinary', args: ['--txpool.nolocals', '--http.api', 'eth,net,web3,debug'] },
+  })
   t.after(() => rig.stop())
   const cluster = await startCluster({
     client: `ipc:${rig.socket}`,
@@ -101,6 +108,11 @@ test('a gateway beside geth can be compared, checked and drained', OPTIONS, asyn
       [],
     )
   })
+  await t.test('the node serves a block override that replicas cannot represent', async () => {
+    const params = [{ data: '0x425f5260205ff3' }, 'latest', {}, { time: '0xffffffffffffffff' }] // returns TIMESTAMP
+    assert.equal(BigInt(String(await result(url, 'eth_call', params))), 2n ** 64n - 1n)
+  })
+  await t.test('a transaction that geth has dropped stays dropped', () => dropTransaction(rig, cluster))
   await t.test('a paused feed shows in eth_syncing, the status and /ready?max-lag', () =>
     pauseFeed(rig, cluster),
   )
@@ -268,6 +280,35 @@ async function pauseFeed(rig: AttachedRig, { feed, gateway: { url } }: Cluster):
     feed.signal('SIGCONT')
   }
   await waitFor('the catch-up', WAIT_MS, async () => (await syncing()) === false || undefined)
+}
+
+async function dropTransaction(
+  { client: { node }, network }: AttachedRig,
+  { gateway: { url } }: Cluster,
+): Promise<void> {
+  const payer = new Wallet('payer')
+  const nextNonce = async () =>
+    Number(await result(url, 'eth_getTransactionCount', [payer.address, 'pending']))
+  const nonce = (await nextNonce()) + 50 // the builder's own payments do not reach it
+  const raw = await payer.sign({ to: ADDRESS, value: 2n, nonce })
+  const { error } = await rpcCall(url, 'eth_sendRawTransactionSync', [raw, 300])
+  const isInPool = async () => (await node.rpc('eth_getTransactionByHash', error?.data)) !== null
+  assert.deepEqual([error?.code, error?.message.endsWith(' 300ms'), await isInPool()], [4, true, true])
+  await node.rpc('debug_clearTxpool')
+  const rebroadcasts = async () =>
+    Number(
+      /^drover_gateway_transactions_rebroadcast_total (\d+)/m.exec(
+        await (await fetch(`${url}/metrics`)).text(),
+      )?.[1] ?? 0,
+    )
+  const before = await rebroadcasts()
+  await waitFor('two rounds of rebroadcasts', WAIT_MS, async () => {
+    await network.block()
+    await new Promise((resolve) => setTimeout(resolve, 600))
+    return (await rebroadcasts()) >= before + 2 || undefined
+  })
+  assert.equal(await isInPool(), false)
+  assert.match(JSON.stringify(await result(url, 'drover_transactionStatus', [error?.data])), /"dropped"/)
 }
 
 async function drain(rig: AttachedRig, { gateway: { url, process: gateway } }: Cluster): Promise<void> {

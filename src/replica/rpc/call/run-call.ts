@@ -15,6 +15,7 @@ import {
   RpcFailure,
   failed,
   TIMED_OUT,
+  UnsupportedInput,
 } from '#rpc/errors.ts'
 import { checkParams, paramsErrorOf } from '#rpc/check-params.ts'
 import { unknownMethod } from '#rpc/unknown-method.ts'
@@ -123,7 +124,7 @@ export function* runCallInSteps(
     if (result instanceof SpooledResult) return { item: SILENT, spool: result.name }
     return result instanceof ResultPage ? page(call, result, context.paging) : success(call, result)
   } catch (caught) {
-    const error = faultCode(caught) === 'chain/unknown-fork' ? unknownRules(caught) : caught
+    const error = asForward(caught) ?? caught
     if (error instanceof RpcFailure) return failure(call, error.error)
     if (error instanceof UnknownBlockHash) {
       const notFound = yield* runCallInSteps(call, withUnknownHashAbsent(context), methods, log)
@@ -155,6 +156,13 @@ export function* runCallInSteps(
     if (error instanceof HeadUnavailable) throw error
     return internalFailure(call, error, log)
   }
+}
+
+/** Converts an error of a lower layer which means that only a node can serve the call. */
+function asForward(error: unknown): unknown {
+  if (error instanceof UnsupportedInput)
+    return new ForwardRequired({ reason: 'client_only', error: error.error })
+  return faultCode(error) === 'chain/unknown-fork' ? unknownRules(error) : undefined
 }
 
 /** Logs an unexpected error, and returns a response that does not reveal it. */

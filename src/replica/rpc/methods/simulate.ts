@@ -16,17 +16,20 @@ import {
   required,
 } from '#rpc/decode/params.ts'
 import { checkSimulationSize, simulationRequest } from '#rpc/decode/simulation.ts'
-import { type CODE, failed } from '#rpc/errors.ts'
+import { type CODE, failed, UnsupportedInput } from '#rpc/errors.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import type { Handler } from '#replica/rpc/call/handler.ts'
 import {
   type RpcContext,
   forwardByRules,
   missingState,
+  NO_CLIENT,
   noTrie,
   stateAt,
 } from '#replica/rpc/view/rpc-context.ts'
 import { evmPace } from './call-context.ts'
+import { SYSTEM_CONTRACTS } from '#chain/ethereum/reported-names.ts'
+import type { Hex } from '#lib/bytes.ts'
 
 const CODE_OF = {
   nonceTooLow: 'nonceTooLow',
@@ -46,6 +49,11 @@ const CODE_OF = {
   other: 'internal',
 } as const satisfies Record<FailureCause, keyof typeof CODE>
 
+/** The node has its own errors for a block in which one of these system contracts fails, or has no code. */
+const REQUEST_QUEUES = SYSTEM_CONTRACTS.flatMap(([, name, address]) =>
+  /REQUEST|BUILDER/.test(name) ? (address as Hex) : [],
+)
+
 export function createSimulate(): Handler {
   const blockCache = new EmptyBlockCache()
   return (params, context) => simulateV1(params, context, blockCache)
@@ -60,6 +68,12 @@ function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCa
   checkSimulationSize(request)
   forwardByRules(context, 'eth_simulateV1')
   const { view, header } = stateAt(context, where)
+  if (
+    request.blocks.some(({ state }) =>
+      REQUEST_QUEUES.some((address) => state.get(address)?.code !== undefined),
+    )
+  )
+    throw new UnsupportedInput(NO_CLIENT)
   const pace = evmPace(context)
   const trie = context.snapshot.trieRows(header.number, pace)
   if (trie === undefined) throw noTrie(context, 'state roots')
@@ -76,6 +90,12 @@ function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCa
   })
   if ('kind' in simulated) {
     if (simulated.kind === 'missing') throw missingState(context)
+    // geth lets a sender who cannot afford its blobs go into debt.
+    const hasBlobs = request.blocks.some(({ calls }) =>
+      calls.some((call) => call.blobVersionedHashes?.length),
+    )
+    if (simulated.cause === 'insufficientFunds' && hasBlobs && !request.validation)
+      throw new UnsupportedInput(NO_CLIENT)
     throw failed(CODE_OF[simulated.cause], simulated.reason)
   }
   return simulated.map((block, i): Json => {

@@ -1,0 +1,61 @@
+/** The lists of methods and tracers in `--prefer-node` and `--skip-self-check` (docs/operations/self-check.md). */
+import { Fault } from '#lib/fault.ts'
+import { matches } from '#rpc/effects.ts'
+import { hasTrait, METHODS } from '#rpc/method-table.ts'
+import { tracersIn } from '#rpc/node-load/bounds.ts'
+import { traceOptionsOf } from '#rpc/node-load/trace-options.ts'
+import type { NodeCall } from '#rpc/node-load/workload.ts'
+import { REPLICA_TRACERS, TRACER_OPTIONS } from '#rpc/pass-through/table.ts'
+
+/** The name of the default tracer in the lists. */
+const STRUCT_LOGS = 'structLogs'
+const TRACERS: readonly string[] = [...REPLICA_TRACERS, STRUCT_LOGS]
+/** These describe the server itself. */
+const ABOUT_SERVER = /^(drover_|web3_clientVersion$|net_(listening|peerCount)$|eth_accounts$)/
+
+export type MethodLists = Readonly<Record<'preferNode' | 'skipSelfCheck', readonly string[]>>
+
+/** The methods for which a replica and a node should give the same result. */
+export const SHARED_METHODS: readonly string[] = Object.entries(METHODS).flatMap(
+  ([name, { where, forwarded }]) =>
+    where === 'replica' && (forwarded || hasTrait(name, 'constant')) && !ABOUT_SERVER.test(name) ? name : [],
+)
+
+/** Returns true if a list has a call's method, or one of its tracers. */
+export function isListed(call: NodeCall, list: readonly string[]): boolean {
+  if (list.length === 0 || !SHARED_METHODS.includes(call.method)) return false
+  const names = [call.method, ...tracersOf(call)]
+  return list.some((entry) => names.some((name) => matches(entry, name)))
+}
+
+/** Returns false if no call of this method is listed, whatever its parameters are. */
+export function mayBeListed(method: string, list: readonly string[]): boolean {
+  return list.length > 0 && (TRACER_OPTIONS.has(method) || isListed({ method }, list))
+}
+
+/** Returns the entry that lists a call: its tracer if it has one, or else its method. */
+export function entryFor(call: NodeCall): string {
+  return tracersOf(call)[0] ?? call.method
+}
+
+/** Checks both lists. @throws Fault options/invalid if an entry would have no effect */
+export function checkMethodLists({ preferNode = [], skipSelfCheck = [] }: Partial<MethodLists>): void {
+  checkList('prefer-node', preferNode)
+  checkList('skip-self-check', skipSelfCheck)
+}
+
+function checkList(flag: string, list: readonly string[]): void {
+  const unknown = list.find((entry) => ![...SHARED_METHODS, ...TRACERS].some((name) => matches(entry, name)))
+  if (unknown !== undefined)
+    throw new Fault(
+      'options/invalid',
+      `invalid --${flag} entry "${unknown}": name a method that both replicas and nodes serve, a prefix such as trace_*, or one of ${TRACERS.join(', ')}`,
+    )
+}
+
+function tracersOf(call: NodeCall): string[] {
+  const options = traceOptionsOf(call)
+  return (options ? tracersIn(options) : []).flatMap(({ tracer = STRUCT_LOGS }) =>
+    typeof tracer === 'string' ? tracer : [],
+  )
+}

@@ -1,0 +1,73 @@
+/** Builds the calls of the self-check: the examples of `drover compare`, for the newest block with transactions. */
+import { SHARED_METHODS } from '#gateway/forward/prefer-node.ts'
+import { createPrng, type Prng } from '#lib/prng.ts'
+import { type Call, isUnpinnable, quantity } from '#rpc/compare/calls.ts'
+import { type Block, EMPTY_BLOCK, exampleCalls } from '#rpc/compare/example-calls.ts'
+
+/** A full node keeps the states of 128 blocks. */
+const SEARCHED_BLOCKS = 100
+
+/** One example of a method. Its `params` are placeholders, apart from the tracer. */
+export interface Example extends Call {
+  readonly index: number
+}
+
+/** The first examples of all methods come first, so that a round reaches every method early. */
+export const EXAMPLES: readonly Example[] = SHARED_METHODS.flatMap((method) =>
+  exampleCalls(method, EMPTY_BLOCK, createPrng(0)).map((call, index) => ({ ...call, index })),
+)
+  .filter((call) => !isUnpinnable(call))
+  .sort((a, b) => a.index - b.index)
+
+/** Reads a result from a replica. Returns undefined if it has none. */
+export type Read = (method: string, ...params: unknown[]) => Promise<unknown>
+
+export interface Sample {
+  readonly call: Call
+  /** The block that the call is about. */
+  readonly block: Pick<Block, 'number' | 'hash'>
+}
+
+/** Returns true if a call about a block at this depth could make a node regenerate state. */
+export function isTooOld(call: Call, depth: number): boolean {
+  return depth > SEARCHED_BLOCKS && /^(debug_trace|trace_)/.test(call.method)
+}
+
+export class Sampler {
+  readonly #prng: Prng
+  #searchedUpTo = 0
+  /** The number of the newest block that is known to have transactions. */
+  #newest: number | undefined
+
+  constructor(prng: Prng) {
+    this.#prng = prng
+  }
+
+  /** Fills an example with values from the chain. Returns undefined if recent blocks lack what it needs. */
+  async sample(example: Example, head: number, read: Read): Promise<Sample | undefined> {
+    const newest = await this.#findNewest(head, read)
+    const found = (await read(
+      'eth_getBlockByNumber',
+      quantity(isTooOld(example, head - newest) ? head : newest),
+      true,
+    )) as Block | null
+    if (!Array.isArray(found?.transactions)) return (this.#newest = undefined)
+    const { method, index } = example
+    const { number, hash } = found
+    const rlp = method === 'debug_traceBlock' ? await read('debug_getRawBlock', hash) : undefined
+    const call = exampleCalls(method, { ...found, rlp }, this.#prng)[index]
+    return call === undefined || call.params.includes(undefined)
+      ? undefined
+      : { call, block: { number, hash } }
+  }
+
+  async #findNewest(head: number, read: Read): Promise<number> {
+    for (let number = head; number > Math.max(this.#searchedUpTo, head - SEARCHED_BLOCKS); number--) {
+      if (!Number(await read('eth_getBlockTransactionCountByNumber', quantity(number)))) continue
+      this.#newest = number
+      break
+    }
+    this.#searchedUpTo = head
+    return Math.min(this.#newest ?? head, head)
+  }
+}

@@ -1,0 +1,95 @@
+/** The confirmed differences between replicas and nodes, and the conditions that report them. */
+import { entryFor } from '#gateway/forward/prefer-node.ts'
+import type { GatewayConditions } from '#gateway/metrics.ts'
+import type { Logger } from '#io/logger.ts'
+import type { DifferenceReport } from '#link/self-check-report.ts'
+import { nameOf } from '#rpc/compare/calls.ts'
+import { boundOf, UNBOUNDED_CALLS } from '#rpc/node-load/bounds.ts'
+import type { Mismatch } from './check.ts'
+import type { Example, Sample } from './examples.ts'
+
+const REQUEST_CHARACTERS_MAX = 1_000
+const VALUE_CHARACTERS_MAX = 100
+/** The differences in a status. The log has all of them. */
+const REPORTED_MAX = 32
+
+/** A call that has differed. */
+export interface Suspect extends Pick<Mismatch, 'replicas'> {
+  readonly sample: Sample
+}
+
+export interface Finding extends Suspect {
+  /** The address of the master whose node has responded. */
+  readonly master: string
+  readonly example: Example
+  readonly report: DifferenceReport
+  /** How many newer calls have agreed in a row since this one became too old to be repeated. */
+  agreements: number
+}
+
+export class Findings {
+  readonly #conditions: GatewayConditions
+  readonly #log: Logger
+  /** At most one for each example and master. */
+  #all: readonly Finding[] = []
+
+  constructor({ conditions, log }: { readonly conditions: GatewayConditions; readonly log: Logger }) {
+    this.#conditions = conditions
+    this.#log = log
+  }
+
+  get(master: string, example: Example): Finding | undefined {
+    return this.#all.find((one) => one.master === master && one.example === example)
+  }
+
+  /** Adds a finding, or replaces the one for the same example and master. */
+  set(finding: Finding): void {
+    const known = this.get(finding.master, finding.example)
+    if (known === undefined) this.#log.warn('the self-check has found a difference', { ...finding.report })
+    this.#update(known ? this.#all.with(this.#all.indexOf(known), finding) : [...this.#all, finding])
+  }
+
+  remove(isOver: (finding: Finding) => boolean): void {
+    this.#update(this.#all.filter((one) => !isOver(one)))
+  }
+
+  /** Lists one difference for each remedy. Those of single replicas come first. */
+  reports(): DifferenceReport[] {
+    const byRemedy = Map.groupBy(this.#all, ({ report }) => report.remedy)
+    const firsts = [...byRemedy.values()].flatMap(([first]) => first?.report ?? [])
+    return firsts.sort((a, b) => b.replicas.length - a.replicas.length).slice(0, REPORTED_MAX)
+  }
+
+  #update(all: readonly Finding[]): void {
+    this.#all = all
+    const ofCluster = all.find(({ report }) => report.replicas.length === 0)?.report
+    const ofReplica = all.find(({ report }) => report.replicas.length > 0)?.report
+    this.#conditions.set('gateway/differs-from-node', ofCluster !== undefined, { ...ofCluster })
+    this.#conditions.set('gateway/replica-differs', ofReplica !== undefined, { ...ofReplica })
+  }
+}
+
+/** Describes a mismatch for an operator. @param node the master's name, and its node's version */
+export function describeMismatch(mismatch: Mismatch, node: string): DifferenceReport {
+  const { call, path, replicas, client, gateway } = mismatch
+  const entry = entryFor(call)
+  const limit = `. The node cannot limit this call, so it gets it only with --forward-methods ${UNBOUNDED_CALLS}`
+  return {
+    name: nameOf(call),
+    request: shorten({ jsonrpc: '2.0', id: 1, ...call }, REQUEST_CHARACTERS_MAX),
+    field: path.slice(0, REQUEST_CHARACTERS_MAX),
+    node,
+    nodeValue: shorten(client, VALUE_CHARACTERS_MAX),
+    replicaValue: shorten(gateway, VALUE_CHARACTERS_MAX),
+    replicas,
+    remedy:
+      replicas.length > 0
+        ? `stop ${replicas.join(' and ')}; if its release and options are those of the other replicas, rebuild its store`
+        : `to serve the node's answer, set --prefer-node ${entry} (gateway.preferNode in the cluster file, which needs no restart); to accept the difference, set --skip-self-check ${entry}${boundOf(call, 0).kind === 'unbounded' ? limit : ''}`,
+  }
+}
+
+function shorten(value: unknown, charactersMax: number): string {
+  const text = JSON.stringify(value) ?? 'absent'
+  return text.length > charactersMax ? `${text.slice(0, charactersMax)}…` : text
+}

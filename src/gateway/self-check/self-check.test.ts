@@ -1,0 +1,254 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { checkMethodLists, entryFor, SHARED_METHODS } from '#gateway/forward/prefer-node.ts'
+import { openHarness, rpc, type StubHandler } from '#gateway/testing/harness.ts'
+import type { StubResponse } from '#gateway/testing/stub-master.ts'
+import { block } from '#gateway/testing/stub-replica.ts'
+import { type Call, nameOf } from '#rpc/compare/calls.ts'
+import { REPLICA_TRACERS } from '#rpc/pass-through/table.ts'
+import { EXAMPLES } from './examples.ts'
+import '#test/support/wasm.ts'
+
+const ADDRESS = `0x${'1a'.repeat(20)}`
+const HASH = `0x${'2b'.repeat(32)}`
+const BLOCK = {
+  number: '0x69',
+  hash: block(0x69).hash,
+  blockNumber: '0x69',
+  miner: ADDRESS,
+  timestamp: '0x1',
+  transactions: [{ hash: HASH, from: ADDRESS, to: ADDRESS, nonce: '0x0', transactionIndex: '0x0' }],
+}
+const PROFILE = { version: 'Geth/v1', source: 'witness', sideChains: 'kept', oldest: {} } as const
+const FIRST_ROUND_MS = 150_000
+const ROUND_MS = 400_000
+const BALANCE = rpc('eth_getBalance', [ADDRESS, 'latest'])
+
+type Change = (call: Call) => ReturnType<StubHandler> | false
+
+function agreed(method: string): StubResponse {
+  return { result: /Count|PerGas/.test(method) ? '0x1' : BLOCK }
+}
+const withField = (value: unknown) => ({ result: { ...BLOCK, field: value } })
+const changing =
+  (name: string, response: ReturnType<StubHandler> = withField(1)): Change =>
+  (call) =>
+    nameOf(call) === name && response
+
+/** Opens a gateway whose two replicas and one node agree, until a test sets one of `changes`. */
+async function openStage(more: Partial<Parameters<typeof openHarness>[0]> = {}) {
+  const changes: Partial<Record<'node' | 'replicas' | 'r2', Change>> = {}
+  const lists = { preferNode: [] as string[], skipSelfCheck: [] as string[] }
+  const handler =
+    (...sides: (keyof typeof changes)[]): StubHandler =>
+    (method, params) =>
+      sides.map((side) => changes[side]?.({ method, params })).find(Boolean) || agreed(method)
+  const stage = await openHarness({
+    replicas: [
+      { name: 'r1', respond: handler('replicas') },
+      { name: 'r2', respond: handler('r2', 'replicas') },
+    ],
+    masters: [handler('node')],
+    methodLists: () => lists,
+    ...more,
+  })
+  const master = stage.masters[0] ?? assert.fail()
+  master.client = { ...master.client, profile: PROFILE }
+  const report = () => stage.gateway.status().selfCheck ?? assert.fail()
+  const conditions = () => stage.gateway.status().conditions.filter((code) => code.includes('differs'))
+  return { ...stage, master, changes, lists, report, conditions }
+}
+
+test('the examples cover each method and tracer whose result a replica computes', () => {
+  const names = new Set(EXAMPLES.flatMap((call) => [call.method, entryFor(call)]))
+  assert.deepEqual(
+    [...SHARED_METHODS, ...REPLICA_TRACERS, 'structLogs'].filter((name) => !names.has(name)),
+    // Callers get the node's own result for these.
+    ['eth_pendingTransactions', 'eth_maxPriorityFeePerGas', 'debug_intermediateRoots'],
+  )
+})
+
+test('a change in any method or tracer is found, with its request, its field and a valid setting', async () => {
+  await using stage = await openStage()
+  stage.changes.node = ({ method }) => !method.endsWith('PerGas') && withField(1)
+  const left = new Set(
+    [...SHARED_METHODS, ...REPLICA_TRACERS].filter((name) =>
+      EXAMPLES.some((call) => entryFor(call) === name),
+    ),
+  )
+  for (let i = 0; left.size > 0 && i < 100; i++) {
+    await stage.clock.advance(10_000)
+    for (const { request, field, remedy, replicas } of stage.report().differences) {
+      const entry = entryFor(JSON.parse(request))
+      assert.deepEqual([field, replicas], [/Count/.test(entry) ? 'result' : 'result.field', []])
+      assert.ok(remedy.includes(`--prefer-node ${entry} `), remedy)
+      stage.lists.skipSelfCheck.push(entry)
+      left.delete(entry)
+    }
+  }
+  assert.deepEqual([...left], [])
+  checkMethodLists(stage.lists)
+})
+
+test('the checks make less than one call a second, and start over at a new version or fork', async () => {
+  await using stage = await openStage()
+  const { master, clock } = stage
+  const rateOver = async (ms: number): Promise<number> => {
+    const before = master.received.length
+    await clock.advance(ms)
+    return ((master.received.length - before) * 1_000) / ms
+  }
+  for (const change of [
+    () => {},
+    () => (master.client = { ...master.client, profile: { ...PROFILE, version: 'Geth/v2' } }),
+    () =>
+      (stage.changes.node = stage.changes.replicas =
+        changing('eth_config', { result: { current: { forkId: '0x2' } } })),
+  ]) {
+    change()
+    await clock.advance(35_000)
+    const first = await rateOver(30_000)
+    await clock.advance(FIRST_ROUND_MS - 35_000)
+    const later = await rateOver(30_000)
+    assert.ok(first > 0.8 && first <= 1 && later > 0.2 && later < 0.4, `${first}, then ${later} a second`)
+  }
+  assert.ok(stage.report().checked > 250)
+  assert.deepEqual(stage.conditions(), [])
+})
+
+test('a node that is slow gets fewer checks', async () => {
+  await using stage = await openStage()
+  stage.changes.node = ({ method }) => stage.clock.sleep(1_000).then(() => agreed(method))
+  await stage.clock.advance(50_000)
+  assert.ok(stage.master.received.length <= 6, stage.master.received.join())
+})
+
+test('a replica that differs alone is named until it agrees again', async () => {
+  await using stage = await openStage()
+  stage.changes.r2 = changing('eth_getBalance')
+  await stage.clock.advance(30_000)
+  assert.deepEqual(
+    stage.report().differences.map(({ replicas }) => replicas),
+    [['r2']],
+  )
+  assert.deepEqual(stage.conditions(), ['gateway/replica-differs'])
+  delete stage.changes.r2
+  await stage.clock.advance(FIRST_ROUND_MS)
+  assert.deepEqual(stage.conditions(), [])
+})
+
+test('a difference lasts while the node is down', async () => {
+  await using stage = await openStage()
+  stage.changes.node = changing('eth_getBalance')
+  await stage.clock.advance(30_000)
+  stage.changes.node = () => ({ retry: 'lost' })
+  await stage.clock.advance(ROUND_MS)
+  assert.deepEqual(stage.conditions(), ['gateway/differs-from-node'])
+})
+
+const failure = (message: string, code = -32_000) => ({ error: { code, message } })
+/** Returns each response once, and then agrees. */
+const once =
+  (...responses: ReturnType<StubHandler>[]): Change =>
+  ({ method }) =>
+    method === 'eth_call' && (responses.shift() ?? false)
+const HARMLESS: Record<string, Partial<Record<'node' | 'replicas', Change>>> = {
+  'the wording of an error': {
+    node: changing('eth_call', failure('a')),
+    replicas: changing('eth_call', failure('b')),
+  },
+  'the wording of a revert': {
+    node: changing('eth_call', failure('a', 3)),
+    replicas: changing('eth_call', failure('b', 3)),
+  },
+  'the wording of an error in a result': {
+    node: changing('eth_call', withField({ error: 'a' })),
+    replicas: changing('eth_call', withField({ error: 'b' })),
+  },
+  'a method that the node lacks': { node: changing('eth_call', failure('method not found', -32_601)) },
+  'data that only replicas retain': { node: changing('eth_call', { result: null }) },
+  'a reorg at the node': { node: once(withField(1), { retry: 'left' }, withField(1), { retry: 'left' }) },
+  'a mismatch that does not recur': { node: once(withField(1), withField(1)) },
+  'a fee at another head': {
+    node: ({ method, params }) =>
+      (method === 'eth_baseFee' || String(params) === 'latest,false') && { result: { hash: HASH } },
+  },
+  "a gas price with the node's own tip": {
+    node: ({ method }) => /gasPrice|PerGas/.test(method) && { result: '0x2' },
+  },
+}
+for (const [name, changes] of Object.entries(HARMLESS))
+  test(`the self-check ignores ${name}`, async () => {
+    await using stage = await openStage()
+    Object.assign(stage.changes, changes)
+    while (!stage.master.received.includes('eth_feeHistory')) await stage.clock.advance(1_000)
+    assert.deepEqual(stage.report().differences, [])
+  })
+
+test('the node gets no call that is large, denied, skipped, or known to differ at its client', async () => {
+  await using stage = await openStage({ denyMethods: ['eth_getProof'] })
+  stage.master.client = { ...stage.master.client, profile: { ...PROFILE, isOtherClient: true } }
+  stage.lists.skipSelfCheck = ['eth_getStorage*']
+  stage.changes.replicas = changing('eth_getCode', { result: 'a'.repeat(9 * 2 ** 20) })
+  await stage.clock.advance(30_000)
+  assert.ok(stage.master.received.includes('eth_feeHistory'))
+  assert.doesNotMatch(stage.master.received.join(), /getProof|getStorage|getCode|estimateGas/)
+})
+
+test('only the coordinator of a gateway group checks', async () => {
+  await using stage = await openStage({ isInGroup: true })
+  await stage.clock.advance(10_000)
+  assert.deepEqual(stage.master.received, [])
+})
+
+test("callers get the node's answer only with --prefer-node, which ends the condition", async () => {
+  await using stage = await openStage({ cacheBytes: 2 ** 20 })
+  stage.changes.node = ({ method }) => /Balance|blobBaseFee|traceTransaction/.test(method) && withField(1)
+  const trace = (options: object) => rpc('debug_traceTransaction', [HASH, options])
+  const calls = [
+    BALANCE,
+    rpc('eth_blobBaseFee'),
+    trace({ tracer: 'muxTracer', tracerConfig: { callTracer: {} } }),
+    trace({}),
+  ]
+  const fields = async () => {
+    const batch = (await stage.post(calls)).json
+    for (const [i, call] of calls.entries()) assert.deepEqual((await stage.post(call)).json, batch[i])
+    return batch.map(({ result }: ReturnType<typeof withField>) => result.field)
+  }
+  await stage.clock.advance(15_000)
+  assert.deepEqual(await fields(), [undefined, undefined, undefined, undefined])
+  assert.deepEqual(stage.conditions(), ['gateway/differs-from-node'])
+  stage.lists.preferNode = ['eth_getBal*', 'eth_blobBaseFee', 'callTracer']
+  assert.deepEqual(await fields(), [1, 1, 1, undefined])
+  await stage.clock.advance(10_000)
+  assert.deepEqual(stage.conditions(), [])
+})
+
+test('a replica serves a preferred call that the node cannot', async () => {
+  await using stage = await openStage()
+  Object.assign(stage.lists, { preferNode: ['*'], skipSelfCheck: ['*'] })
+  for (const response of [
+    failure('historical state is not available'),
+    failure('method not found', -32_601),
+    ...(['lost', 'refused', 'left', 'deferred', 'stalled'] as const).map((retry) => ({ retry })),
+  ]) {
+    stage.changes.node = () => response
+    assert.deepEqual((await stage.post(BALANCE)).json.result, BLOCK, JSON.stringify(response))
+  }
+  stage.changes.node = () => stage.clock.sleep(60_000).then(() => withField(1))
+  assert.deepEqual((await stage.post(BALANCE)).json.result, BLOCK, 'a node that hangs')
+  await stage.master.port.close()
+  assert.deepEqual((await stage.post(BALANCE)).json.result, BLOCK, 'no master')
+})
+
+test('checkMethodLists rejects an entry that has no effect', () => {
+  for (const entry of [
+    'eth_getBalanse',
+    'eth_sendRawTransaction',
+    'eth_accounts',
+    'txpool_*',
+    'bigramTracer',
+  ])
+    assert.throws(() => checkMethodLists({ preferNode: [entry] }), /invalid --prefer-node entry/)
+})

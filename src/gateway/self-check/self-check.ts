@@ -1,0 +1,231 @@
+/**
+ * The self-check: compares the replicas' answers with those of each node, and reports a difference (decision 84).
+ *
+ * One gateway of a group goes through the examples of all methods and tracers in rounds, one call at a time. A round
+ * starts over, at a faster pace, when a node has a new version or fork. A mismatch counts once it has recurred after
+ * a pause, and it lasts until the same call agrees. Nothing here changes how calls are routed.
+ */
+import { covers, type NeededPart } from '#chain/part.ts'
+import type { MasterSelector } from '#gateway/forward/master-selector.ts'
+import { allowsUnbounded, forwardingError } from '#gateway/forward/policy.ts'
+import { isListed, type MethodLists } from '#gateway/forward/prefer-node.ts'
+import type { Head } from '#gateway/head/head.ts'
+import type { GatewayConditions, GatewayMetrics } from '#gateway/metrics.ts'
+import type { Links } from '#gateway/routing/links.ts'
+import { clientOf } from '#gateway/routing/members.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Prng } from '#lib/prng.ts'
+import type { Link } from '#link/client.ts'
+import type { SelfCheckReport } from '#link/self-check-report.ts'
+import type { Block } from '#rpc/compare/example-calls.ts'
+import { partReadBy } from '#rpc/need.ts'
+import { boundOf } from '#rpc/node-load/bounds.ts'
+import type { ForwardLists } from '#rpc/pass-through/table.ts'
+import { Check } from './check.ts'
+import { type Example, EXAMPLES, isTooOld, type Read, type Sample, Sampler } from './examples.ts'
+import { describeMismatch, Findings, type Suspect } from './findings.ts'
+
+/** The pause after a check: some time for each call to a node, or a multiple of the time that the node has worked. */
+const PACES = {
+  firstRound: { callMs: 1_100, workFactor: 10 },
+  later: { callMs: 3_000, workFactor: 100 },
+}
+const PAUSE_MS = { min: 100, idle: 1_000, max: 300_000 }
+const FORK_POLL_MS = 30_000
+/** Replicas that get each call. Two are enough to tell a faulty one from a difference of all. */
+const REPLICAS_MAX = 3
+/** Newer calls that must agree to end a finding whose own call cannot be repeated. Few of them may show the field. */
+const AGREEMENTS_MIN = 10
+/** What a client other than geth computes in its own way (docs/reference/differences-from-geth.md). */
+const CLIENT_SPECIFIC = [
+  'eth_estimateGas',
+  'eth_createAccessList',
+  'eth_simulateV1',
+  'eth_fillTransaction',
+  'eth_blobBaseFee',
+  'debug_trace*',
+]
+/** Only these are checked at a dev node, which has fields of its own, and changes its state without a block. */
+const AT_DEV_NODE = ['eth_getRawTransaction*', 'eth_getBlockTransactionCount*']
+
+interface Deps {
+  readonly lists: () => MethodLists
+  readonly policy: ForwardLists
+  /** False if another gateway of the group runs the self-check. */
+  readonly isResponsible: () => boolean
+  readonly isShort: () => boolean
+  readonly head: Pick<Head, 'served' | 'holders'>
+  readonly links: Pick<Links, 'get' | 'members'>
+  readonly masters: Pick<MasterSelector, 'ordered'>
+  readonly prng: Prng
+  readonly clock: Clock
+  readonly log: Logger
+  readonly metrics: GatewayMetrics
+  readonly conditions: GatewayConditions
+}
+
+/** How far the checks of one node have come. */
+interface Round {
+  readonly version: string | undefined
+  fork: { readonly id: unknown; readonly readMs: number }
+  pace: keyof typeof PACES
+  /** The examples that are left. */
+  queue: Example[]
+  /** The call of the next example, if it has differed once. */
+  suspect?: Suspect | undefined
+}
+
+export class SelfCheck {
+  readonly #deps: Deps
+  readonly #findings: Findings
+  readonly #sampler: Sampler
+  /** By the address of the master. */
+  readonly #rounds = new Map<string, Round>()
+  #checked = 0
+
+  constructor(deps: Deps) {
+    this.#deps = deps
+    this.#findings = new Findings(deps)
+    this.#sampler = new Sampler(deps.prng)
+  }
+
+  report(): SelfCheckReport {
+    return { checked: this.#checked, differences: this.#findings.reports() }
+  }
+
+  /** Checks the nodes in turn until the signal aborts. */
+  async run(signal: AbortSignal): Promise<void> {
+    const { clock, masters, head, isResponsible, isShort } = this.#deps
+    for (let pauseMs = PAUSE_MS.idle; ; ) {
+      await clock.sleep(pauseMs, signal)
+      this.#forgetObsolete()
+      const pauses: number[] = []
+      for (const master of isResponsible() && !isShort() ? masters.ordered() : []) {
+        const hasHead = (clientOf(master)?.number ?? -1) >= (head.served()?.head.number ?? Infinity)
+        if (!hasHead || head.holders().length === 0) continue
+        if (!EXAMPLES.some((example) => this.#isWanted(example, master))) continue
+        const check = new Check(master, clock, signal)
+        const round = await this.#roundOf(master, check)
+        await this.#checkNext(master, round, check)
+        const { callMs, workFactor } = PACES[round.pace]
+        pauses.push(check.cost.calls * callMs, Math.min(check.cost.ms * workFactor, PAUSE_MS.max))
+      }
+      pauseMs = pauses.length === 0 ? PAUSE_MS.idle : Math.max(PAUSE_MS.min, ...pauses)
+    }
+  }
+
+  #forgetObsolete(): void {
+    const { links, isResponsible } = this.#deps
+    for (const address of this.#rounds.keys())
+      if (!isResponsible() || !links.members('master').includes(address)) this.#rounds.delete(address)
+    this.#findings.remove(
+      ({ master, example }) => !this.#rounds.has(master) || !this.#isWanted(example, links.get(master)),
+    )
+  }
+
+  /** Returns true if callers get the replicas' answer to an example, and it should equal this node's. */
+  #isWanted(example: Example, master: Link | undefined): boolean {
+    const { lists, policy } = this.#deps
+    const { preferNode, skipSelfCheck } = lists()
+    if (isListed(example, skipSelfCheck) || forwardingError(example, [policy]) !== undefined) return false
+    if (master?.member.isDevNode && !isListed(example, AT_DEV_NODE)) return false
+    if (clientOf(master)?.profile?.isOtherClient && isListed(example, CLIENT_SPECIFIC)) return false
+    const mayGoToNode = boundOf(example, 0).kind !== 'unbounded' || allowsUnbounded([policy])
+    return !(mayGoToNode && isListed(example, preferNode))
+  }
+
+  async #roundOf(master: Link, check: Check): Promise<Round> {
+    const last = this.#rounds.get(master.address)
+    const { version } = clientOf(master)?.profile ?? {}
+    const nowMs = this.#deps.clock.nowMs()
+    let fork = last?.fork
+    if (fork === undefined || nowMs - fork.readMs >= FORK_POLL_MS) {
+      const reply = await check.askNode({ method: 'eth_config', params: [] })
+      const config = reply?.result as { readonly current?: { readonly forkId?: unknown } } | undefined
+      fork = { id: config?.current?.forkId ?? fork?.id, readMs: nowMs }
+    }
+    const isUnchanged = last !== undefined && last.version === version && last.fork.id === fork.id
+    if (isUnchanged && last.queue.length > 0) return Object.assign(last, { fork })
+    // What has differed comes first, because a new version may have ended it.
+    const isOpen = (example: Example) => Number(this.#findings.get(master.address, example) !== undefined)
+    const queue = EXAMPLES.toSorted((a, b) => isOpen(b) - isOpen(a))
+    const round: Round = { version, fork, queue, pace: isUnchanged ? 'later' : 'firstRound' }
+    this.#rounds.set(master.address, round)
+    return round
+  }
+
+  async #checkNext(master: Link, round: Round, check: Check): Promise<void> {
+    const { suspect, queue } = round
+    const example = queue.shift() as Example
+    round.suspect = undefined
+    if (!this.#isWanted(example, master)) return
+    const finding = this.#findings.get(master.address, example)
+    const earlier = suspect ?? finding
+    const { sample, outcome } = await this.#observe(example, earlier, check)
+    if (sample === undefined || outcome === undefined) return
+    this.#checked++
+    this.#deps.metrics.selfChecks.add(1, { outcome: outcome === 'same' ? 'same' : 'different' })
+    if (outcome === 'same') {
+      if (finding !== undefined && (sample === finding.sample || ++finding.agreements >= AGREEMENTS_MIN))
+        this.#findings.remove((one) => one === finding)
+    } else if (earlier === undefined) {
+      round.suspect = { sample, replicas: outcome.replicas }
+      queue.unshift(example)
+    } else {
+      const report = describeMismatch(
+        outcome,
+        `${master.member.name} (${round.version || 'unknown version'})`,
+      )
+      this.#findings.set({
+        master: master.address,
+        example,
+        sample,
+        replicas: outcome.replicas,
+        report,
+        agreements: 0,
+      })
+    }
+  }
+
+  /** Repeats a call that has differed. If there is none, or it proves nothing any more, compares a new one. */
+  async #observe(example: Example, earlier: Suspect | undefined, check: Check) {
+    const again = earlier && (await this.#compare(earlier.sample, earlier.replicas, check))
+    if (again !== undefined) return { sample: earlier?.sample, outcome: again }
+    const head = this.#deps.head.served()?.head.number ?? 0
+    const sample = await this.#sampler.sample(example, head, this.#reader(check))
+    return { sample, outcome: sample && (await this.#compare(sample, earlier?.replicas ?? [], check)) }
+  }
+
+  /** @param suspects the names of replicas that must be among those asked, if they are serving */
+  async #compare({ call, block }: Sample, suspects: readonly string[], check: Check) {
+    const head = this.#deps.head.served()
+    if (head === undefined || isTooOld(call, head.head.number - Number(block.number))) return undefined
+    const replicas = this.#pickReplicas(partReadBy(call.method, call.params), suspects)
+    const outcome = await check.compare(call, { head, replicas })
+    // Each side deletes a block that was reorged out at its own time.
+    const header = await this.#reader(check)('eth_getHeaderByNumber', block.number)
+    return (header as Block | null | undefined)?.hash === block.hash ? outcome : undefined
+  }
+
+  #reader(check: Check): Read {
+    const [replica] = this.#pickReplicas('index', [])
+    return async (method, ...params) => {
+      const head = this.#deps.head.served()
+      return replica && head && (await check.askReplica(replica, { method, params }, head))?.result
+    }
+  }
+
+  /** Draws replicas that have the served head, and one stream of each. */
+  #pickReplicas(part: NeededPart, suspects: readonly string[]): Link[] {
+    const { head, links, prng } = this.#deps
+    const streams = head.holders().flatMap((address) => links.get(address) ?? [])
+    const able = streams.filter(({ member }) => covers(member.holds ?? 'all', part))
+    return [...Map.groupBy(able, ({ group }) => group).values()]
+      .map((ofReplica) => prng.pick(ofReplica))
+      .map((link) => ({ link, rank: suspects.includes(link.member.name) ? -1 : prng.unit() }))
+      .sort((a, b) => a.rank - b.rank)
+      .slice(0, REPLICAS_MAX)
+      .map(({ link }) => link)
+  }
+}

@@ -1,0 +1,34 @@
+/** What a gateway's status says about its self-check (docs/operations/self-check.md). */
+
+export interface SelfCheckReport {
+  /** Answers that were compared with a node's since the gateway started. */
+  readonly checked: number
+  readonly differences: readonly DifferenceReport[]
+}
+
+/** A confirmed difference. Requests and values are JSON, and are cut short if they are long. */
+export interface DifferenceReport {
+  /** The method and its tracer, as in `debug_traceCall:callTracer`. */
+  readonly name: string
+  readonly request: string
+  /** The first field that differs, as in `result.logs[2].data`. */
+  readonly field: string
+  /** The name of the master, and the version of its node. */
+  readonly node: string
+  readonly nodeValue: string
+  readonly replicaValue: string
+  /** The replicas that differ, if others agree with the node. Empty if none agrees. */
+  readonly replicas: readonly string[]
+  readonly remedy: string
+}
+
+/** Adds up the reports of several gateways or workers. */
+export function sumSelfChecks(
+  statuses: readonly { readonly selfCheck?: SelfCheckReport }[],
+): SelfCheckReport {
+  const reports = statuses.flatMap(({ selfCheck }) => selfCheck ?? [])
+  return {
+    checked: reports.reduce((sum, { checked }) => sum + checked, 0),
+    differences: reports.flatMap(({ differences }) => differences),
+  }
+}

@@ -1,0 +1,162 @@
+/** The self-check beside a real geth: it raises no false alarm, and finds what a future release might change. */
+import assert from 'node:assert/strict'
+import { mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test, { type TestContext } from 'node:test'
+import { EXAMPLES } from '#gateway/self-check/examples.ts'
+import type { GatewayStatus } from '#gateway/status/status.ts'
+import { createPrng } from '#lib/prng.ts'
+import { type Lie, startProxy } from '#test/e2e/geth/dishonest/proxy.ts'
+import { startCluster } from '#test/support/cluster.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { result, rpcCall } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/prerequisites.ts'
+import { sized } from '#test/support/size.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
+import { type AttachedRig, startAttachedRig } from './rig.ts'
+
+delete process.env['DROVER_SKIP_SELF_CHECK']
+
+const ROUND_MS = 900_000
+const OPTIONS = { ...needs('geth'), timeout: scaled(2 * ROUND_MS) }
+/** geth lacks these, or has no result for them on this chain. */
+const WITHOUT_RESULT = /UncleBy|BadBlock|eth_callMany|AccountInfo|^trace_/
+const FIELD = /"\w+":"0x[\da-f]+(?=")/g
+
+test('the self-check beside geth', { ...OPTIONS, concurrency: 2 }, async (t) => {
+  await Promise.all([
+    t.test('raises no alarm through reorgs, at no more than one call a second', OPTIONS, followReorgs),
+    t.test("names ten drawn changes, and the setting then serves the node's answers", OPTIONS, findChanges),
+  ])
+})
+
+async function startRig(t: TestContext): Promise<AttachedRig> {
+  const rig = await startAttachedRig({ accounts: 50, slots: 100, seed: t.name, history: 8 })
+  t.after(() => rig.stop())
+  return rig
+}
+
+function reportAt(url: string) {
+  return async () =>
+    ((await (await fetch(`${url}/status`)).json()) as GatewayStatus).selfCheck ?? assert.fail()
+}
+
+/** Starts `drover run` with a gateway of two workers, behind a proxy. */
+async function startBehindProxy(t: TestContext, lie: Lie) {
+  const rig = await startRig(t)
+  const proxy = await startProxy(rig.twin, lie, {})
+  t.after(() => proxy.stop())
+  const dir = mkdtempSync(join(tmpdir(), 'drover-self-check-'))
+  const [file, address] = [join(dir, 'drover.yaml'), `127.75.${process.pid % 250}.2`]
+  const configure = (lists: object): void => {
+    const document = {
+      cluster: 'test',
+      chain: 1337,
+      datadir: dir,
+      machines: { a: { address, roles: ['master', 'replica', 'gateway'] } },
+      feed: { embedded: 'a' },
+      master: { client: proxy.url, genesis: rig.genesisFile },
+      replica: { rpcThreads: 1, trie: true },
+      gateway: { processes: 2, drainDelay: '0s', forwardMethods: ['unboundedCalls'], ...lists },
+    }
+    writeFileSync(`${file}.new`, JSON.stringify(document))
+    renameSync(`${file}.new`, file)
+  }
+  configure({})
+  const run = new DroverProcess('run', '--config', file, '--machine', 'a')
+  t.after(() => run.stop().then(() => rmSync(dir, { recursive: true })))
+  await run.start()
+  const [url, admin] = [`http://${address}:8545`, `http://${address}:8611`]
+  const head = await result(rig.twin, 'eth_blockNumber')
+  await waitFor('the head', 120_000, async () => (await result(url, 'eth_blockNumber')) === head || undefined)
+  return { run, proxy, url, admin, configure }
+}
+
+async function followReorgs(t: TestContext): Promise<void> {
+  const rig = await startRig(t)
+  const cluster = await startCluster({
+    client: `ipc:${rig.socket}`,
+    genesisFile: rig.genesisFile,
+    replicaOptions: ['--rpc-threads', '1', '--skip-state-sync'],
+  })
+  t.after(() => cluster.stop())
+  const report = reportAt(cluster.gateway.url)
+  const startMs = performance.now()
+  let blocks = 0
+  for (; blocks < sized(100, 1_000) || (await report()).checked < 80; blocks++) {
+    await rig.network.block()
+    if (blocks % 5 === 4) await rig.network.reorg(1 + (blocks % 3))
+    await rig.waitForSync()
+    await new Promise((resolve) => setTimeout(resolve, 400))
+  }
+  assert.doesNotMatch(cluster.gateway.process.log, /differ/)
+  // Without callers, all that the master forwards is for the self-check, including the state that replicas fetch.
+  const metrics = await (await fetch(`${cluster.operators[0]}/metrics`)).text()
+  const calls = Number(/^drover_master_forwarded_calls_total (\d+)/m.exec(metrics)?.[1])
+  const seconds = Math.round((performance.now() - startMs) / 1_000)
+  t.diagnostic(`${blocks} blocks, ${(await report()).checked} answers, ${calls} calls in ${seconds} s`)
+  assert.ok(calls <= seconds, `${calls} calls in ${seconds} s`)
+}
+
+async function findChanges(t: TestContext): Promise<void> {
+  const seed = process.env['SEED'] ?? 'release'
+  const prng = createPrng(seed)
+  const methods = [...new Set(EXAMPLES.map(({ method }) => method))].filter(
+    (one) => !WITHOUT_RESULT.test(one),
+  )
+  /** The field that is changed in each drawn method, once it has had a result. */
+  const fields = new Map<string, string | undefined>()
+  while (fields.size < 10) fields.set(prng.pick(methods), undefined)
+  let isChanged = false
+  const lie: Lie = (json, { method }) => {
+    if (!isChanged || !fields.has(method) || /^(null|\[\]|\{\})$/.test(json)) return json
+    // A master could not tell which chain the node is on without the hashes and numbers of its blocks.
+    const names = json
+      .match(FIELD)
+      ?.map((one) => one.split('"')[1])
+      .filter((name) => !/^(hash|number|0x)/.test(name ?? ''))
+    const field = fields.get(method) ?? (names?.length ? prng.pick(names) : 'result')
+    fields.set(method, field)
+    return json.replace(
+      new RegExp(`(?<=${field === 'result' ? '^\\[?' : `"${field}":`}"\\w+)\\w(?=")|(?<=^"0x)(?=")`, 'g'),
+      (digit) => (digit === '1' ? '2' : '1'),
+    )
+  }
+  const { run, proxy, url, admin, configure } = await startBehindProxy(t, lie)
+  const report = reportAt(admin)
+  isChanged = true
+  const preferNode: string[] = []
+  const left = new Set(fields.keys())
+  while (left.size > 0) {
+    const { name, field, request, remedy } = await waitFor(
+      `${[...left]} (seed ${seed})`,
+      ROUND_MS,
+      async () => (await report()).differences.find(({ name }) => left.has(name.replace(/:.*/, ''))),
+    )
+    const method = name.replace(/:.*/, '')
+    t.diagnostic(`${name}: ${field}`)
+    assert.match(field, new RegExp(`\\b${fields.get(method)}(\\[\\d+\\])?$`))
+    assert.match(remedy, /--prefer-node \w+/)
+    const { output } = await DroverProcess.run('status', '--gateway', admin)
+    assert.ok(output.includes(field) && output.includes('Answers checked against the node'), output)
+    const ask = async (at: string) => (await rpcCall(at, method, JSON.parse(request).params)).result
+    assert.notDeepEqual(await ask(url), await ask(proxy.url))
+    preferNode.push(method)
+    left.delete(method)
+    configure({ preferNode })
+    await waitFor(
+      'both workers to reload',
+      ROUND_MS,
+      () => run.log.split('reloaded changed file').length > 2 * preferNode.length || undefined,
+    )
+    assert.deepEqual(await ask(url), await ask(proxy.url), run.log.slice(-4_000))
+  }
+  await waitFor(
+    'the condition to end',
+    ROUND_MS,
+    async () => (await report()).differences.length === 0 || undefined,
+  )
+  process.kill(run.pid ?? assert.fail(), 'SIGHUP')
+  await run.waitForLog(/reloaded the cluster file.*"restarted":\[\]/)
+}
