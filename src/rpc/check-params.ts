@@ -37,7 +37,7 @@ import { tracedBlock } from './decode/traced-block.ts'
 import { type Method, METHODS } from './method-table.ts'
 import { signatureOf } from './signature.ts'
 import { signingMethods } from './signing.ts'
-import { type RpcError, RpcFailure } from './errors.ts'
+import { type RpcError, RpcFailure, UnsupportedInput } from './errors.ts'
 import type { TraceFormat } from '#chain/trace-format.ts'
 
 type Check = (params: unknown) => unknown
@@ -108,8 +108,12 @@ const CHECKS: ReadonlyMap<string, Check> = new Map(
  */
 export function checkParams(method: string, params: unknown, format: TraceFormat = 'reth'): void {
   const ofTraces: Readonly<Record<string, Check>> = TRACE_PARAMS[format]
-  if (Object.hasOwn(ofTraces, method)) ofTraces[method]?.(params)
-  else if (!hasClientParams({ method, params })) CHECKS.get(method)?.(params)
+  try {
+    if (Object.hasOwn(ofTraces, method)) ofTraces[method]?.(params)
+    else if (!hasClientParams({ method, params })) CHECKS.get(method)?.(params)
+  } catch (error) {
+    if (!(error instanceof UnsupportedInput)) throw error
+  }
 }
 
 /** Returns the error with which {@link checkParams} rejects a call, or undefined if it is valid. */

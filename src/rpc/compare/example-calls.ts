@@ -8,7 +8,7 @@ import type { Prng } from '#lib/prng.ts'
 import { methodOf, METHODS } from '#rpc/method-table.ts'
 import { CLIENT_TRACERS, PASS_THROUGH, REPLICA_TRACERS } from '#rpc/pass-through/table.ts'
 import { signatureOf } from '#rpc/signature.ts'
-import { type Call, quantity, whyNotSent } from './calls.ts'
+import { type Call, quantity, whyNotSent } from '#rpc/compare/calls.ts'
 
 export interface Transaction {
   readonly hash: string
@@ -29,6 +29,15 @@ export interface Block {
   readonly timestamp: string
   readonly transactions: readonly Transaction[]
   readonly rlp?: unknown
+}
+
+/** Lets a caller list the examples without a chain. */
+export const EMPTY_BLOCK: Block = {
+  number: '0x0',
+  hash: '0x',
+  miner: '0x',
+  timestamp: '0x0',
+  transactions: [],
 }
 
 export const METHOD_NAMES: readonly string[] = [
@@ -140,7 +149,9 @@ function irregularParams(values: ReturnType<typeof valuesOf>): Readonly<Record<s
     eth_estimateGas: [PROBE, replayed].map((call) => [call && { ...call, gas: undefined }, 'latest']),
     // Without a price, each side would use the one that it suggests.
     eth_createAccessList: [[{ ...PROBE, gasPrice: quantity(2 ** 50) }, 'latest', funds]],
-    eth_fillTransaction: [[{ from, to: PROBE.from }]],
+    eth_fillTransaction: [
+      [{ from, to: PROBE.from, nonce: '0x0', gas: PROBE.gas, maxPriorityFeePerGas: '0x1' }],
+    ],
     debug_traceCall: [
       { limit, enableMemory: true, enableReturnData: true },
       ...TRACERS,
