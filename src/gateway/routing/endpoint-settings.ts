@@ -48,9 +48,9 @@ export class EndpointSettings {
     const all = [...this.#reported.values()].map((text) => new Map(text.split(' ').map(toEntry)))
     if (all.length === 0) return
     const valuesOf = (name: keyof GatewayEnforced): number[] =>
-      all.map((one) => Number(one.get(name))).filter(Number.isSafeInteger)
+      all.flatMap((one) => one.get(name) ?? []).filter(Number.isSafeInteger)
     const limits = LIMITS.map((name) => [name, lowestLimit(valuesOf(name)) ?? this.#settings[name]])
-    const formats = all.map((one) => traceFormatField(one.get('traceFormat')).traceFormat ?? 'reth')
+    const formats = [...this.#reported.values()].map(traceFormatIn)
     this.#settings = {
       ...Object.fromEntries(limits),
       traceFormat: formats.find((format) => format === this.#settings.traceFormat) ?? formats[0],
@@ -60,7 +60,12 @@ export class EndpointSettings {
   }
 }
 
-function toEntry(pair: string): [string, string | undefined] {
+/** Returns the format of trace_* in the settings that a replica has reported. */
+export function traceFormatIn(settings = ''): TraceFormat {
+  return traceFormatField(/\btraceFormat=(\w+)/.exec(settings)?.[1]).traceFormat ?? 'reth'
+}
+
+function toEntry(pair: string): [string, number] {
   const [name = '', value] = pair.split('=')
-  return [name, value]
+  return [name, Number(value)]
 }

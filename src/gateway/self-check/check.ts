@@ -17,6 +17,8 @@ import { type Call, hasSameInputs, pinCall, quantity, type Reply } from '#rpc/co
 import { type Difference, judgeResults } from '#rpc/compare/judge.ts'
 import { waitingForState } from '#rpc/envelope.ts'
 import { textOf } from '#rpc/response.ts'
+import { traceFormatIn } from '#gateway/routing/endpoint-settings.ts'
+import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
 
 /** Both results are parsed on the gateway's event loop. */
 const RESULT_BYTES_MAX = 8 * 1024 * 1024
@@ -48,6 +50,10 @@ export class Check {
     { head, replicas }: { readonly head: HeadContext; readonly replicas: readonly Link[] },
   ): Promise<Mismatch | 'same' | undefined> {
     const call = pinCall(given, { latest: quantity(head.head.number) })
+    // Replicas themselves report a node or a setting with another trace format.
+    const formats = hasTraceFormat(call.method) ? replicas.map(traceFormatOf) : []
+    const [traceFormat, otherFormat] = new Set(formats)
+    if (otherFormat !== undefined) return undefined
     const texts = await Promise.all(replicas.map((replica) => this.#textFrom(replica, call, head)))
     const answers = [...Map.groupBy(replicas, (_, i) => texts[i])].flatMap(([text, from]) =>
       text === undefined ? [] : { from, reply: parseReply(text) },
@@ -55,10 +61,10 @@ export class Check {
     if (answers.length === 0) return undefined
     const judgeAll = (theirs: Reply | undefined) =>
       answers.map(({ from, reply }) => ({ from, verdict: theirs && judgeResults(call, theirs, reply) }))
-    let judged = judgeAll(await this.askNode(call))
+    let judged = judgeAll(await this.askNode({ ...call, traceFormat }))
     // Pinning a call to the served chain costs two more, so only a mismatch is worth it.
     if (judged.some(({ verdict }) => verdict?.kind === 'different'))
-      judged = judgeAll(await this.askNode({ ...call, at: toCheck(head.head) }))
+      judged = judgeAll(await this.askNode({ ...call, traceFormat, at: toCheck(head.head) }))
     const someAgree = judged.some(({ verdict }) => verdict?.kind === 'same')
     const differing = judged.flatMap(({ from, verdict }) =>
       verdict?.kind === 'different' ? from.map((replica) => ({ replica, verdict })) : [],
@@ -112,6 +118,11 @@ export class Check {
       free?.()
     }
   }
+}
+
+function traceFormatOf(replica: Link) {
+  const status = replica.lastStatus()?.status
+  return traceFormatIn(status?.kind === 'status' ? status.settings : undefined)
 }
 
 function parseReply(text: string): Reply {

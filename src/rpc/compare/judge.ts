@@ -31,6 +31,8 @@ export const CLIENT_FAILED = 'the client failed, timed out or was overloaded'
 const TRANSIENT: readonly ErrorKind[] = ['overloaded', 'unavailable', 'timeout']
 const PRUNED: readonly ErrorKind[] = ['prunedState', 'prunedHistory']
 const REFUSALS: readonly ErrorKind[] = [...TRANSIENT, ...PRUNED, 'unsupported', 'tooLarge']
+/** A client takes a built-in tracer that it lacks for JavaScript. */
+const UNKNOWN_TRACER = /Tracer is not (defined|enabled)|unsupported tracer/
 
 /** Returns the verdict on a client's and a gateway's replies to one call at the same block. */
 export function judge(call: Call, client: Reply, gateway: Reply): Verdict {
@@ -46,7 +48,8 @@ export function judge(call: Call, client: Reply, gateway: Reply): Verdict {
   const isRefusal = (kind: ErrorKind | undefined): boolean => kind !== undefined && REFUSALS.includes(kind)
   if (theirs !== undefined && PRUNED.includes(theirs))
     return { kind: 'skipped', reason: 'the client has pruned the data' }
-  if (isRefusal(theirs)) return { kind: 'skipped', reason: 'the client does not serve it' }
+  if (isRefusal(theirs) || (ours === undefined && UNKNOWN_TRACER.test(client.error?.message ?? '')))
+    return { kind: 'skipped', reason: 'the client does not serve it' }
   if (gateway.error !== undefined && (isRefusal(ours) || isPolicy(gateway.error, client)))
     return { kind: 'refused', reason: gateway.error.message }
   const known = knownDifference(call, client, gateway)
