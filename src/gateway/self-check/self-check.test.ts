@@ -7,6 +7,9 @@ import { block } from '#gateway/testing/stub-replica.ts'
 import { type Call, nameOf } from '#rpc/compare/calls.ts'
 import { REPLICA_TRACERS } from '#rpc/pass-through/table.ts'
 import { EXAMPLES } from './examples.ts'
+import { createPrng } from '#lib/prng.ts'
+import { exampleCalls } from '#rpc/compare/example-calls.ts'
+import { clientTracersOf } from '#rpc/pass-through/tracers.ts'
 import '#test/support/wasm.ts'
 
 const ADDRESS = `0x${'1a'.repeat(20)}`
@@ -223,6 +226,20 @@ test("callers get the node's answer only with --prefer-node, which ends the cond
   assert.deepEqual(await fields(), [1, 1, 1, undefined])
   await stage.clock.advance(10_000)
   assert.deepEqual(stage.conditions(), [])
+})
+
+test('--prefer-node applies to every method and tracer that is checked', async () => {
+  await using stage = await openStage()
+  stage.lists.skipSelfCheck = ['*']
+  stage.changes.node = () => withField(1)
+  const missed: string[] = []
+  for (const { method, index } of EXAMPLES.filter(({ method }) => method !== 'debug_traceBlock')) {
+    const call = exampleCalls(method, BLOCK, createPrng(1))[index] ?? assert.fail()
+    if (clientTracersOf(call).length > 0) continue
+    stage.lists.preferNode = [entryFor(call)]
+    if ((await stage.post(rpc(method, call.params))).json.result?.field !== 1) missed.push(nameOf(call))
+  }
+  assert.deepEqual(missed, [])
 })
 
 test('a replica serves a preferred call that the node cannot', async () => {

@@ -150,7 +150,7 @@ async function findChanges(t: TestContext): Promise<void> {
       ROUND_MS,
       () => run.log.split('reloaded changed file').length > 2 * preferNode.length || undefined,
     )
-    assert.deepEqual(await ask(url), await ask(proxy.url), run.log.slice(-4_000))
+    assert.deepEqual(await ask(url), await ask(proxy.url))
   }
   await waitFor(
     'the condition to end',
