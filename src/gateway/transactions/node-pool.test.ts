@@ -57,7 +57,7 @@ async function rig(nodes: readonly Node[], sends: SendOptions = {}, delayMs = (_
     masters: nodes.map(() => () => undefined),
     sends,
   })
-  for (const [i, master] of stage.masters.entries()) {
+  const startMaster = (master: (typeof stage.masters)[number], i: number): void => {
     const node = nodes[i] as Node
     const forward = createForwarder({
       client: { request: (method) => stage.clock.sleep(delayMs(node)).then(() => node.handle(method)) },
@@ -72,10 +72,12 @@ async function rig(nodes: readonly Node[], sends: SendOptions = {}, delayMs = (_
       return forward(body, work)
     }
   }
+  stage.masters.forEach(startMaster)
   const outcomeOf = ({ json }: Awaited<ReturnType<typeof stage.post>>) => json.result ?? json.error.message
   return {
     ...stage,
     chain,
+    restartMasters: () => stage.masters.forEach(startMaster),
     call: (body: object) => stage.post(body).then(outcomeOf),
     start: (body: object) => stage.begin(body).then(outcomeOf),
   }
@@ -161,7 +163,9 @@ test('a transaction that the node has dropped stays dropped and frees its nonce,
     await using stage = await rig([node])
     await stage.call(SEND)
     node.place = 'nowhere'
-    for (let i = 0; i < 3; i++) await stage.grow(4_000)
+    await stage.grow(4_000)
+    stage.restartMasters()
+    for (let i = 0; i < 2; i++) await stage.grow(4_000)
     assert.deepEqual([await stage.call(query), node.sends], [expected, 1])
     assert.deepEqual([await stage.call(SEND), await stage.call(NONCE)], [HASH, '0x1'])
   }

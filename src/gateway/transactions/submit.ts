@@ -6,6 +6,7 @@
  * A caller's duplicate gets the client's error. Duplicates also arise within one request, by a retry or by gossip
  * between the clients, and those count as accepted (decision 81).
  */
+import { LRUCache } from 'lru-cache'
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Link } from '#link/client.ts'
@@ -27,6 +28,8 @@ import { DeliveryOrder } from './delivery-order.ts'
 import { transactionHash } from './raw-transaction.ts'
 
 const SEND = 'eth_sendRawTransaction'
+/** Each rebroadcast renews its entry, so those of mined transactions are evicted first. */
+const DELIVERED_MAX = 16_384
 /** Rejections that reflect one execution client's pool or settings rather than the transaction itself. */
 const CLIENT_SPECIFIC: readonly ForwardResponse['errorKind'][] = ['poolPolicy', 'unsupported']
 export const RELAYS_UNREACHABLE = gatewayError(retryError('no_relay'))
@@ -86,6 +89,8 @@ export function createSubmit(deps: SubmitDeps): Submit {
 /** If no master responds, the broadcast returns those whose clients may have received the transaction. */
 function createBroadcast({ masters, clock }: SubmitDeps) {
   const order = new DeliveryOrder<Link>()
+  /** The names of the masters whose clients have had each transaction. */
+  const delivered = new LRUCache<string, Set<string>>({ max: DELIVERED_MAX })
   return async (
     params: unknown,
     untilMs: number,
@@ -94,7 +99,12 @@ function createBroadcast({ masters, clock }: SubmitDeps) {
     const { client, explain, batch, reportHeadFrom, transaction, method = SEND } = sender
     const leading = masters.atHead()
     const links = [...leading, ...masters.alive().filter((link) => !leading.includes(link))]
-    const body = encodeCall(method, params, { reportHeadFrom, transaction })
+    const hadIt = delivered.get(transaction?.hash ?? '') ?? new Set<string>()
+    const bodyFor = ({ member }: Link) =>
+      encodeCall(method, params, {
+        reportHeadFrom,
+        transaction: transaction && { ...transaction, wasDelivered: hadIt.has(member.name) },
+      })
     for (const { member } of links) explain?.(`sent to the execution client of ${member.name}`)
     const responses = links.map((): ForwardResponse | undefined => undefined)
     const changed = new Set<() => void>()
@@ -106,12 +116,14 @@ function createBroadcast({ masters, clock }: SubmitDeps) {
     const unfinished = new Map<Link, Promise<void>>()
     for (const [i, link] of links.entries()) {
       const request = order.send(batch, link, () =>
-        requestMaster(link, body, { untilMs, caller, clock, isTransaction: true }),
+        requestMaster(link, bodyFor(link), { untilMs, caller, clock, isTransaction: true }),
       )
       const finish = ({ kind, value: reply }: Reply<ForwardResponse>): void => {
         if (kind === 'deferred') reached.delete(link)
         unfinished.delete(link)
         responses[i] = reply && sender.isIdempotent ? knownIsAccepted(reply, params) : reply
+        if (transaction && reply && (reply.kind === 'result' || isKnown(reply)))
+          delivered.set(transaction.hash, hadIt.add(link.member.name))
         open--
         if (i < leading.length) leadingOpen--
         for (const check of changed) check()

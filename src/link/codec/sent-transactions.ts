@@ -18,6 +18,8 @@ export interface SentTransaction {
   readonly senderNonce: SenderNonce | undefined
   /** Set if no caller has sent it this time. A client that has had it since it connected does not get it again. */
   readonly isRebroadcast?: true
+  /** Set if this master's client has had it. A master that has restarted since has no record of that. */
+  readonly wasDelivered?: boolean
 }
 
 /** Records a transaction that a relay gets instead of the execution client. It has no parameters, and returns true. */

@@ -27,6 +27,7 @@ const SENDERS_MAX = 16_384
 /** Reads that may wait for the client. They outlive their requests, so the links do not bound them. */
 const READS_MAX = 1_024
 const NO_BLOCK = -1
+const FIRST_CONNECTION = 1
 const QUANTITY = /^0x[\da-f]+$/i
 
 /** What a master knows about the chain. */
@@ -122,7 +123,8 @@ export class SentTransactions {
     const check = this.record(transaction, caller)
     const entry = this.#entries.get(transaction.hash) as Entry
     const run = (): Promise<T> => {
-      const connection = this.#deps.connectionId?.() ?? 0
+      const connection = this.#deps.connectionId?.() ?? FIRST_CONNECTION
+      if (transaction.wasDelivered) entry.deliveredOn ??= FIRST_CONNECTION
       const onAccepted = (): void => {
         entry.deliveredOn = connection
         check()

@@ -308,7 +308,8 @@ async function dropTransaction(
     return (await rebroadcasts()) >= before + 2 || undefined
   })
   assert.equal(await isInPool(), false)
-  assert.match(JSON.stringify(await result(url, 'drover_transactionStatus', [error?.data])), /"dropped"/)
+  const status = async () => JSON.stringify(await result(url, 'drover_transactionStatus', [error?.data]))
+  await waitFor('the status', WAIT_MS, async () => (await status()).includes('"dropped"') || undefined)
 }
 
 async function drain(rig: AttachedRig, { gateway: { url, process: gateway } }: Cluster): Promise<void> {
