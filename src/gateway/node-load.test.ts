@@ -16,6 +16,9 @@ import { isHeavy } from '#rpc/node-load/workload.ts'
 import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { drawParams, type ReceivedCall, violationOf } from '#test/support/node-limits.ts'
+import { TRACE_FORMATS, type TraceFormat } from '#chain/trace-format.ts'
+import type { ClientProfile } from '#master/profile/profile.ts'
+import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
 
 const LIMITS = { gas: 600_000, callMs: 2_000, requestMs: 5_000, blocks: 4, transactions: 4 }
 const SETTINGS =
@@ -37,7 +40,9 @@ function usualResult(method: string, [first]: readonly unknown[]): unknown {
 }
 
 /** Starts a gateway whose replica passes every call on, in front of two nodes. */
-async function open(options: { reason?: ForwardReason; node?: Node; forwardMethods?: string[] } = {}) {
+async function open(
+  options: { reason?: ForwardReason; node?: Node; forwardMethods?: string[]; traceFormat?: TraceFormat } = {},
+) {
   const { reason = 'old_state', node, forwardMethods = ['*'] } = options
   const none = () => undefined
   const stage = await openHarness({ replicas: [{ respond: none }], masters: [none, none], forwardMethods })
@@ -51,6 +56,12 @@ async function open(options: { reason?: ForwardReason; node?: Node; forwardMetho
         },
       },
       callsMax: 32,
+      profile: () =>
+        ({
+          traceFormat: options.traceFormat ?? 'reth',
+          stateproofs: { kind: 'offered' },
+          witness: { kind: 'refused' },
+        }) as ClientProfile,
       clientState: () => master.client.state,
       metrics: createMasterMetrics(createMeterRegistry()),
     })
@@ -229,6 +240,22 @@ test('a long simulation runs alone', async () => {
   for (let i = 0; i < 8; i++) void stage.begin(long, { remote: `192.0.2.${i}` })
   await stage.clock.advance(100)
   assert.equal(stage.received.filter(({ method, node }) => method === long.method && node === 0).length, 1)
+})
+
+test("a node gets trace_* only if it has the cluster's format", async () => {
+  for (const traceFormat of TRACE_FORMATS)
+    for (const served of TRACE_FORMATS) {
+      await using stage = await open({ traceFormat, forwardMethods: ['unboundedCalls'] })
+      for (const replica of stage.replicas) replica.settings = `traceFormat=${served}`
+      await stage.clock.advance(200)
+      const methods = NAMES.filter(hasTraceFormat)
+      for (const method of methods) await stage.post(rpc(method, [method === 'trace_filter' ? {} : '0x5']))
+      const traces = stage.received.filter(({ method }) => method.startsWith('trace_'))
+      assert.deepEqual(
+        traces.map(({ method }) => method),
+        served === traceFormat ? methods : [],
+      )
+    }
 })
 
 test('an upstream gets the same limits', async () => {

@@ -4,7 +4,7 @@
  */
 import type { Block } from '#chain/block/frame.ts'
 import { StagedState } from '#chain/delta/staged-state.ts'
-import type { Rules } from '#chain/fork/rules.ts'
+import { isActive, type Rules } from '#chain/fork/rules.ts'
 import type { StateView } from '#chain/state-view.ts'
 import { type Evm, threadEvm } from '#wasm/evm.ts'
 import type { EvmOutcome } from '#wasm/evm-values.ts'
@@ -15,6 +15,7 @@ import { transactionRunner } from '#evm/block/transaction-runner.ts'
 import { callBeforeTransactions, type Failure } from '#evm/block/system-calls.ts'
 import { environmentOf } from '#evm/environment.ts'
 import type { Pace } from '#lib/pace.ts'
+import { collectRequests } from '#evm/block/requests.ts'
 
 export type ReplayedBlock = Pick<Block, 'header' | 'transactions' | 'senders'>
 
@@ -51,10 +52,12 @@ export function replayBlock<T>(replay: Replay, run: (next: NextTransaction) => T
 /**
  * Replays the transactions before `index` and returns the resulting state with the number of logs that they
  * emitted, or a failure if state is missing.
+ *
+ * @param index `end` replays all, followed by the system calls that collect requests (EIP-7685)
  */
 export function stateBeforeTransaction(
   replay: Replay,
-  index: number,
+  index: number | 'end',
 ): { readonly view: StateView; readonly logs: number } | Failure {
   const { rules, pace } = replay
   const view = startState(replay)
@@ -64,11 +67,16 @@ export function stateBeforeTransaction(
   let logs = 0
   try {
     const next = inOrder(evm, replay)
-    for (let i = 0; i < index && failure === undefined; i++) {
+    const count = index === 'end' ? replay.block.transactions.length : index
+    for (let i = 0; i < count && failure === undefined; i++) {
       pace()
       const outcome = next()
       if ('logs' in outcome) logs += outcome.logs.length
       if (outcome.kind === 'missing') failure = { reason: 'missing state', missing: outcome.keys }
+    }
+    if (index === 'end' && failure === undefined && isActive(rules, 'prague')) {
+      const requests = collectRequests(evm, [], rules)
+      if (requests !== undefined && 'reason' in requests) failure = requests
     }
     isComplete = failure === undefined
     if (failure !== undefined) return failure

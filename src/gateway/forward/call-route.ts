@@ -437,7 +437,10 @@ export class CallRoute {
 
   #conclude(end: End<Served>): Served {
     if (end.kind !== 'respond' && this.#attempts.at(-1)?.outcome.value === OUT_OF_MEMORY) return OUT_OF_MEMORY
+    // A node's report of missing data is its answer, whatever an upstream was not asked.
+    const hasReport = end.kind === 'missing' && isMissingData(bestReport(this.#attempts)?.errorKind)
     const refusal = this.#attempts
+      .filter(({ source }) => source.tier !== 'upstream' || !hasReport)
       .map(({ outcome }) => outcome.value)
       .find((value) => value?.kind === 'error' && value.errorKind === 'unbounded')
     if (refusal !== undefined && end.kind !== 'respond' && !this.#isOptional()) return refusal

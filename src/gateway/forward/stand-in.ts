@@ -153,6 +153,11 @@ export class StandIn {
     if (!Array.isArray(numbers)) return numbers
     const later = blocks.find((_, i) => (numbers[i] ?? 0) > head.head.number)
     if (later !== undefined && !isClientOnly(call)) {
+      // geth's trace_* fails if the transaction may be older than its index.
+      if (call.traceFormat === 'geth' && later.named?.by === 'transaction' && numbers[0] === Infinity) {
+        const reply = await send({ method, params })
+        if (reply.value?.errorKind === 'prunedHistory') return { ...reply, isBeyondReplicas: true }
+      }
       const checked = hasClientParams(call) ? await send({ method, params }) : undefined
       if (checked && (checked.kind !== 'answer' || isInvalidParams(checked.value))) return checked
       return { kind: 'answer', value: unknownBlockResponse(call, later, head) }

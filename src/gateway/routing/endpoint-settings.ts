@@ -34,9 +34,10 @@ export class EndpointSettings {
   readonly now = (): GatewayEnforced => this.#settings
 
   onStatus({ address }: Link, status: Status): void {
-    if (status.kind !== 'status' || status.phase !== 'ready' || status.settings === undefined) return
-    if (this.#reported.get(address) === status.settings) return
-    this.#reported.set(address, status.settings)
+    if (status.kind !== 'status' || status.phase !== 'ready') return
+    const { settings = '' } = status
+    if (this.#reported.get(address) === settings) return
+    this.#reported.set(address, settings)
     this.#combine()
   }
 

@@ -8,6 +8,7 @@ import type { RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { canonicalNumberOf } from '#master/profile/adapt-calls.ts'
 import { needOf } from '#rpc/need.ts'
+import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 
 const ZERO_ADDRESS = `0x${'00'.repeat(20)}`
 const UNKNOWN_BLOCK: RpcOutcome = {
@@ -48,7 +49,9 @@ export async function diagnoseError(
   if (await hasState({ blockHash })) return outcome
   // A client that fails at its own head too has another problem.
   if (!(await hasState('latest'))) return outcome
-  if ((await canonicalNumberOf(client.request, blockHash)) === undefined) return UNKNOWN_BLOCK
+  if ((await canonicalNumberOf(client.request, blockHash)) === undefined)
+    // No replica has such a method, so callers expect the client's words.
+    return PASS_THROUGH.has(method) ? { error: withKind(outcome.error, 'unknownBlock') } : UNKNOWN_BLOCK
   // Only the methods that read state have their block after other parameters.
   return blocks[0]?.param.index === 0 ? outcome : NO_STATE
 }

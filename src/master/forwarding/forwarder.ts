@@ -167,7 +167,8 @@ export function createForwarder(
       call.isSent = true
       return requestAdapted(request, deps.profile?.(), [method, limited])
     })
-    const outcome = await diagnoseError(client, own, { method, params, hasProofs })
+    const outcome =
+      call.traceFormat === 'geth' ? own : await diagnoseError(client, own, { method, params, hasProofs })
     // The diagnosis shows only that the block is missing too, and not that the client has the method.
     if (!hasProofs) sinceRefusedProof = isRefusal(own) ? 0 : undefined
     if ('result' in outcome) return { result: toGethResult(method, outcome.exact ?? outcome.result) ?? null }

@@ -116,7 +116,8 @@ export class NodeGate {
     send: (params: readonly unknown[]) => Promise<RpcOutcome>,
   ): Promise<RpcOutcome> {
     const { method, params, bound, isTrusted } = call
-    if (bound.kind === 'unbounded' && !isTrusted) return this.#refuse(method, bound.what)
+    if (bound.kind === 'unbounded' && !isTrusted)
+      return (await this.#ifUnknownTransaction(call)) ?? this.#refuse(method, bound.what)
     if (bound.kind !== 'structLogs') return send(params)
     // A result that is cut at this limit is too large to be received.
     if (isTrusted) return send(withStructLogLimit(call, RESPONSE_BYTES_MAX) ?? params)
@@ -131,6 +132,20 @@ export class NodeGate {
       throw new RpcFailure(withKind({ code: CODE.tooLarge, message }, 'tooLarge'))
     }
     return outcome
+  }
+
+  /** Returns the client's response to the replay of a transaction that it cannot find, which takes no work. */
+  async #ifUnknownTransaction({
+    method,
+    params: [hash],
+    traceFormat,
+  }: GatedCall): Promise<RpcOutcome | undefined> {
+    if (method !== 'trace_replayTransaction' || traceFormat !== 'geth') return undefined
+    const { client } = this.#deps
+    const receipt = await client.request('eth_getTransactionReceipt', [hash])
+    if (!('result' in receipt) || receipt.result !== null) return undefined
+    const outcome = await client.request(method, [hash, []])
+    return 'error' in outcome || outcome.result === null ? outcome : undefined
   }
 
   /** Returns the client's own error if it lacks the method, because no setting would help then. */

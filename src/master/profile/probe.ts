@@ -5,7 +5,7 @@
  * A call counts as offered only if its result has the right content. An error with any code, a `null` and a
  * malformed result all count as a refusal, but a rate limit fails the whole probe (retrying-client.ts). A probe
  * costs the client one witness and about 25 small calls, and up to 16 more for each resource whose range
- * `eth_capabilities` does not state correctly. Receipts may take twice as many.
+ * `eth_capabilities` does not state correctly. Receipts may take twice as many, or more if most blocks are empty.
  */
 import { anyBlockFromRlp } from '#chain/block/block-rlp.ts'
 import { witnessFromJson } from '#chain/block/witness.ts'
@@ -55,6 +55,8 @@ const SYNCED_WITHIN_BLOCKS = 32
 /** Blocks that are sampled below the claimed receipts, and how many of those must have transactions. */
 const RECEIPT_SAMPLES = 6
 const COMPLETE_SAMPLES_MIN = 2
+/** Blocks after each sample that may be tried too. */
+const FOLLOWING_SAMPLES_MAX = 10
 const TEXT_CHARACTERS_MAX = 200
 const EVERYTHING: Retention = { kind: 'offered', oldest: 0 }
 
@@ -214,7 +216,13 @@ async function probeStoredReceipts(
   let complete = 0
   // A client that has just begun to prune has not reached its window yet.
   const prunedTo = logs.kind === 'offered' && logs.oldest > first ? logs.oldest : claimed.oldest
-  for (const number of samplesOf(first, prunedTo)) {
+  const samples = [...samplesOf(first, prunedTo)]
+  // An empty block shows nothing, so the blocks after the samples are tried until enough have had transactions.
+  const following = Array.from({ length: FOLLOWING_SAMPLES_MAX }, (_, i) =>
+    samples.map((one) => one + i + 1),
+  ).flat()
+  for (const number of new Set([...samples, ...following.filter((one) => one < prunedTo)])) {
+    if (complete >= COMPLETE_SAMPLES_MIN && !samples.includes(number)) break
     const isComplete = await hasAllReceipts(client, number)
     if (isComplete === false) return pruned
     if (isComplete) complete++

@@ -9,6 +9,7 @@ import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import { complete } from '#lib/steps.ts'
 import { isResumable } from '#replica/rpc/call/handler.ts'
 import { createMethods } from './methods.ts'
+import { TRACE_FORMATS, type TraceFormat } from '#chain/trace-format.ts'
 
 const VALID: Readonly<Record<string, unknown>> = {
   address: `0x${'11'.repeat(20)}`,
@@ -25,7 +26,11 @@ const MISTAKES = [null, 1.5, '0xg', [-1], { maxFeePerBlobGas: '0x1' }, { input: 
 const READ = new Error('the handler has read the chain')
 /** Ends a handler as soon as it uses anything of its context. */
 const unreadable = new Proxy(() => {}, { get: stop, apply: stop })
-const context = new Proxy({}, { get: () => unreadable }) as RpcContext
+
+function contextOf(traceFormat: TraceFormat): RpcContext {
+  const settings = new Proxy({}, { get: (_, key) => (key === 'traceFormat' ? traceFormat : stop()) })
+  return new Proxy({}, { get: (_, key) => (key === 'settings' ? settings : unreadable) }) as RpcContext
+}
 
 function stop(): never {
   throw READ
@@ -55,13 +60,16 @@ test('checkParams rejects exactly what each handler rejects before it reads the 
         [...valid.slice(0, index), ...valid.slice(index).fill(1.5), 1],
       ]),
     )
-    for (const params of cases)
-      assert.deepEqual(
-        rejectionOf(() => checkParams(name, params)),
-        rejectionOf(() =>
-          isResumable(handler) ? complete(handler(params, context)) : handler(params, context),
-        ),
-        `${name} ${JSON.stringify(params)}`,
-      )
+    for (const format of TRACE_FORMATS)
+      for (const params of cases)
+        assert.deepEqual(
+          rejectionOf(() => checkParams(name, params, format)),
+          rejectionOf(() =>
+            isResumable(handler)
+              ? complete(handler(params, contextOf(format)))
+              : handler(params, contextOf(format)),
+          ),
+          `${name} ${JSON.stringify(params)}`,
+        )
   }
 })

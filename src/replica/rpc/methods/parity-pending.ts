@@ -81,7 +81,7 @@ function pendingSource(context: RpcContext, client: ClientCalls): TraceSource {
     withState(_, calls, trace) {
       const replay = { block, rules, view: parentState(context, client, block, calls), pace: context.pace }
       client.speculate(() => {
-        const after = stateBeforeTransaction(replay, transactions.length)
+        const after = stateBeforeTransaction(replay, 'end')
         if ('reason' in after) throw missingState(context)
         trace({ view: after.view, header, rules })
       })
@@ -106,7 +106,9 @@ function pendingBlock({ head: { head } }: RpcContext, client: ClientCalls): Repl
   // Only the transactions show the hash that geth itself has for the block.
   const [first = {}] = jsonList(given['transactions'], 'transactions')
   const own = jsonHash(jsonObject(first, 'a transaction')['blockHash'] ?? hash, 'blockHash') as BlockHash
-  return { ...block, header: { ...block.header, hash: own } }
+  // Without a beacon root, the block makes no system call for it.
+  const { parentBeaconBlockRoot: _, ...withoutRoot } = block.header
+  return { ...block, header: { ...(given['parentBeaconBlockRoot'] ? block.header : withoutRoot), hash: own } }
 }
 
 /**
