@@ -66,7 +66,11 @@ test(
     assert.deepEqual({ blocks: shown.length, reorgs }, { blocks: 34, reorgs: 2 })
     assert.ok(logs > 0)
     // The probe at block 0, which has no witness under either name. The other name's refusal is recorded.
-    assert.deepEqual(gapsOf(replay), [`debug_executionWitnessByBlockHash ["${replay.chain()[0]}"]`])
+    // The recording is older than the probe of the trace format.
+    assert.deepEqual(gapsOf(replay), [
+      `debug_executionWitnessByBlockHash ["${replay.chain()[0]}"]`,
+      `trace_replayTransaction ["0x${'00'.repeat(32)}",["trace","trace"]]`,
+    ])
     t.diagnostic(`${shown.length} blocks with ${logs} logs`)
   },
 )

@@ -3,6 +3,7 @@
  * that Drover follows answers a few of their requests differently. Each entry changes only what geth has changed,
  * and running a suite against geth itself checks that (docs/internals/conformance.md).
  */
+import { readFileSync } from 'node:fs'
 
 /** Rewrites the JSON text of a response. */
 type Amendment = (response: string) => string
@@ -16,8 +17,22 @@ const failsWith =
       error: { code, message },
     })
 
+/**
+ * Names and responses of geth 1.17.12 for the simulations with validation that it caps at the gas of one transaction
+ * (EIP-7825). That changes their hashes and errors.
+ */
+const RECORDED_AGAIN = readFileSync(new URL('../testdata/amended.tsv', import.meta.url), 'utf8')
+  .trim()
+  .split('\n')
+  .map((line) => line.split('\t') as [string, string])
+
 /** By the path of a file in execution-apis, or by the name of a scenario in geth-streams and a request's id. */
 const AMENDMENTS: Readonly<Record<string, Amendment>> = {
+  ...Object.fromEntries(RECORDED_AGAIN.map(([name, response]) => [name, () => response])),
+  // Both `state` and `stateDiff` used to be a server error.
+  'simulate-overrides 2': (response) => response.replace('-32000', '-32602'),
+  // An opcode used to have one name in all forks.
+  'trace-struct-logs 14': (response) => response.replace('DIFFICULTY', 'PREVRANDAO'),
   // The nonce used to wrap around to 0.
   'eth_simulateV1/ethSimulate-overflow-nonce.io': failsWith(
     -32_603,
