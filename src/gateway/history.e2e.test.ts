@@ -117,7 +117,13 @@ function masterOf(node: Node, clock: Clock) {
       }),
     probe() {
       const storedReceipts = { ...all, oldest: node.receiptsFrom }
-      profile = { blocks: all, state: all, stateproofs: all, storedReceipts } as ClientProfile
+      profile = {
+        blocks: all,
+        state: all,
+        stateproofs: all,
+        storedReceipts,
+        traceFormat: 'reth',
+      } as ClientProfile
       const oldest = { blocks: 0, state: 0, stateproofs: 0, tx: 0 }
       return {
         version: '',

@@ -206,7 +206,7 @@ async function check(
       const agreed =
         outcome !== undefined && 'config' in outcome ? outcome : agree(withForks(config, unknown))
       if ('difference' in agreed || head.timestamp < report.current.at) return agreed
-      // `geth --dev` skips Amsterdam for a later fork, and still reports Amsterdam's system contracts.
+      // Before 1.17.12, `geth --dev` skips Amsterdam for a later fork, and still reports Amsterdam's system contracts.
       const difference = differenceInHeader(agreed.config, head)
       return difference === undefined ? agreed : { difference }
     }

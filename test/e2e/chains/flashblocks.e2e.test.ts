@@ -122,7 +122,7 @@ async function startFlashblocksNode(geth: string) {
   const state: { flashblock: number; subscriber?: Connection | undefined } = { flashblock: 0 }
   const server = await startRpcServer('ws', async ({ method, params }, connection) => {
     if (JSON.stringify(params).includes('"pending"')) return { result: `0x${state.flashblock.toString(16)}` }
-    if (method === 'trace_transaction') return { result: null } // as in reth
+    if (/^trace_(transaction|replayTransaction)$/.test(method)) return { result: null } // as in reth
     if (method === 'eth_subscribe' && params[0] === 'newFlashblocks') {
       state.subscriber = connection
       return { result: '0xf' }

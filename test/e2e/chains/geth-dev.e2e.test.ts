@@ -71,9 +71,7 @@ test(
       findings: object[]
     }
     assert.equal(trustRulesAt, null)
-    // The three opcodes of EIP-8024 make one finding, which shows whichever of them was answered first.
-    assert.match(JSON.stringify(findings), /invalid opcode: (DUPN|SWAPN|EXCHANGE)/)
-    assert.match(JSON.stringify(findings), /invalid opcode: SLOTNUM/)
+    assert.match(JSON.stringify(findings), /invalid opcode: SETSELFDELEGATE/)
     assert.doesNotMatch(JSON.stringify(findings), /refused/)
     await callsRunAt('node')
 

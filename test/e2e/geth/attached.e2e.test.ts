@@ -111,7 +111,7 @@ async function traceMissingState({ twin }: AttachedRig, { url }: AttachedCluster
   assert.deepEqual([...new Set(traces.map(({ transactionHash }) => transactionHash))], transactions)
   await result(url, 'trace_filter', [{ fromBlock: `0x${(Number(head) - 10).toString(16)}`, toBlock: head }])
   const { error } = await rpcCall(url, 'trace_block', ['0x2'])
-  assert.match(error?.message ?? '', /^cannot trace: .* must retain the state of this block/)
+  assert.equal(error?.code, 4444, error?.message) // the node's own error
 }
 
 async function assertMatchesArchive(

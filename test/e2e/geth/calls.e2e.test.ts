@@ -74,7 +74,7 @@ before(async () => {
     view: MapState.fromGenesis(genesis),
     header,
     rules: genesis.config.rulesAt(header.number, header.timestamp),
-    gasMax: 50_000_000n,
+    gasMax: 200_000_000n,
     pace: unpaced,
   }
 })

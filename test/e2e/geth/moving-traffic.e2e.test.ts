@@ -63,7 +63,7 @@ test('a gateway beside geth can be compared, checked and drained', OPTIONS, asyn
       )
       assert.equal(code, 0, output)
       assert.match(output, /^not compared: the client has this namespace.*\n {2}admin_\* /m)
-      assert.match(output, /^not compared: the client does not serve it\n.* trace_block /m)
+      assert.match(output, /^not compared: the client does not serve it\n.* eth_callMany\b/m)
     },
   )
   await t.test('a changed field is reported in every method and tracer', () => changeFields(rig, cluster))
@@ -88,12 +88,12 @@ test('a gateway beside geth can be compared, checked and drained', OPTIONS, asyn
     assert.equal(code, 2)
   })
   await t.test(
-    'the version names geth, and a block can be traced by a JSON number, as Ape expects',
+    'the version names geth, and geth's format of trace_* takes no JSON number for a block',
     async () => {
       assert.match(String(await result(url, 'web3_clientVersion')), /^drover\/v\S+ \(Geth\/v[\d.]+\)$/)
       const head = await result(url, 'eth_blockNumber')
-      const trace = (block: unknown) => result(url, 'trace_replayBlockTransactions', [block, ['trace']])
-      assert.deepEqual(await trace(Number(head)), await trace(head))
+      const trace = (at: string) => rpcCall(at, 'trace_replayBlockTransactions', [Number(head), ['trace']])
+      assert.deepEqual((await trace(url)).error, (await trace(rig.twin)).error ?? assert.fail())
     },
   )
   await t.test("the guide covers each flag of geth's RPC server", () => {
@@ -144,7 +144,7 @@ async function changeFields(rig: AttachedRig, { gateway }: Cluster): Promise<voi
     WAIT_MS,
     async () => (await result(gateway.url, 'eth_blockNumber')) === head || undefined,
   )
-  // The gateway stands in for a node that has the methods which this geth lacks, such as trace_*.
+  // The gateway stands in for a node that has the methods which this geth lacks, such as eth_callMany.
   const client = await startRpcServer('http', async ({ method, params }) => {
     const reply = await rpcCall(rig.twin, method, params)
     return reply.error?.code === -32_601 ? rpcCall(gateway.url, method, params) : reply

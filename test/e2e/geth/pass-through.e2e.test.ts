@@ -59,7 +59,7 @@ for (const client of ['geth', 'reth'] as const)
     const cluster = await startAttached({
       client: `ipc:${rig.socket}`,
       more: [
-        ...['--replicas', '1', '--state', 'on-demand'],
+        ...['--replicas', '1', '--state', 'on-demand', '--trace-format', 'reth'],
         ...['--forward-methods', FORWARDED, '--deny-methods', 'unigramTracer,eth_getUncle*'],
       ],
       isRight: (url) => isRight(rig, url),

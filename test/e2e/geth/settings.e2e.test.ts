@@ -125,7 +125,11 @@ test("a cluster adopts its node's settings", { ...needs('geth'), timeout: scaled
       await messageOf(rpc('eth_getLogs', { fromBlock: '0x0' })),
       `query returned more than 4 results. Try with this block range [0x0, ${last}].`,
     )
-    for (const range of [{ fromBlock: withLogs }, { fromBlock: '0x1', toBlock: '0x4' }, {}])
+    for (const range of [
+      { fromBlock: withLogs },
+      { fromBlock: '0x1', toBlock: '0x4' },
+      { fromBlock: 'earliest' },
+    ])
       assert.equal(
         await messageOf(rpc('trace_filter', range)),
         'Block range too large; currently limited to 2 blocks',

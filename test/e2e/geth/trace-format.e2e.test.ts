@@ -55,6 +55,7 @@ for (const [created, other] of [
           async () => (await ours('trace_block', [block])).result ?? undefined,
         )
         if (format === 'geth') assert.deepEqual(traces, (await theirs('trace_block', [block])).result)
+        else assert.deepEqual((await ours('trace_block', [Number(block)])).result, traces) // as Ape sends it
         assert.equal(JSON.stringify(traces).includes('stateGasReservoir'), format === 'geth')
       }
     }
