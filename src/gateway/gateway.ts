@@ -424,7 +424,7 @@ function startSelfCheck({ options, deps, monitoring, scope }: Context, cluster: 
 }
 
 /** Passes each new head, and whatever members report, to the components that need it. Then dials the members. */
-function connect({ deps, monitoring, scope }: Context, { cluster, services }: Layers): void {
+function connect({ deps, monitoring, scope }: Context, { cluster, routing, services }: Layers): void {
   const { times, publicCondition } = monitoring
   const { links, head, masters, standIn, coverage, settings } = cluster
   const { events, pending, devNodeOverride } = services
@@ -456,6 +456,8 @@ function connect({ deps, monitoring, scope }: Context, { cluster, services }: La
       const { address, group, member } = link
       masters.refresh()
       for (const each of [devNodeOverride, settings, pending]) each.lost(link)
+      // It may return at the same head with other settings.
+      if (member.role === 'replica') routing.responses.clear()
       publicCondition.update(address, [])
       head.take({ kind: 'lost', id: address }, feedOf(member))
       if (!links.all(member.role).some((other) => other.group === group)) times.memberLeft(group)

@@ -88,7 +88,7 @@ test('a gateway beside geth can be compared, checked and drained', OPTIONS, asyn
     assert.equal(code, 2)
   })
   await t.test(
-    'the version names geth, and geth's format of trace_* takes no JSON number for a block',
+    'the version names geth, whose format of trace_* takes no JSON number for a block',
     async () => {
       assert.match(String(await result(url, 'web3_clientVersion')), /^drover\/v\S+ \(Geth\/v[\d.]+\)$/)
       const head = await result(url, 'eth_blockNumber')

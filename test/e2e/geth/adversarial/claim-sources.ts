@@ -20,7 +20,7 @@ interface Setup {
 const SETUPS: Readonly<Record<'geth' | 'reth', Readonly<Record<string, Setup>>>> = {
   geth: {
     'bal from geth, with a witness': { source: 'bal', refuses: /eth_getProof/ },
-    'bal from geth, with proofs': { source: 'bal', refuses: /Witness/ },
+    'bal from geth, with proofs': { source: 'bal', refuses: /Witness|eth_getBlockAccessList/ },
   },
   reth: {
     'bal from reth, as JSON': { source: 'bal', refuses: /getRaw|engine/ },
