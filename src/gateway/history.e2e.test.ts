@@ -95,6 +95,12 @@ function masterOf(node: Node, clock: Clock) {
   const metrics = createMasterMetrics(createMeterRegistry())
   const status = () => ({ finality: finality.now(), profile, clientNumber: node.head })
   const forward = createForwarder({
+    profile: () =>
+      ({
+        traceFormat: 'reth',
+        stateproofs: { kind: 'offered' },
+        witness: { kind: 'refused' },
+      }) as ClientProfile,
     client: {
       async request(method, params) {
         node.calls.push(`${method} ${JSON.stringify(params)}`)

@@ -249,7 +249,8 @@ test("a node gets trace_* only if it has the cluster's format", async () => {
       for (const replica of stage.replicas) replica.settings = `traceFormat=${served}`
       await stage.clock.advance(200)
       const methods = NAMES.filter(hasTraceFormat)
-      for (const method of methods) await stage.post(rpc(method, [method === 'trace_filter' ? {} : '0x5']))
+      for (const method of methods)
+        await stage.post(rpc(method, [method === 'trace_filter' ? { fromBlock: 'latest' } : '0x5']))
       const traces = stage.received.filter(({ method }) => method.startsWith('trace_'))
       assert.deepEqual(
         traces.map(({ method }) => method),

@@ -1,4 +1,4 @@
-/** `geth --dev` activates a fork at genesis that this release does not know. It changes calls, but not these blocks. */
+/** `geth --dev` activates a fork at genesis that this release does not know. Its system calls change every block. */
 import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -19,7 +19,7 @@ const WAIT_MS = 120_000
 const RECIPIENT = `0x${'11'.repeat(20)}`
 
 test(
-  'beside geth --dev, the node serves calls until the operator trusts the rules',
+  'beside geth --dev, the node serves calls, and no block matches the nearest rules',
   needs('geth'),
   async (t) => {
     const dir = mkdtempSync(join(tmpdir(), 'drover-geth-dev-'))
@@ -44,23 +44,18 @@ test(
       masterOptions: () => ['--local-proving=off'],
     })
     await using _ = { [Symbol.asyncDispose]: cluster.stop }
-    const { master, gateway } = cluster
-    const restartWith = async (...more: string[]) => {
-      await master.stop()
-      await master.withArgs(...more).start()
-    }
-    const callsRunAt = (by: 'node' | 'replica') =>
-      untilCallsRun(gateway.url, { by, condition: by === 'node' ? 'fork/no-rules' : null })
+    const { gateway } = cluster
+    const callsRunAtNode = () => untilCallsRun(gateway.url, { by: 'node', condition: 'fork/no-rules' })
 
-    await callsRunAt('node')
+    await callsRunAtNode()
     assert.match(
       await (await fetch(`${gateway.url}/ready`)).text(),
       /^ready, but blocks are followed without/,
     )
     assert.deepEqual(await result(gateway.url, 'eth_baseFee', []).then((fee) => typeof fee), 'string')
-    await waitFor('matches in the status', WAIT_MS, async () => {
+    await waitFor('the fork in the status', WAIT_MS, async () => {
       const { output } = await DroverProcess.run('status', '--gateway', gateway.url)
-      assert.match(output, /fork bogotaTime 0\. Blocks are proven by .* matched in a row: [1-9]/)
+      assert.match(output, /fork bogotaTime 0\. Blocks are proven by .* matched in a row: 0\./)
       return true
     })
 
@@ -73,12 +68,7 @@ test(
     assert.equal(trustRulesAt, null)
     assert.match(JSON.stringify(findings), /invalid opcode: SETSELFDELEGATE/)
     assert.doesNotMatch(JSON.stringify(findings), /refused/)
-    await callsRunAt('node')
-
-    await restartWith('--trust-rules-at=0')
-    await callsRunAt('replica')
-    await restartWith()
-    await callsRunAt('node')
+    await callsRunAtNode()
     await cluster.stop()
 
     // `drover dev` needs no option either, although this geth has no P2P port to sync the state from.
