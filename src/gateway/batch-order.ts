@@ -23,7 +23,7 @@ import { type Call, failure, isSettled, mapInChunks, ownCall, type Settled } fro
 import type { DevNodeOverride } from './forward/dev-node-override.ts'
 import type { Hold } from './forward/hold.ts'
 import { InternalReader } from './forward/internal-reads.ts'
-import { deniedBy, type NodeHead } from './forward/node-head.ts'
+import { deniedBy, isAheadOf, type NodeHead } from './forward/node-head.ts'
 import type { RouteResult } from './routing/router.ts'
 import { transactionHash } from './transactions/raw-transaction.ts'
 
@@ -131,21 +131,22 @@ class Section {
     })
     if (nodeHead === undefined || denials.length === 0) return
     const denied = denials.map(({ what }) => what)
-    let newest = await nodeHead.numberFor(denied)
-    if (newest <= at.head.number) return
+    const block = await nodeHead.headFor(denied)
+    if (block === undefined || !isAheadOf(at.head, block)) return
+    let newest = block.number
     limits.caller.explain?.(`an execution client already has block ${newest}`)
     const served = () => sources.head.served() ?? at
     const tooEarlyAt = ({ head }: HeadContext) =>
       denials.filter(({ what }) => what !== 'hash' && what > head.number && what <= newest)
-    if (denied.includes('hash')) await orAborted(nodeHead.waitForLookup(newest, limits), hold.stopping)
+    if (denied.includes('hash')) await orAborted(nodeHead.waitForLookup(block, limits), hold.stopping)
     while (tooEarlyAt(served()).length > 0 && !hold.isOver()) {
       await hold.untilMoved(served())
       // A reorg to a shorter branch may have removed the block.
       if (tooEarlyAt(served()).length > 0)
-        newest = Math.min(newest, (await nodeHead.numberFor(denied)) || newest)
+        newest = Math.min(newest, (await nodeHead.headFor(denied))?.number ?? newest)
     }
     const reached = served()
-    const routingError = reached.head.number > at.head.number ? await this.#readAgain() : undefined
+    const routingError = isAheadOf(at.head, reached.head) ? await this.#readAgain() : undefined
     for (const { call } of tooEarlyAt(routingError ? at : reached))
       this.#responses.set(call, failure(call, routingError ?? hold.error()))
   }

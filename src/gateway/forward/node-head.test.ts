@@ -43,7 +43,7 @@ function respondAt(head: ReturnType<typeof headAt>, { id, method, params }: Retu
 
 /** Starts a cluster in which no status tells of a block above the served one, whatever the node has. */
 async function rig(number: number) {
-  const node = { number, calls: 0, delayMs: 1 }
+  const node = { number, branch: 0, calls: 0, delayMs: 1 }
   const stage = await openHarness({
     replicas: [{ respond: () => undefined }],
     masters: [() => undefined],
@@ -58,7 +58,7 @@ async function rig(number: number) {
       return { batch: Array.isArray(calls), items, block: head.head }
     }
   const request = async () => {
-    const result = { ...block(node.number), number: quantityText(node.number) }
+    const result = { ...block(node.number, node.branch), number: quantityText(node.number) }
     node.calls++
     await stage.clock.sleep(node.delayMs)
     return { result }
@@ -88,6 +88,17 @@ test('every method waits for a block that only the node has, and all share the c
     [],
   )
   assert.ok(stage.node.calls <= 2, `${stage.node.calls} calls`)
+})
+
+test('a lookup waits for a block that has replaced the served head at the same height', async () => {
+  await using stage = await rig(SERVED)
+  stage.node.branch = 1
+  const response = stage.begin(RECEIPT)
+  await stage.clock.advance(300)
+  stage.replicas[0]?.apply(headAt(6, block(SERVED, 1)))
+  await stage.clock.advance(100)
+  await response
+  assert.deepEqual(stage.replicas[0]?.received.at(-1)?.head.head, block(SERVED, 1))
 })
 
 test('a batch moves to the announced block as a whole, and still denies a later one', async () => {

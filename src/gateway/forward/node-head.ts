@@ -5,6 +5,7 @@
  * that a later block could change from "not found" is therefore checked against the nodes' head, which is read after
  * the request has arrived. If that head is higher, the body waits for it and is read again (batch-order.ts).
  */
+import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { HeadView } from '#gateway/head/head.ts'
 import { clientOf } from '#gateway/routing/members.ts'
@@ -58,6 +59,11 @@ export function deniedBy(call: Call, json: ResponseText | undefined, head: HeadC
   return !isOtherError && blocks.some(({ named }) => named) ? 'hash' : undefined
 }
 
+/** Returns true if a block is above a head, or has replaced it at the same height. */
+export function isAheadOf(head: BlockRef | undefined, { number, hash }: BlockRef): boolean {
+  return head === undefined || (number >= head.number && hash !== head.hash)
+}
+
 interface Deps {
   readonly masters: Pick<MasterSelector, 'ordered'>
   readonly head: Pick<HeadView, 'served' | 'wait'>
@@ -68,34 +74,34 @@ export class NodeHead {
   readonly #deps: Deps
   readonly #read = shareFreshRead(() => this.#requestHighest())
   /** The last block for which a lookup has waited in vain. */
-  #missed = 0
+  #missed: BlockRef | undefined
 
   constructor(deps: Deps) {
     this.#deps = deps
   }
 
-  /** Returns the highest head of the nearest nodes, or 0 if none responds promptly or can have what was denied. */
-  async numberFor(denied: readonly Denied[]): Promise<number> {
+  /** Returns the highest head of the nearest nodes, or undefined if none responds promptly or can have what was denied. */
+  async headFor(denied: readonly Denied[]): Promise<BlockRef | undefined> {
     const known = Math.max(...this.#deps.masters.ordered().map((link) => clientOf(link)?.number ?? 0))
-    return denied.some((one) => one === 'hash' || one <= known + AHEAD_BLOCKS_MAX) ? this.#read() : 0
+    return denied.some((one) => one === 'hash' || one <= known + AHEAD_BLOCKS_MAX) ? this.#read() : undefined
   }
 
   /** Waits for a limited time until a block is served. While the head is stalled, only the first lookups wait. */
-  async waitForLookup(number: number, { untilMs, caller }: CallLimits): Promise<void> {
+  async waitForLookup(block: BlockRef, { untilMs, caller }: CallLimits): Promise<void> {
     const { head, clock } = this.#deps
-    const served = (): number => head.served()?.head.number ?? 0
-    if (served() < this.#missed && this.#missed <= number) return
+    const isAhead = (one: BlockRef): boolean => isAheadOf(head.served()?.head, one)
+    if (this.#missed !== undefined && isAhead(this.#missed) && this.#missed.number <= block.number) return
     // The other half of the request's time is for the read itself.
     const waitMs = Math.min(LOOKUP_WAIT_MS, (untilMs - clock.nowMs()) / 2)
     const isServed = await head.wait(
-      () => served() >= number || undefined,
+      () => !isAhead(block) || undefined,
       clock.nowMs() + waitMs,
       caller.signal,
     )
-    if (!caller.signal.aborted) this.#missed = isServed ? 0 : number
+    if (!caller.signal.aborted) this.#missed = isServed ? undefined : block
   }
 
-  async #requestHighest(): Promise<number> {
+  async #requestHighest(): Promise<BlockRef | undefined> {
     const { masters, clock } = this.#deps
     const [links] = splitByDistance(masters.ordered(), ({ roundTrip }) => roundTrip)
     const over = new AbortController()
@@ -103,14 +109,16 @@ export class NodeHead {
     const timeout = clock.after(timeoutMs, () => over.abort())
     const limits = { untilMs: clock.nowMs() + timeoutMs, caller: { signal: over.signal }, clock }
     let grace: Timer | undefined
-    const numberAt = async (link: Link): Promise<number> => {
+    const headAt = async (link: Link): Promise<BlockRef | []> => {
       const head = (await requestMaster(link, REQUEST, limits)).value?.clientHead
       if (head !== undefined) grace ??= clock.after(GRACE_MS, () => over.abort())
-      return head?.number ?? 0
+      return head ?? []
     }
-    const numbers = await Promise.all(links.map(numberAt))
+    const heads = (await Promise.all(links.map(headAt))).flat()
     timeout.cancel()
     grace?.cancel()
-    return Math.max(0, ...numbers)
+    // A sibling of the served head counts only once all nodes have left that head.
+    const isServed = ({ hash }: BlockRef) => Number(hash === this.#deps.head.served()?.head.hash)
+    return heads.sort((a, b) => b.number - a.number || isServed(b) - isServed(a))[0]
   }
 }
