@@ -408,7 +408,7 @@ function startSelfCheck({ options, deps, monitoring, scope }: Context, cluster: 
   const { head, group, links, masters } = cluster
   const isResponsible = () => group?.status().isCoordinator ?? true
   const prng = createPrng(randomId(random))
-  const sources = { head, links, masters, isResponsible, isShort }
+  const sources = { head, links, masters, settings: cluster.settings.now, isResponsible, isShort }
   const selfCheck = new SelfCheck({
     ...sources,
     lists,

@@ -77,7 +77,8 @@ test('judge tells differences from refusals, known differences and replies that 
     ['web3_clientVersion', { result: 'Geth' }, { result: 'drover' }, 'known'],
     ['eth_sendRawTransaction', error(-32000, 'already known'), one, 'known'],
     ['eth_getTransactionReceipt', { result: null }, { result: {} }, 'known'],
-    ['eth_gasPrice', one, { result: '0x2' }, 'skipped'],
+    ['eth_maxPriorityFeePerGas', one, { result: '0x2' }, 'skipped'],
+    ['eth_gasPrice', one, { result: '0x2' }, 'different'],
     ['eth_call', error(-32000, `historical state ${'ab'.repeat(32)} is not available`), one, 'skipped'],
     ['eth_call', error(NO_RESPONSE, 'refused'), error(NO_RESPONSE, 'refused'), 'skipped'],
   ]

@@ -265,8 +265,8 @@ export class CallRoute {
     const send = (ask: Ask, limits: CallLimits) => this.#attemptAt(ask, call, limits)
     const sources = () => forwarder.sourcesFor<Served>({ ...pinned, isOptional: true }, this.#attempts, send)
     const served = answerOf(await this.#run(() => sources().filter(({ tier }) => tier === 'node')))
-    if (served === undefined || !isForwarded(served) || served.isOwn || served.errorKind === 'tooLarge')
-      return undefined
+    if (served === undefined || !isForwarded(served) || served.isOwn) return undefined
+    if (served.errorKind === 'tooLarge' || served.errorKind === 'timeout') return undefined
     const searched = { ...this.searched, preconfirmations: this.#context.preconfirmations }
     return atServedHead(call.method, withinLogLimits(pinned, served, settings().logsMax), searched)
   }
@@ -388,6 +388,8 @@ export class CallRoute {
     const { head, lack } = this
     if (lack === undefined) {
       const reply = await this.#deps.standIn.serve(limited, head, send)
+      // A replica may have a block that the node has deleted.
+      if (reply.isDenial && this.forwardedFor === 'preferred') return { kind: 'lacks' }
       this.#isBeyondReplicas ||=
         reply.isBeyondReplicas === true && reply.value?.isOwn !== true && reply.value !== undefined
       return reply

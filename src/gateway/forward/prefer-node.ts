@@ -2,7 +2,7 @@
 import { Fault } from '#lib/fault.ts'
 import { matches } from '#rpc/effects.ts'
 import { hasTrait, METHODS } from '#rpc/method-table.ts'
-import { tracersIn } from '#rpc/node-load/bounds.ts'
+import { boundOf, tracersIn } from '#rpc/node-load/bounds.ts'
 import { traceOptionsOf } from '#rpc/node-load/trace-options.ts'
 import type { NodeCall } from '#rpc/node-load/workload.ts'
 import { REPLICA_TRACERS, TRACER_OPTIONS } from '#rpc/pass-through/table.ts'
@@ -36,6 +36,12 @@ export function mayBeListed(method: string, list: readonly string[]): boolean {
 /** Returns the entry that lists a call: its tracer if it has one, or else its method. */
 export function entryFor(call: NodeCall): string {
   return tracersOf(call)[0] ?? call.method
+}
+
+/** Returns true if a node gets calls like this one only with `unboundedCalls`, unless they state little gas. */
+export function mayBeUnbounded({ method, params }: NodeCall): boolean {
+  const withoutGas = method === 'debug_traceCall' ? (params as unknown[]).with(0, {}) : params
+  return boundOf({ method, params: withoutGas }, 0).kind === 'unbounded'
 }
 
 /** Checks both lists. @throws Fault options/invalid if an entry would have no effect */

@@ -73,7 +73,11 @@ export function isClientOnly(call: Call): boolean {
 }
 
 /** An outcome, and whether the absent replicas are known to have nothing better. */
-export type StandInReply = Reply<ForwardResponse> & { readonly isBeyondReplicas?: boolean }
+export type StandInReply = Reply<ForwardResponse> & {
+  readonly isBeyondReplicas?: boolean
+  /** Set if the answer says that the call's block or transaction does not exist. */
+  readonly isDenial?: true
+}
 
 type Send = (request: ForwardRequest) => Promise<Reply<ForwardResponse>>
 
@@ -145,7 +149,7 @@ export class StandIn {
     if (later !== undefined && !isClientOnly(call)) {
       const checked = hasClientParams(call) ? await send({ method, params }) : undefined
       if (checked && (checked.kind !== 'answer' || isInvalidParams(checked.value))) return checked
-      return { kind: 'answer', value: unknownBlockResponse(call, later, head) }
+      return { kind: 'answer', value: unknownBlockResponse(call, later, head), isDenial: true }
     }
     // Naming the head by its hash saves the master two calls to check `at`.
     const known = numbers.map((number, i) =>

@@ -29,6 +29,13 @@ export interface Mismatch extends Difference {
   readonly replicas: readonly string[]
 }
 
+interface Sides {
+  readonly head: HeadContext
+  readonly replicas: readonly Link[]
+  /** The names of the replicas that have differed alone. Only their own answers can clear them. */
+  readonly suspects: readonly string[]
+}
+
 export class Check {
   /** The calls that the check has caused at nodes, and the time for which it has waited for its own. */
   readonly cost = { calls: 0, ms: 0 }
@@ -42,11 +49,14 @@ export class Check {
     this.#signal = signal
   }
 
-  /** Returns undefined if the replies prove nothing. A mismatch is returned only if both sides were on one chain. */
+  /**
+   * Returns a mismatch only if both sides were on one chain, and `moved` if a call that reads the head has differed
+   * but may have had other inputs. Returns undefined if the replies prove nothing.
+   */
   async compare(
     given: Call,
-    { head, replicas }: { readonly head: HeadContext; readonly replicas: readonly Link[] },
-  ): Promise<Mismatch | 'same' | undefined> {
+    { head, replicas, suspects }: Sides,
+  ): Promise<Mismatch | 'same' | 'moved' | undefined> {
     const call = pinCall(given, { latest: quantity(head.head.number) })
     const texts = await Promise.all(replicas.map((replica) => this.#textFrom(replica, call, head)))
     const answers = [...Map.groupBy(replicas, (_, i) => texts[i])].flatMap(([text, from]) =>
@@ -64,11 +74,16 @@ export class Check {
       verdict?.kind === 'different' ? from.map((replica) => ({ replica, verdict })) : [],
     )
     const [first] = differing
-    if (first === undefined) return someAgree ? 'same' : undefined
+    const agrees = (name: string): boolean =>
+      judged.some(
+        ({ from, verdict }) => verdict?.kind === 'same' && from.some(({ member }) => member.name === name),
+      )
+    if (first === undefined) return someAgree && suspects.every(agrees) ? 'same' : undefined
     const ours = (other: Call) => this.askReplica(first.replica, other, head)
-    if (!(await hasSameInputs(call, head.head.hash, [ours, (other) => this.askNode(other)]))) return undefined
-    const names = someAgree ? differing.map(({ replica }) => replica.member.name) : []
-    return { ...first.verdict, call, replicas: names.sort() }
+    if (!(await hasSameInputs(call, head.head.hash, [ours, (other) => this.askNode(other)]))) return 'moved'
+    const names = differing.map(({ replica }) => replica.member.name).sort()
+    const isAlone = someAgree || names.every((name) => suspects.includes(name))
+    return { ...first.verdict, call, replicas: isAlone ? names : [] }
   }
 
   /** Returns undefined if the replica does not serve the call itself, or if its response is too large. */

@@ -1,10 +1,10 @@
 /** The confirmed differences between replicas and nodes, and the conditions that report them. */
-import { entryFor } from '#gateway/forward/prefer-node.ts'
+import { entryFor, mayBeUnbounded } from '#gateway/forward/prefer-node.ts'
 import type { GatewayConditions } from '#gateway/metrics.ts'
 import type { Logger } from '#io/logger.ts'
 import type { DifferenceReport } from '#link/self-check-report.ts'
 import { nameOf } from '#rpc/compare/calls.ts'
-import { boundOf, UNBOUNDED_CALLS } from '#rpc/node-load/bounds.ts'
+import { UNBOUNDED_CALLS } from '#rpc/node-load/bounds.ts'
 import type { Mismatch } from './check.ts'
 import type { Example, Sample } from './examples.ts'
 
@@ -73,7 +73,7 @@ export class Findings {
 export function describeMismatch(mismatch: Mismatch, node: string): DifferenceReport {
   const { call, path, replicas, client, gateway } = mismatch
   const entry = entryFor(call)
-  const limit = `. The node cannot limit this call, so it gets it only with --forward-methods ${UNBOUNDED_CALLS}`
+  const limit = `. The node cannot limit such calls, so it gets them only with --forward-methods ${UNBOUNDED_CALLS}`
   return {
     name: nameOf(call),
     request: shorten({ jsonrpc: '2.0', id: 1, ...call }, REQUEST_CHARACTERS_MAX),
@@ -85,7 +85,7 @@ export function describeMismatch(mismatch: Mismatch, node: string): DifferenceRe
     remedy:
       replicas.length > 0
         ? `stop ${replicas.join(' and ')}; if its release and options are those of the other replicas, rebuild its store`
-        : `to serve the node's answer, set --prefer-node ${entry} (gateway.preferNode in the cluster file, which needs no restart); to accept the difference, set --skip-self-check ${entry}${boundOf(call, 0).kind === 'unbounded' ? limit : ''}`,
+        : `to serve the node's answer, set --prefer-node ${entry} (gateway.preferNode in the cluster file, which needs no restart); to accept the difference, set --skip-self-check ${entry}${mayBeUnbounded(call) ? limit : ''}`,
   }
 }
 

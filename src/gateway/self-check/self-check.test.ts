@@ -135,9 +135,32 @@ test('a replica that differs alone is named until it agrees again', async () => 
     [['r2']],
   )
   assert.deepEqual(stage.conditions(), ['gateway/replica-differs'])
-  delete stage.changes.r2
+  stage.changes.r2 = changing('eth_getBalance', failure('busy', -32_005))
   await stage.clock.advance(FIRST_ROUND_MS)
+  assert.deepEqual(stage.conditions(), ['gateway/replica-differs'], 'the others cannot clear it')
+  delete stage.changes.r2
+  await stage.clock.advance(ROUND_MS)
   assert.deepEqual(stage.conditions(), [])
+})
+
+test('a fee is compared again if the node has moved on, and one equal fee does not end the condition', async () => {
+  await using stage = await openStage()
+  let heads = 0
+  stage.changes.node = ({ method, params }) =>
+    (method === 'eth_blobBaseFee' || (String(params) === 'latest,false' && ++heads % 3 > 0)) && {
+      result: { hash: HASH },
+    }
+  await stage.clock.advance(80_000)
+  delete stage.changes.node
+  await stage.clock.advance(FIRST_ROUND_MS)
+  assert.deepEqual(stage.conditions(), ['gateway/differs-from-node'])
+})
+
+test('a malformed block from a replica does not stop the gateway', async () => {
+  await using stage = await openStage()
+  stage.changes.replicas = changing('eth_getBlockByNumber', { result: { transactions: [null] } })
+  await stage.clock.advance(5_000)
+  assert.deepEqual((await stage.post(BALANCE)).json.result, BLOCK)
 })
 
 test('a difference lasts while the node is down', async () => {
@@ -253,6 +276,9 @@ test('a replica serves a preferred call that the node cannot', async () => {
     stage.changes.node = () => response
     assert.deepEqual((await stage.post(BALANCE)).json.result, BLOCK, JSON.stringify(response))
   }
+  stage.changes.node = () => ({ result: null })
+  for (const call of [rpc('eth_getBlockByHash', [HASH, false]), rpc('debug_traceTransaction', [HASH])])
+    assert.deepEqual((await stage.post(call)).json.result, BLOCK, call.method)
   stage.changes.node = () => stage.clock.sleep(60_000).then(() => withField(1))
   assert.deepEqual((await stage.post(BALANCE)).json.result, BLOCK, 'a node that hangs')
   await stage.master.port.close()

@@ -8,7 +8,7 @@
 import { covers, type NeededPart } from '#chain/part.ts'
 import type { MasterSelector } from '#gateway/forward/master-selector.ts'
 import { allowsUnbounded, forwardingError } from '#gateway/forward/policy.ts'
-import { isListed, type MethodLists } from '#gateway/forward/prefer-node.ts'
+import { isListed, mayBeUnbounded, type MethodLists } from '#gateway/forward/prefer-node.ts'
 import type { Head } from '#gateway/head/head.ts'
 import type { GatewayConditions, GatewayMetrics } from '#gateway/metrics.ts'
 import type { Links } from '#gateway/routing/links.ts'
@@ -20,11 +20,14 @@ import type { Link } from '#link/client.ts'
 import type { SelfCheckReport } from '#link/self-check-report.ts'
 import type { Block } from '#rpc/compare/example-calls.ts'
 import { partReadBy } from '#rpc/need.ts'
-import { boundOf } from '#rpc/node-load/bounds.ts'
 import type { ForwardLists } from '#rpc/pass-through/table.ts'
 import { Check } from './check.ts'
 import { type Example, EXAMPLES, isTooOld, type Read, type Sample, Sampler } from './examples.ts'
-import { describeMismatch, Findings, type Suspect } from './findings.ts'
+import { describeMismatch, type Finding, Findings, type Suspect } from './findings.ts'
+import { messageOf } from '#lib/fault.ts'
+import { dependsOnHead } from '#rpc/compare/calls.ts'
+import { type EndpointLimits, withEndpointLimits } from '#rpc/node-load/endpoint-limits.ts'
+import { workloadOf } from '#rpc/node-load/workload.ts'
 
 /** The pause after a check: some time for each call to a node, or a multiple of the time that the node has worked. */
 const PACES = {
@@ -33,6 +36,8 @@ const PACES = {
 }
 const PAUSE_MS = { min: 100, idle: 1_000, max: 300_000 }
 const FORK_POLL_MS = 30_000
+/** On a fast chain, the node has often moved on before a mismatch is confirmed. */
+const TRIES_MAX = 8
 /** Replicas that get each call. Two are enough to tell a faulty one from a difference of all. */
 const REPLICAS_MAX = 3
 /** Newer calls that must agree to end a finding whose own call cannot be repeated. Few of them may show the field. */
@@ -56,7 +61,8 @@ interface Deps {
   readonly isResponsible: () => boolean
   readonly isShort: () => boolean
   readonly head: Pick<Head, 'served' | 'holders'>
-  readonly links: Pick<Links, 'get' | 'members'>
+  readonly links: Pick<Links, 'get' | 'members' | 'nameOf'>
+  readonly settings: () => EndpointLimits
   readonly masters: Pick<MasterSelector, 'ordered'>
   readonly prng: Prng
   readonly clock: Clock
@@ -72,6 +78,8 @@ interface Round {
   pace: keyof typeof PACES
   /** The examples that are left. */
   queue: Example[]
+  /** How often the next example has differed without a confirmation. */
+  tries: number
   /** The call of the next example, if it has differed once. */
   suspect?: Suspect | undefined
 }
@@ -96,23 +104,38 @@ export class SelfCheck {
 
   /** Checks the nodes in turn until the signal aborts. */
   async run(signal: AbortSignal): Promise<void> {
-    const { clock, masters, head, isResponsible, isShort } = this.#deps
-    for (let pauseMs = PAUSE_MS.idle; ; ) {
-      await clock.sleep(pauseMs, signal)
+    const { clock, masters, isResponsible, isShort } = this.#deps
+    for (let dueMs = clock.nowMs() + PAUSE_MS.idle; ; ) {
+      // A change of the lists must not wait for the end of a long pause.
+      await clock.sleep(Math.max(0, Math.min(dueMs - clock.nowMs(), PAUSE_MS.idle)), signal)
       this.#forgetObsolete()
+      if (clock.nowMs() < dueMs) continue
+      const nodes = isResponsible() && !isShort() ? masters.ordered() : []
       const pauses: number[] = []
-      for (const master of isResponsible() && !isShort() ? masters.ordered() : []) {
-        const hasHead = (clientOf(master)?.number ?? -1) >= (head.served()?.head.number ?? Infinity)
-        if (!hasHead || head.holders().length === 0) continue
-        if (!EXAMPLES.some((example) => this.#isWanted(example, master))) continue
-        const check = new Check(master, clock, signal)
-        const round = await this.#roundOf(master, check)
-        await this.#checkNext(master, round, check)
-        const { callMs, workFactor } = PACES[round.pace]
-        pauses.push(check.cost.calls * callMs, Math.min(check.cost.ms * workFactor, PAUSE_MS.max))
-      }
-      pauseMs = pauses.length === 0 ? PAUSE_MS.idle : Math.max(PAUSE_MS.min, ...pauses)
+      for (const master of nodes) if (this.#isCheckable(master)) pauses.push(await this.#step(master, signal))
+      dueMs = clock.nowMs() + (pauses.length === 0 ? PAUSE_MS.idle : Math.max(PAUSE_MS.min, ...pauses))
     }
+  }
+
+  #isCheckable(master: Link): boolean {
+    const { head } = this.#deps
+    const hasHead = (clientOf(master)?.number ?? -1) >= (head.served()?.head.number ?? Infinity)
+    return hasHead && head.holders().length > 0 && EXAMPLES.some((example) => this.#isWanted(example, master))
+  }
+
+  /** Makes the next check of a node, and returns the pause that must follow it. */
+  async #step(master: Link, signal: AbortSignal): Promise<number> {
+    const check = new Check(master, this.#deps.clock, signal)
+    try {
+      await this.#checkNext(master, await this.#roundOf(master, check), check)
+    } catch (error) {
+      // A faulty replica may return anything, and that must not stop the gateway.
+      signal.throwIfAborted()
+      this.#deps.log.warn('a self-check failed', { error: messageOf(error) })
+      check.cost.calls++
+    }
+    const { callMs, workFactor } = PACES[this.#rounds.get(master.address)?.pace ?? 'later']
+    return Math.min(Math.max(check.cost.calls * callMs, check.cost.ms * workFactor), PAUSE_MS.max)
   }
 
   #forgetObsolete(): void {
@@ -131,7 +154,7 @@ export class SelfCheck {
     if (isListed(example, skipSelfCheck) || forwardingError(example, [policy]) !== undefined) return false
     if (master?.member.isDevNode && !isListed(example, AT_DEV_NODE)) return false
     if (clientOf(master)?.profile?.isOtherClient && isListed(example, CLIENT_SPECIFIC)) return false
-    const mayGoToNode = boundOf(example, 0).kind !== 'unbounded' || allowsUnbounded([policy])
+    const mayGoToNode = !mayBeUnbounded(example) || allowsUnbounded([policy])
     return !(mayGoToNode && isListed(example, preferNode))
   }
 
@@ -147,45 +170,43 @@ export class SelfCheck {
     }
     const isUnchanged = last !== undefined && last.version === version && last.fork.id === fork.id
     if (isUnchanged && last.queue.length > 0) return Object.assign(last, { fork })
-    // What has differed comes first, because a new version may have ended it.
+    // A new version may have ended a difference, so those come first, and one agreement is enough.
+    for (const example of last?.version === version ? [] : EXAMPLES) {
+      const finding = this.#findings.get(master.address, example)
+      if (finding !== undefined) finding.agreements = AGREEMENTS_MIN
+    }
     const isOpen = (example: Example) => Number(this.#findings.get(master.address, example) !== undefined)
     const queue = EXAMPLES.toSorted((a, b) => isOpen(b) - isOpen(a))
-    const round: Round = { version, fork, queue, pace: isUnchanged ? 'later' : 'firstRound' }
+    const round: Round = { version, fork, queue, tries: 0, pace: isUnchanged ? 'later' : 'firstRound' }
     this.#rounds.set(master.address, round)
     return round
   }
 
   async #checkNext(master: Link, round: Round, check: Check): Promise<void> {
-    const { suspect, queue } = round
+    const { suspect, tries, queue, version } = round
     const example = queue.shift() as Example
-    round.suspect = undefined
+    Object.assign(round, { suspect: undefined, tries: 0 })
     if (!this.#isWanted(example, master)) return
+    const repeat = (next: Suspect | undefined) =>
+      Object.assign(round, { queue: [example, ...queue], suspect: next, tries: tries + 1 })
     const finding = this.#findings.get(master.address, example)
     const earlier = suspect ?? finding
     const { sample, outcome } = await this.#observe(example, earlier, check)
-    if (sample === undefined || outcome === undefined) return
+    if (outcome === 'moved' && tries < TRIES_MAX) repeat(suspect)
+    if (sample === undefined || outcome === undefined || outcome === 'moved') return
     this.#checked++
     this.#deps.metrics.selfChecks.add(1, { outcome: outcome === 'same' ? 'same' : 'different' })
-    if (outcome === 'same') {
-      if (finding !== undefined && (sample === finding.sample || ++finding.agreements >= AGREEMENTS_MIN))
-        this.#findings.remove((one) => one === finding)
-    } else if (earlier === undefined) {
-      round.suspect = { sample, replicas: outcome.replicas }
-      queue.unshift(example)
-    } else {
-      const report = describeMismatch(
-        outcome,
-        `${master.member.name} (${round.version || 'unknown version'})`,
-      )
-      this.#findings.set({
-        master: master.address,
-        example,
-        sample,
-        replicas: outcome.replicas,
-        report,
-        agreements: 0,
-      })
-    }
+    if (outcome === 'same') return finding && this.#noteAgreement(finding, sample)
+    const seen = { sample: { ...sample, call: outcome.call }, replicas: outcome.replicas }
+    if (earlier === undefined) return void repeat(seen)
+    const report = describeMismatch(outcome, `${master.member.name} (${version || 'unknown version'})`)
+    this.#findings.set({ ...seen, master: master.address, example, report, agreements: 0 })
+  }
+
+  #noteAgreement(finding: Finding, sample: Sample): void {
+    const isSameQuestion = sample === finding.sample && !dependsOnHead(sample.call)
+    if (isSameQuestion || ++finding.agreements >= AGREEMENTS_MIN)
+      this.#findings.remove((one) => one === finding)
   }
 
   /** Repeats a call that has differed. If there is none, or it proves nothing any more, compares a new one. */
@@ -201,8 +222,18 @@ export class SelfCheck {
   async #compare({ call, block }: Sample, suspects: readonly string[], check: Check) {
     const head = this.#deps.head.served()
     if (head === undefined || isTooOld(call, head.head.number - Number(block.number))) return undefined
-    const replicas = this.#pickReplicas(partReadBy(call.method, call.params), suspects)
-    const outcome = await check.compare(call, { head, replicas })
+    const { links, settings } = this.#deps
+    const drawn = this.#pickReplicas(partReadBy(call.method, call.params), suspects)
+    // To execute a call, each replica without the whole state would fetch the same proofs.
+    const fetching = workloadOf(call) === 'read' ? [] : drawn.filter(lacksState)
+    const replicas = drawn.filter((replica) => fetching.indexOf(replica) < 1)
+    const members = links.members('replica').map((address) => links.nameOf(address))
+    const limited = { method: call.method, params: withEndpointLimits(call, settings()) }
+    const outcome = await check.compare(limited, {
+      head,
+      replicas,
+      suspects: suspects.filter((name) => members.includes(name)),
+    })
     // Each side deletes a block that was reorged out at its own time.
     const header = await this.#reader(check)('eth_getHeaderByNumber', block.number)
     return (header as Block | null | undefined)?.hash === block.hash ? outcome : undefined
@@ -228,4 +259,10 @@ export class SelfCheck {
       .slice(0, REPLICAS_MAX)
       .map(({ link }) => link)
   }
+}
+
+function lacksState(replica: Link): boolean {
+  const status = replica.lastStatus()?.status
+  if (status?.kind !== 'status' || !status.hasPartialState) return false
+  return !status.syncProgress?.some(({ what, permille }) => what === 'state' && permille === 1_000)
 }

@@ -91,6 +91,7 @@ function createBroadcast({ masters, clock }: SubmitDeps) {
   const order = new DeliveryOrder<Link>()
   /** The names of the masters whose clients have had each transaction. */
   const delivered = new LRUCache<string, Set<string>>({ max: DELIVERED_MAX })
+  const recipientsOf = (sent: SentTransaction | undefined) => delivered.get(sent?.hash ?? '') ?? new Set()
   return async (
     params: unknown,
     untilMs: number,
@@ -99,7 +100,7 @@ function createBroadcast({ masters, clock }: SubmitDeps) {
     const { client, explain, batch, reportHeadFrom, transaction, method = SEND } = sender
     const leading = masters.atHead()
     const links = [...leading, ...masters.alive().filter((link) => !leading.includes(link))]
-    const hadIt = delivered.get(transaction?.hash ?? '') ?? new Set<string>()
+    const hadIt = recipientsOf(transaction)
     const bodyFor = ({ member }: Link) =>
       encodeCall(method, params, {
         reportHeadFrom,

@@ -94,7 +94,8 @@ export async function hasSameInputs(
   return heads.every((head) => (head as { readonly hash?: unknown } | null | undefined)?.hash === hash)
 }
 
-function dependsOnHead({ method, params }: Call): boolean {
+/** Returns true for a call without a block parameter whose result follows from the head. */
+export function dependsOnHead({ method, params }: Call): boolean {
   if (method !== 'eth_fillTransaction') return /^eth_(config|gasPrice|baseFee|blobBaseFee)$/.test(method)
   const { nonce, maxPriorityFeePerGas } = ([params].flat()[0] ?? {}) as Readonly<Record<string, unknown>>
   return nonce != null && maxPriorityFeePerGas != null

@@ -72,13 +72,15 @@ export function judgeResults(call: Call, client: Reply, gateway: Reply): Verdict
   if (client.error !== undefined && client.error.code !== CODE.reverted)
     return { kind: 'skipped', reason: 'the client returned an error' }
   const verdict = judge(call, client, gateway)
-  if (verdict.kind !== 'different') return verdict
+  const isAboutWording = verdict.kind === 'known' && verdict.reason === 'gas-first'
+  if (verdict.kind !== 'different' && !isAboutWording) return verdict
   const difference = firstDifference(client, gateway, isWording)
   return difference === undefined ? { kind: 'same' } : { kind: 'different', ...difference }
 }
 
 function isWording({ path, client, gateway }: Difference): boolean {
-  return /\berror(\.message)?$/.test(path) && typeof client === 'string' && typeof gateway === 'string'
+  if (typeof client !== 'string' || typeof gateway !== 'string') return false
+  return /\berror(\.message)?$/.test(path) && /revert/i.test(client) === /revert/i.test(gateway)
 }
 
 /** Recognizes a rejected API key or origin, and an error that names the option or the client that would help. */
@@ -108,7 +110,12 @@ function knownDifference({ method, params }: Call, client: Reply, gateway: Reply
   )
     return 'resend'
   // Replicas may keep what the client has dropped: an index, or a block that was reorged out.
-  if ((result === null || kindOf(error) === 'unknownBlock') && gateway.result != null) return 'retained'
+  // The null of trace_get may instead be about the position.
+  if (
+    ((result === null && method !== 'trace_get') || kindOf(error) === 'unknownBlock') &&
+    gateway.result != null
+  )
+    return 'retained'
   // A gateway answers in geth's form, whatever its client is (docs/reference/differences-from-geth.md).
   const asGeth = error
     ? { error: toGethError(method, error, params) }

@@ -4,7 +4,7 @@
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { fromHex, type Hex, toHex, utf8 } from '#lib/bytes.ts'
-import { failed } from '#rpc/errors.ts'
+import { failed, UnsupportedInput } from '#rpc/errors.ts'
 import { cannotUnmarshal, decodeNumber, fixedBytes, goKind, invalidArgument, quantity } from './geth-hex.ts'
 import { fieldNames, listOf, objectOf, unmarshal, structFields } from './go-struct.ts'
 import { rpcLimits } from '#rpc/limits.ts'
@@ -40,15 +40,22 @@ export function readParams<const S extends readonly Param<unknown>[]>(
     throw failed('invalidParams', 'non-array args')
   const given = (params ?? []) as readonly unknown[]
   const values: unknown[] = []
+  let unsupported: UnsupportedInput | undefined
   for (let index = 0; index < shape.length; index++) {
     const { read, absent } = shape[index] as Param<unknown>
     const value = given[index] ?? undefined
-    if (value !== undefined) values.push(read(value, index))
-    else if (absent !== undefined) values.push(absent.value)
-    else throw failed('invalidParams', `missing value for required argument ${index}`)
+    if (value === undefined && absent === undefined)
+      throw failed('invalidParams', `missing value for required argument ${index}`)
+    try {
+      values.push(value === undefined ? absent?.value : read(value, index))
+    } catch (error) {
+      if (!(error instanceof UnsupportedInput)) throw error
+      unsupported = error // a node gets the call only if the rest is valid
+    }
   }
   if (given.length > shape.length)
     throw failed('invalidParams', `too many arguments, want at most ${shape.length}`)
+  if (unsupported !== undefined) throw unsupported
   return values as Values<S>
 }
 

@@ -47,9 +47,12 @@ const BLOCK = fieldNames('BlockOverrides', 'StateOverrides', 'Calls')
  */
 export function simulationRequest(value: unknown, index: number): SimulationRequest {
   const raw = unmarshal((state) => requestFields(value, index, state))
-  return {
-    ...raw,
-    blocks: raw.blocks.map((each) => ({ ...each, block: supportedBlock(each.block) })),
+  try {
+    return { ...raw, blocks: raw.blocks.map((each) => ({ ...each, block: supportedBlock(each.block) })) }
+  } catch (unsupported) {
+    // The limits also hold for a simulation that is left to a node.
+    checkSimulationSize({ ...raw, blocks: raw.blocks.map((each) => ({ ...each, block: {} })) })
+    throw unsupported
   }
 }
 
