@@ -128,7 +128,6 @@ function masterOf(node: Node, clock: Clock) {
         state: all,
         stateproofs: all,
         storedReceipts,
-        traceFormat: 'reth',
       } as ClientProfile
       const oldest = { blocks: 0, state: 0, stateproofs: 0, tx: 0 }
       return {

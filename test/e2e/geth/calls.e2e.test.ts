@@ -105,7 +105,7 @@ function formatCall(outcome: CallOutcome): string {
       return `-32000 ${outcome.reason}`
     case 'rejected':
       return outcome.suppliedGas === undefined
-        ? `-32000 ${outcome.reason}`
+        ? `${outcome.cause === 'invalidParams' ? -32602 : -32000} ${outcome.reason}`
         : `-32000 err: ${outcome.reason} (supplied gas ${outcome.suppliedGas})`
     default:
       return outcome.kind
