@@ -17,8 +17,10 @@ import { FlatReader, FlatWriter } from './flat-bytes.ts'
 import { readLog, readOperands } from './run-watcher.ts'
 
 const NO_LIMIT = (1n << 64n) - 1n
-/** Memory limit of one run. geth has no such limit, but gas bounds memory at about this size. */
+/** Memory limit of one call. geth has no such limit, but it takes over 150 million gas to reach. */
 export const RUN_MEMORY_BYTES = 256n * 1024n * 1024n
+/** Only the chain's gas limit bounds the memory of a block's transaction. This is revm's default, as in reth. */
+const TRANSACTION_MEMORY_BYTES = 2n ** 32n - 1n
 const FLAG = {
   call: 1,
   hasTo: 1,
@@ -66,7 +68,7 @@ export function encodeEnvironment(writer: FlatWriter, e: EvmEnvironment): Uint8A
   w.u64(e.blob === undefined ? NO_LIMIT : BigInt(e.blob.blobsPerTransactionMax))
   // 0 means the fork's own gas cap for a transaction (EIP-7825). geth does not apply that cap to calls.
   w.u64(isCall ? (e.executionGasMax ?? NO_LIMIT) : (e.chain?.transactionGasMax ?? 0n))
-  w.u64(RUN_MEMORY_BYTES)
+  w.u64(isCall ? RUN_MEMORY_BYTES : TRANSACTION_MEMORY_BYTES)
   w.u64(e.slot ?? 0n)
   w.u32(e.precompiles?.length ?? 0)
   for (const { at, runs } of e.precompiles ?? NONE) {

@@ -32,11 +32,6 @@ export const KNOWN_FAILURES: readonly KnownFailure[] = [
     failure: /^rejected the valid block 0: timestamp is over 2\^53$/,
   },
   {
-    cause: 'the EVM memory of a transaction is limited to 256 MiB',
-    tests: [/::static_Call1MB1024Calldepth\[.*-d1\]/],
-    failure: OTHER_GAS,
-  },
-  {
     cause: 'the maximum gas limit of 2^63 - 1 is left to the node',
     tests: [/^GasLimitHigherThan2p63m1_/],
     failure: ACCEPTED,
