@@ -41,8 +41,8 @@ export interface ClientJson extends BlockJsonChanges {
   readonly receipts: readonly FieldChanges[]
 }
 
-/** Half of what a section of a frame may hold. A gigagas of transfers on the OP Stack needs 15 MiB. */
-const BYTES_MAX = 32 * 2 ** 20
+/** Half of V8's longest string. A gigagas of transfers on the OP Stack needs 15 MiB. */
+const BYTES_MAX = 256 * 2 ** 20
 /** The block's own part is stored with its header, and parsed for many requests. */
 const BLOCK_BYTES_MAX = 4 * 2 ** 20
 

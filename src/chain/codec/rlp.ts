@@ -17,11 +17,10 @@ export interface RlpLimits {
   readonly itemsMax: number
 }
 
-/**
- * Enough for any block. EIP-7934 allows 8 MiB; before it, only gas limited the size, and some dev chains have
- * high gas limits.
- */
-const BLOCK_LIMITS: RlpLimits = { bytesMax: 67_108_864, itemsMax: 2_000_000 }
+/** Only gas limits a block or a receipt on some chains, so these only keep the memory in proportion to the input. */
+function limitsFor({ length }: Uint8Array): RlpLimits {
+  return { bytesMax: length, itemsMax: Math.max(2_000_000, Math.ceil(length / 6)) } // an empty log has 4 items in 24 bytes
+}
 
 /** Encodes an item as RLP into a new array. */
 export function encodeRlp(item: RlpItem): Uint8Array {
@@ -55,7 +54,7 @@ export function typedRlp(type: number, item: RlpItem, allocate: (length: number)
  *
  * @throws Fault chain/rlp unless the bytes are exactly one canonical item within the limits
  */
-export function decodeRlp(bytes: Uint8Array, limits: RlpLimits = BLOCK_LIMITS): RlpItem {
+export function decodeRlp(bytes: Uint8Array, limits: RlpLimits = limitsFor(bytes)): RlpItem {
   const { item, end } = decodeRlpAt(bytes, 0, limits)
   if (end !== bytes.length) throw malformed('trailing bytes after the item', end)
   return item
@@ -66,7 +65,7 @@ export function decodeRlp(bytes: Uint8Array, limits: RlpLimits = BLOCK_LIMITS): 
  *
  * @throws Fault chain/rlp
  */
-export function decodeRlpAt(bytes: Uint8Array, at: number, limits: RlpLimits = BLOCK_LIMITS): ItemAt {
+export function decodeRlpAt(bytes: Uint8Array, at: number, limits: RlpLimits = limitsFor(bytes)): ItemAt {
   const limit = Math.min(bytes.length, at + limits.bytesMax)
   const reading = { bytes, itemsLeft: limits.itemsMax, end: at }
   const item = read(reading, at, limit, 0)

@@ -14,6 +14,8 @@ import { FEED_HOST_VERSIONS } from '#net/versions.ts'
 import { dial, type DialDeps } from '#net/dial.ts'
 import { afterNoProgress } from '#net/heartbeat.ts'
 import type { ServiceRequest } from '#net/handshake-machine.ts'
+import { batchesOf } from '#io/record-log/batches.ts'
+import { MESSAGE_BYTES_MAX } from '#io/net/transport.ts'
 
 /** Time without a response from a host that is paused or whose disk hangs, before `feed/lost`. */
 export const FEED_HOST_TIMEOUT_MS = 30_000
@@ -93,7 +95,13 @@ class RemoteRecordLog implements TrimmableLog {
   }
 
   async append(records: readonly Uint8Array[]): Promise<readonly number[]> {
-    return ((await this.#request({ kind: 'append', records })) as FromHost & { kind: 'appended' }).positions
+    let positions: readonly number[] = []
+    // The parts of a very large frame do not fit in one message.
+    for (const batch of batchesOf(records, MESSAGE_BYTES_MAX / 2)) {
+      const appended = await this.#request({ kind: 'append', records: batch })
+      positions = positions.concat((appended as FromHost & { kind: 'appended' }).positions)
+    }
+    return positions
   }
   async read(from: number, { maxBytes }: { readonly maxBytes: number }): Promise<readonly LogRecord[]> {
     return ((await this.#request({ kind: 'read', from, maxBytes })) as FromHost & { kind: 'records' }).records

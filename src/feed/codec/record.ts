@@ -52,10 +52,8 @@ const KINDS: readonly string[] = RecordSchema.oneofs.flatMap(({ fields }) =>
   fields.map(({ localName }) => localName),
 )
 
-/**
- * Maximum number of parts in one frame. The largest valid block has a few MB, and a part holds up to 900 KB.
- */
-const PARTS_MAX = 256
+/** Maximum number of parts in one frame. At 900 KB each, they hold three full sections. */
+const PARTS_MAX = 4_096
 /** BLOCKHASH reads this far back. */
 const HASHES_BELOW_MAX = 256
 

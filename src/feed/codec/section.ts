@@ -19,10 +19,10 @@ export interface Compressor {
 }
 
 /**
- * Maximum size of a decompressed section: far above the largest valid block, yet small enough for any
- * process.
+ * Maximum size of a decompressed section, which takes over four gigagas to fill. It is no option, because every reader
+ * of a feed must accept the same frames.
  */
-export const SECTION_BYTES_MAX = 64 * 1024 * 1024
+export const SECTION_BYTES_MAX = 1024 * 1024 * 1024
 
 export function packSection(raw: Uint8Array, compressor: Compressor): Omit<Section, '$typeName'> {
   return {

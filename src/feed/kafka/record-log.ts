@@ -16,6 +16,7 @@ import { openKafkaClient } from './client.ts'
 import { BATCH_BYTES_MAX } from './limits.ts'
 import type { KafkaPartition, KafkaRecord } from './partition.ts'
 import { openTopic, type TopicOptions } from './topic.ts'
+import { batchesOf } from '#io/record-log/batches.ts'
 
 /** Size of one fetch, which its last batch may exceed. Measured throughput at this size: 982 MB/s. */
 const FETCH_BYTES_MAX = 8 << 20
@@ -54,7 +55,7 @@ class KafkaLog implements TrimmableLog {
 
   async append(records: readonly Uint8Array[]): Promise<readonly number[]> {
     const positions: number[] = []
-    for (const batch of batchesOf(records)) {
+    for (const batch of batchesOf(records, BATCH_BYTES_MAX)) {
       const first = await this.#partition.append(
         batch.map((value) => ({ value, headers: new Map([[CHECKSUM, encodeChecksum(value)]]) })),
       )
@@ -168,23 +169,6 @@ export function outOfRangeFault(from: number, { first, next }: LogBounds): Fault
     `a broker that is behind the leader does not have position ${from} yet`,
     detail,
   )
-}
-
-/** Groups records, in order, so that each group fits into one Kafka batch. */
-function batchesOf(records: readonly Uint8Array[]): Uint8Array[][] {
-  const out: Uint8Array[][] = []
-  let bytes = 0
-  for (const record of records) {
-    const last = out.at(-1)
-    if (last === undefined || bytes + record.length > BATCH_BYTES_MAX) {
-      out.push([record])
-      bytes = record.length
-    } else {
-      last.push(record)
-      bytes += record.length
-    }
-  }
-  return out
 }
 
 function encodeChecksum(value: Uint8Array): Buffer {

@@ -171,3 +171,17 @@ function bind(log: SegmentedLog): SegmentedLog {
     close: () => log.close(),
   }
 }
+
+test('an append may be larger than a message', async (t) => {
+  const dir = tempDir()
+  const log = await open(dir, 1e8)
+  const hosting = await host(`unix:${join(dir, 'sock')}`, log)
+  const remote = await openRemoteRecordLog(hosting.address, operator, deps)
+  t.after(async () => {
+    for (const each of [remote, hosting, log]) await each.close()
+    rmSync(dir, { recursive: true })
+  })
+  const positions = await remote.append(Array.from({ length: 76 }, (_, i) => new Uint8Array(900_000).fill(i)))
+  assert.equal(new Set(positions).size, 76)
+  assert.equal((await remote.read(positions[75] as number, { maxBytes: 1e6 }))[0]?.bytes[0], 75)
+})

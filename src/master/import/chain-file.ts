@@ -26,7 +26,7 @@ export interface FileBlock {
 
 const READ_BYTES = 4 * 1024 * 1024
 /** Maximum size of a block. A longer RLP list is treated as malformed. */
-const BLOCK_BYTES_MAX = 64 * 1024 * 1024
+const BLOCK_BYTES_MAX = 1024 * 1024 * 1024
 const LIST_PREFIX = 0xc0
 const LONG_LIST_PREFIX = 0xf7
 
