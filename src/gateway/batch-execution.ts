@@ -219,7 +219,7 @@ export class BatchExecution {
     const [mayStream, mayRevert] = [!this.#isBatch, devNodeOverride.isActive()]
     return new CallRoute(
       call,
-      { routed, item, limits, budget, hold, mayStream, mayRevert, preconfirmations },
+      { routed, item, limits, budget, hold, mayStream, isPassedOn: true, mayRevert, preconfirmations },
       sources,
     )
   }
@@ -296,13 +296,18 @@ export class BatchExecution {
 
   async #fromMaster(call: Call, send?: Transactions['send']): Promise<Settled> {
     this.#forwards.set(call, originAtMaster(call, this.#limits.caller))
-    const response = (await (send?.(call.params, this.#limits) ?? this.#forward(call))) ?? this.#noMaster()
+    const response =
+      (await (send?.(call.params, this.#limits) ?? this.#forward(call, { mayStream: true }))) ??
+      this.#noMaster()
     if (!response.isOwn) this.#hasMasterResponse = true
     return success(call, response)
   }
 
   /** Forwards a call without pinning it. */
-  #forward({ method, params }: Call, options?: ForwardOptions): Promise<ForwardResponse | undefined> {
+  #forward(
+    { method, params }: Call,
+    options: ForwardOptions & { readonly mayStream?: boolean },
+  ): Promise<ForwardResponse | undefined> {
     const { forwarder, head } = this.#deps.sources
     const served = head.served()
     const from = reportHeadFrom(method, needOf({ method, params }), served && { head: served, chainFrom: 0 })

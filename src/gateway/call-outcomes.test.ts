@@ -56,7 +56,8 @@ async function samples({ gateway }: Stage, name: string): Promise<string[]> {
 test("a client's final error is never turned into a retryable one, whatever the call was forwarded for", async () => {
   await using stage = await openHarness({ replicas: [cannot], masters: [() => undefined] })
   const own = { code: -32000, message: 'not here' }
-  for (const reason of Object.keys(FORWARD_REASONS))
+  // A call that is too large for its batch goes back to a replica.
+  for (const reason of Object.keys(FORWARD_REASONS).filter((name) => name !== 'batch_size'))
     for (const held of [true, undefined])
       for (const error of FINAL_ERRORS) {
         forwardAll(stage, { reason, held }, own)

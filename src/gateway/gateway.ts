@@ -25,7 +25,7 @@ import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { MemoryGuard } from '#io/memory-guard.ts'
 import type { ScrapableMeter } from '#io/meter.ts'
-import type { HttpClient, HttpGate, HttpHandler } from '#io/net/http.ts'
+import type { HttpGate, HttpHandler } from '#io/net/http.ts'
 import type { Transport } from '#io/net/transport.ts'
 import type { Random } from '#io/random.ts'
 import { createBufferPool } from '#lib/buffer-pool.ts'
@@ -59,7 +59,7 @@ import { createServedHeads } from './filters/served-heads.ts'
 import { type FilterPeers, ownerOf, SharedFilters } from './filters/shared-filters.ts'
 import { withFinalizedReads } from './finalized-reads.ts'
 import { createDevNodeOverride } from './forward/dev-node-override.ts'
-import { Endpoint } from './forward/endpoint.ts'
+import { Endpoint, type EndpointDeps } from './forward/endpoint.ts'
 import { Forwarder } from './forward/forward.ts'
 import { NodeHead } from './forward/node-head.ts'
 import { createHolds } from './forward/hold.ts'
@@ -139,7 +139,7 @@ export interface GatewayDeps {
   readonly meter: ScrapableMeter
   /** URLs of servers outside the cluster, and the HTTP client for them. */
   readonly outside?:
-    | Readonly<Record<'upstream' | 'relay', readonly string[]> & { http: HttpClient }>
+    | Readonly<Record<'upstream' | 'relay', readonly string[]> & Pick<EndpointDeps, 'http' | 'sizeLimits'>>
     | undefined
   /** Without a guard, the gateway never detects memory pressure. */
   readonly memory?: MemoryGuard
@@ -323,7 +323,7 @@ function createRouting({ options, deps, monitoring }: Context, cluster: Layers['
   const [settings, timeMaxMs] = [cluster.settings.now, options.requestTimeMaxMs]
   const endpoints = (kind: 'upstream' | 'relay'): Endpoint[] =>
     outside?.[kind].map(
-      (url, index) => new Endpoint(url, { kind, index }, { http: outside.http, clock, log, metrics }),
+      (url, index) => new Endpoint(url, { kind, index }, { ...outside, clock, log, metrics }),
     ) ?? []
   const upstreams = endpoints('upstream').map((one) => new Upstream(one, { links, clock, log, metrics }))
   const responses = createResponses(options.cacheBytes ?? 0)

@@ -77,7 +77,7 @@ export const gatewayLimits = {
     value: 64 * 1024 * 1024,
     unit: 'bytes',
     what: 'responses from masters, upstreams and further replicas for one request body, and as much for its filter changes',
-    over: 'the remaining such calls are rejected with -32003',
+    over: 'the remaining such calls are rejected with -32003. A streamed response counts as 40 MiB, whatever its size',
   },
   txPoolSearchesMax: {
     value: 200,

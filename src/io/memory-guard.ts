@@ -61,6 +61,18 @@ export interface MemoryGuard {
   isShort(wantedBytes?: number): boolean
 }
 
+/** Reports whether this many more bytes fit below each memory limit and its reserve. It is too slow for small amounts. */
+export type RoomCheck = (bytes: number) => boolean
+
+/** Creates a check that samples the memory on each call, and collects garbage before it says no. */
+export function createRoomCheck(memory: Memory): RoomCheck {
+  return (bytes) => {
+    if (freeBytes(memory.read()) >= bytes) return true
+    memory.reclaim()
+    return freeBytes(memory.read()) >= bytes
+  }
+}
+
 /** Starts a guard that samples memory use every 100 ms, and exports it as metrics, until the scope closes. */
 export function startMemoryGuard(
   deps: {

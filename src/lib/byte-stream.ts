@@ -1,5 +1,5 @@
 /** Pull-based byte streams, for responses that are too large to hold in memory. */
-import type { ByteParts } from './bytes.ts'
+import { type ByteParts, joinParts } from './bytes.ts'
 
 /**
  * Bytes that are produced on demand. The reader requests more when it is ready, which provides backpressure.
@@ -40,5 +40,29 @@ export function concatStreams(texts: readonly (ByteParts | ByteStream)[]): ByteS
       }
       return undefined
     },
+  }
+}
+
+/**
+ * Reads the ASCII text at the start of a stream, up to and including `marker`.
+ *
+ * @returns that text, which is empty if the first `bytesMax` bytes lack the marker, and a stream of the rest
+ */
+export async function readThrough(
+  stream: ByteStream,
+  marker: string,
+  bytesMax: number,
+): Promise<{ readonly start: string; readonly rest: ByteStream }> {
+  let bytes: Uint8Array = new Uint8Array(0)
+  for (;;) {
+    const parts = await stream.next()
+    bytes = joinParts([bytes, ...(parts ?? [])])
+    const text = String.fromCharCode(...bytes.subarray(0, bytesMax))
+    const end = text.includes(marker) ? text.indexOf(marker) + marker.length : 0
+    if (end > 0 || parts === undefined || bytes.length >= bytesMax)
+      return {
+        start: text.slice(0, end),
+        rest: concatStreams([[bytes.subarray(end)], ...(parts ? [stream] : [])]),
+      }
   }
 }

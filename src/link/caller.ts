@@ -163,6 +163,7 @@ export class LinkCaller {
     try {
       const settled = await response
       if (!request.isAborted) this.#send(id, settled, request)
+      else if ('items' in settled && settled.items[0]?.kind === 'streamed') settled.items[0].stream.cancel()
     } catch (error) {
       if (!request.isAborted) this.#failed(id, error)
     } finally {

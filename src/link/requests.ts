@@ -14,7 +14,12 @@ import type { MemoryGuard } from '#io/memory-guard.ts'
 import { type Connection, MESSAGE_BYTES_MAX } from '#io/net/transport.ts'
 import type { ForwardLists } from '#rpc/pass-through/table.ts'
 import { encodeRequestEnvelope, encodeToServer, type RejectReason, type ToCaller } from '#link/codec/link.ts'
-import { createResponseCollector, type Piece, type ResponseCollector } from '#link/codec/response.ts'
+import {
+  createResponseCollector,
+  type Piece,
+  type ResponseCollector,
+  UNSTREAMED_BYTES_MAX,
+} from '#link/codec/response.ts'
 import { createHeadMemo, type LinkHead } from '#link/codec/head.ts'
 import { createIncomingStreams, type IncomingStreams } from '#link/streaming/incoming-streams.ts'
 import type { RpcResponse } from '#rpc/response.ts'
@@ -77,7 +82,7 @@ export interface OutgoingRequest {
 
 /**
  * Sends a request and resolves with its outcome; never rejects. A request to a master has no head, and its
- * response is always buffered, because the gateway reads it.
+ * response is buffered unless the master streams it, because the gateway reads it.
  */
 export type SendRequest = (request: OutgoingRequest, caller: Caller) => Promise<Outcome>
 
@@ -94,11 +99,8 @@ interface PendingRequest {
   readonly endsMs: number
   /** The next timer event: first the end of SLOW_REQUEST_MS, then `endsMs`. */
   dueMs: number
-  /**
-   * Whether a long response may be streamed. False for masters, because the gateway must read their responses
-   * in full.
-   */
-  readonly allowsStream: boolean
+  /** A longer response is streamed even if its sender has it in one piece. */
+  readonly bufferedBytesMax: number
   /** Listener on the caller's signal, set once the request has become slow. */
   onAbort: (() => void) | undefined
 }
@@ -181,14 +183,14 @@ export class PendingRequests {
     const endsMs = nowMs + request.deadlineMs
     const { head, body, onSlow } = request
     const dueMs = Math.min(endsMs, nowMs + SLOW_REQUEST_MS)
-    const allowsStream = head !== undefined
+    const bufferedBytesMax = head === undefined ? Infinity : UNSTREAMED_BYTES_MAX
     this.#pending.set(id, {
       settle: resolve,
       caller,
       endsMs,
       dueMs,
       onSlow,
-      allowsStream,
+      bufferedBytesMax,
       onAbort: undefined,
     })
     this.#deadlines.schedule(dueMs)
@@ -222,9 +224,10 @@ export class PendingRequests {
     const request = this.#pending.get(message.id)
     if (request === undefined) return // cancelled or late
     if (message.kind === 'piece') {
-      const mayStream = request.allowsStream && !this.#collector.has(message.id)
+      const mayStream = !this.#collector.has(message.id)
       const response =
-        (mayStream ? this.#streams.tryOpen(message) : undefined) ?? this.#collect(message, request.caller)
+        (mayStream ? this.#streams.tryOpen(message, request.bufferedBytesMax) : undefined) ??
+        this.#collect(message, request.caller)
       if (response !== undefined) this.#settle(message.id, { kind: 'response', response })
     } else if (message.kind === 'notHeld') this.#settle(message.id, { kind: 'notHeld' })
     else this.#settle(message.id, { kind: 'rejected', reason: message.reason })

@@ -3,6 +3,8 @@ import type { LimitTable } from '#lib/limit.ts'
 import { linkServerLimits } from '#link/limits.ts'
 import * as client from './client-limits.ts'
 import { nodeLimits } from '#rpc/node-load/limits.ts'
+import { spoolLimits } from '#io/storage/spools.ts'
+import { STREAMED_BYTES_MIN } from '#rpc/large-responses.ts'
 
 export const masterLimits = {
   clientCallsQueuedMax: {
@@ -11,12 +13,13 @@ export const masterLimits = {
     what: "the master's own calls that are queued for the execution client",
     over: 'rejected (`master/client-busy`)',
   },
-  clientResponseBytesMax: {
-    value: client.RESPONSE_BYTES_MAX,
+  unspooledResponseBytesMax: {
+    value: STREAMED_BYTES_MIN,
     unit: 'bytes',
-    what: 'size of one response from the execution client',
-    over: 'the call fails; a block with such a large witness is proven with `eth_getProof`',
+    what: 'size of a forwarded response that stays in memory',
+    over: 'it is spooled, and streamed as the execution client wrote it',
   },
+  ...spoolLimits,
   forwardedBytesMax: {
     value: 32 * 1024 * 1024, // parsing and encoding take several times as much memory
     unit: 'bytes',

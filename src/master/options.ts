@@ -1,6 +1,7 @@
 /** Options of `drover master`. */
 import { vhostOptions } from '#io/net/ports.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
+import { responseSizeOptions } from '#io/storage/spools.ts'
 
 /** The longest interval between heartbeats. A master sends two per block time if that is more often. */
 export const HEARTBEAT_MS = 1_000
@@ -178,6 +179,7 @@ export const masterOptions = {
     help: 'Port for /live, /ready, /metrics, /maintenance and /fence; 0 picks a free port',
   },
   ...vhostOptions,
+  ...responseSizeOptions,
 } as const satisfies OptionTable
 
 /** The options with `id` resolved. */

@@ -16,6 +16,8 @@ export const FORWARD_REASONS = {
   not_stored: 'no replica stores that part of the chain',
   replica_down: 'the replica that has the data is down',
   client_only: 'only a client can compute it',
+  low_memory: 'trace needs more memory than a replica has',
+  batch_size: 'response is too large for a batch',
   no_rules: 'block has no trusted rules',
   pass_through: 'replicas lack the method or tracer',
   stand_in: 'no replica is available',

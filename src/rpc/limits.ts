@@ -59,7 +59,7 @@ export const rpcLimits = {
   traceTimeoutMs: {
     value: 5_000, // as in geth
     unit: 'ms',
-    what: 'default time to trace one transaction',
+    what: 'default time to trace one transaction, except a mined one in trace_*',
     over: 'rejected with -32000, `execution timeout`',
   },
   largeBodiesBytesMax: {

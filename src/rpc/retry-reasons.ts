@@ -106,8 +106,9 @@ export const RETRY_REASONS = {
     remedy: 'Request a shorter range, or run state sync.',
   },
   trace_disk: {
-    message: 'not enough disk space on this replica for a large trace',
-    cause: 'Large traces are buffered on disk, and those in flight fill their quota or the disk.',
+    message: 'not enough disk space for a large response',
+    cause:
+      'Replicas and masters buffer large responses on disk, and those in flight fill their quota or the disk.',
     remedy: 'Free disk space, or add replicas.',
   },
   client_unavailable: {
@@ -153,11 +154,6 @@ export const RETRY_REASONS = {
     message: 'too many requests',
     cause: 'The queue of the gateway, `--max-queued`, is full.',
     remedy: 'Add replicas or gateways.',
-  },
-  large_responses: {
-    message: 'too many large responses in flight',
-    cause: 'The responses that are buffered for WebSockets have reached their memory limit.',
-    remedy: 'Request large responses over HTTP, which streams them.',
   },
   request_buffers: {
     message: 'too much request data in flight',

@@ -14,6 +14,7 @@ const RESTART_MS = 60_000
 export interface AttachedCluster {
   readonly url: string
   readonly dashboardUrl: string
+  readonly dir: string
   readonly process: DroverProcess
   /** Time from the start of the command until `isRight` first returned true. */
   readonly firstResponseMs: number
@@ -65,6 +66,7 @@ export async function startAttached(options: {
   }
   return {
     url,
+    dir,
     dashboardUrl: `http://127.0.0.1:${dashboardPort}`,
     stop,
     process: dev,
@@ -83,7 +85,7 @@ export async function startAttached(options: {
 const LOG_CHARACTERS = 4_000
 
 /** Returns the PID of the child of `parent` that was started with this `--id`. */
-function processOf(parent: number | undefined, id: string): number | undefined {
+export function processOf(parent: number | undefined, id: string): number | undefined {
   return childrenOf(parent).find(({ argv }) => argv.includes('--id') && argv[argv.indexOf('--id') + 1] === id)
     ?.pid
 }

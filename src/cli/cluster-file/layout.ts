@@ -24,6 +24,7 @@ import { replicaOptions } from '#replica/rpc/options.ts'
 import { stateSyncOptions } from '#replica/state-sync/options.ts'
 import { backfillOptions } from '#replica/sync/backfill/options.ts'
 import { baseOptions, repositoryOptions } from '#snapshot/options.ts'
+import { responseSizeOptions } from '#io/storage/spools.ts'
 
 /** The roles that a machine may list. */
 export const ROLES = ['master', 'replica', 'gateway', 'dashboard'] as const
@@ -76,7 +77,7 @@ export const TOP_KEYS: Keys = {
     help: 'Directory in which each role gets a folder',
   },
   join: { ...gossipOptions.join, help: 'Addresses of some members, in a file without machines' },
-  ...keysOf({ ...floorOptions, ...secretOptions, ...logOptions }),
+  ...keysOf({ ...floorOptions, ...responseSizeOptions, ...secretOptions, ...logOptions }),
 }
 
 /** The keys of a machine, apart from its role sections. */

@@ -51,6 +51,7 @@ import { makeDirectory } from '#io/node/disk/make-directory.ts'
 import { vhostOptions } from '#io/net/ports.ts'
 import { corsOptions, parseCorsOrigins } from '#rpc/cors.ts'
 import { rpcSettingsOptions } from '#rpc/settings.ts'
+import { responseSizeOptions } from '#io/storage/spools.ts'
 import { checkMethodLists } from '#gateway/forward/prefer-node.ts'
 
 const { bodyBytesMax, requestTimeMaxMs } = gatewayOptions
@@ -157,6 +158,7 @@ const options = {
   idempotentSends: { ...routeOptions.idempotentSends, group: 'JSON-RPC' },
   ...rpcSettingsOptions,
   ...gatewaySettings,
+  ...responseSizeOptions,
   horizon: replicaOptions.horizon,
   ...backfillOptions,
   syncDutyCyclePercent: stateSyncOptions.syncDutyCyclePercent,
@@ -341,13 +343,14 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
     localProving: values.localProving,
     syncArgs: ['--sync-duty-cycle', `${values.syncDutyCyclePercent}`],
     freeDiskBytesMin: hasLowFloor ? LOW_FLOOR_BYTES : values.freeDiskBytesMin,
+    masterArgs: argsOf(responseSizeOptions, values),
     replicaArgs: [
-      ...argsOf({ ...rpcSettingsOptions, bodyBytesMax, requestTimeMaxMs }, values),
+      ...argsOf({ ...rpcSettingsOptions, ...responseSizeOptions, bodyBytesMax, requestTimeMaxMs }, values),
       `--state-history=${formatValue(options.horizon, values.horizon)}`,
       ...(values.history ? [`--block-history=${formatValue(options.history, values.history)}`] : []),
     ],
     gatewayArgs: [
-      ...argsOf(gatewaySettings, values),
+      ...argsOf({ ...gatewaySettings, ...responseSizeOptions }, values),
       ...(values.lenientParams ? ['--lenient-params'] : []),
       ...(values.idempotentSends ? ['--idempotent-sends'] : []),
       ...(values.preconfirmations ? ['--preconfirmations'] : []),

@@ -40,6 +40,7 @@ export interface RolesPlan {
   /** Arguments that configure the state sync of each replica and master. */
   readonly syncArgs: readonly string[]
   readonly freeDiskBytesMin: number
+  readonly masterArgs: readonly string[]
   readonly replicaArgs: readonly string[]
   readonly gatewayArgs: readonly string[]
 }
@@ -116,6 +117,7 @@ export async function startRoles(
       ...(genesisPath === undefined ? [] : trie),
       ...expected,
       ...local,
+      ...plan.masterArgs,
       ...instanceArgs,
       ...member(id),
     )

@@ -4,13 +4,20 @@ import type { OptionValues } from '#lib/options.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { GatewayDeps } from '#gateway/gateway.ts'
 import type { routeOptions } from '#gateway/forward/options.ts'
+import type { memoryOptions } from '#io/memory-guard.ts'
+import { createThreadRoomCheck } from '#io/node/memory/memory.ts'
+import type { responseSizeOptions } from '#io/storage/spools.ts'
 
 /** Returns the URLs of the upstreams and relays, with an HTTP client that closes with `scope`. */
 export function openExternalEndpoints(
-  values: OptionValues<typeof routeOptions>,
+  values: OptionValues<typeof routeOptions & typeof responseSizeOptions & typeof memoryOptions>,
   scope: Scope,
 ): GatewayDeps['outside'] {
   const http = createHttpClient()
   scope.defer(() => http.close())
-  return { upstream: values.upstreams, relay: values.privateRelays, http }
+  const sizeLimits = {
+    responseBytesMax: values.responseBytesMax,
+    hasRoom: createThreadRoomCheck(values.memoryMaxBytes),
+  }
+  return { upstream: values.upstreams, relay: values.privateRelays, http, sizeLimits }
 }

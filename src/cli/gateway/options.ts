@@ -13,6 +13,7 @@ import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { vhostOptions } from '#io/net/ports.ts'
 import { floorOptions } from '#io/storage/disk-floor.ts'
 import { corsOptions } from '#rpc/cors.ts'
+import { responseSizeOptions } from '#io/storage/spools.ts'
 import type { Origin } from '#cli/shared/options/parse.ts'
 
 /** Options of the public and admin ports: API keys, HTTPS, the audit log and health checks. */
@@ -108,6 +109,7 @@ export const commandOptions = {
   ...routeOptions,
   ...edgeOptions,
   ...floorOptions,
+  ...responseSizeOptions,
   ...corsOptions,
   ...vhostOptions,
   ...traceOptions,

@@ -22,7 +22,7 @@ import { createRuntime, type Runtime } from '#cli/shared/runtime.ts'
 import { directoryKey, resolveId } from '#cli/shared/member-id.ts'
 import { lockDirectory } from '#io/node/disk/directory-lock.ts'
 import { floorOf } from '#io/storage/disk-floor.ts'
-import { limitHeapGrowth } from '#io/node/memory/memory.ts'
+import { createThreadRoomCheck, limitHeapGrowth } from '#io/node/memory/memory.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
 import { checkLinkAddress } from '#cli/shared/members.ts'
@@ -76,6 +76,7 @@ import { locationKind } from '#cli/snapshot/support/locations.ts'
 import { createLocalStoreHost } from './local-store.ts'
 import { localStoreOptions, masterSnapshotOptions } from './options.ts'
 import { ConnectionPool } from '#master/client/connection-pool.ts'
+import { clearSpools, openSpools } from '#cli/shared/spools.ts'
 
 const JWT_SECRET_BYTES = 32
 /** Shutdown timeout. Most of it is for flushing a local store to disk, without which a reboot loses it. */
@@ -202,6 +203,7 @@ export const masterCommand = defineCommand({
       scope.defer(() => channel.port1.close())
       const folder = createDisk(values.dataPath, floorOf('metadata'))
       scope.defer(lockDirectory(values.dataPath, { code: 'store/locked', what: "master's data" }))
+      clearSpools(values)
       const follower = createFollower(followerOptions(values), {
         client,
         // Only a master with a store can build all payloads for a lagging client.
@@ -254,6 +256,7 @@ export const masterCommand = defineCommand({
           statusSource: follower.statusSource,
           client,
           ...connectForForwarding(values, runtime),
+          spools: openSpools(values),
           transport,
           clock,
           random,
@@ -283,8 +286,9 @@ function connectClient(values: MasterOptions, { clock, random, log, scope }: Run
   const isHttp = values.clientUrl.startsWith('http')
   const clientDeps = { clock, random, http, webSocket: createSocketClient(), log }
   const clientUrls = { url: values.clientUrl }
+  const sizeLimits = { responseBytesMax: values.responseBytesMax, hasRoom: createThreadRoomCheck() }
   const connect = (timeoutMs = values.clientTimeoutMs, to = log): ExecutionClient =>
-    createExecutionClient({ ...clientUrls, timeoutMs }, { ...clientDeps, log: to })
+    createExecutionClient({ ...clientUrls, timeoutMs, sizeLimits }, { ...clientDeps, log: to })
   const client = watchClient(connect(), clock)
   // Large responses get their own connection, so that they do not block other calls. HTTP does not need
   // one.

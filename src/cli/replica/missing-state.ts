@@ -19,6 +19,7 @@ import type { FetchAccount, StateSupplier } from '#replica/rpc/state-fetch/state
 import { createStateSupplierFactory } from '#replica/rpc/trace-state/state-supplier.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { openBaseStore, openReadonlyBaseStore, type ReadonlyBaseStore } from '#store/base-state/base.ts'
+import { createThreadRoomCheck } from '#io/node/memory/memory.ts'
 
 /** Size and number of the pooled buffers that hold responses from masters. */
 const CHUNK_BYTES = 65_536
@@ -37,7 +38,7 @@ export interface MissingStateFetcher {
  * @returns undefined without `--masters`. Gateways then forward every such call to a master.
  */
 export function startMissingStateFetcher(
-  replica: Pick<ReplicaOptions, 'id' | 'dataPath' | 'masters' | 'freeDiskBytesMin'>,
+  replica: Pick<ReplicaOptions, 'id' | 'dataPath' | 'masters' | 'freeDiskBytesMin' | 'memoryMaxBytes'>,
   { clock, log, meter, random, scope, secret, transport, peers }: Runtime,
   currentMasters = (): readonly string[] => replica.masters,
 ): MissingStateFetcher | undefined {
@@ -61,6 +62,7 @@ export function startMissingStateFetcher(
       clock,
       random,
       log,
+      hasRoom: createThreadRoomCheck(replica.memoryMaxBytes),
       chunks: createBufferPool(CHUNK_BYTES, CHUNKS_MAX),
       signal: scope.signal,
     },

@@ -28,7 +28,7 @@ import { PORT_OF, type ServiceName } from '#net/handshake-machine.ts'
 import type { ProcessPort } from '#cli/shared/port.ts'
 import { loadAddon } from '#cli/shared/wasm.ts'
 import type { MissingStateFetcher } from './missing-state.ts'
-import { clearTraceSpools } from './trace-spools.ts'
+import { clearSpools } from '#cli/shared/spools.ts'
 import { createRestartCounter, openThreadSlot, type ThreadSlot } from './thread-slot.ts'
 import { portTo, spawnWriterThreads } from './writer-threads.ts'
 import { openThread, type Thread, type ThreadSpec } from '#cli/shared/worker.ts'
@@ -94,7 +94,7 @@ export async function startReplicaThreads(
       },
     },
   })
-  clearTraceSpools(replica)
+  clearSpools(replica)
 
   // All threads start in parallel, which cuts the startup time to a third. LMDB's writer must open the store
   // first (store/lmdb), so the other threads wait for its message.

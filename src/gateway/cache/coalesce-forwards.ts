@@ -23,7 +23,7 @@ export function coalesceForwards(responses: Responses, clock: Clock): (source: s
       // Coalesce only calls that are pinned to a block: a later read of the pool must see later transactions.
       if ((at ?? held) === undefined || call.reportHeadFrom !== undefined || hasTrait(method, 'readsPool'))
         return ask(call, limits)
-      const key = JSON.stringify([method, params, at, call.isTrusted])
+      const key = JSON.stringify([method, params, at, call.isTrusted, call.mayStream])
       if (call.isCacheable && head !== undefined && head.position > position) {
         responses.clear()
         position = head.position
@@ -50,7 +50,7 @@ export function coalesceForwards(responses: Responses, clock: Clock): (source: s
         flights.delete(source + key)
         // The others may have more time than the first caller had.
         const wasCut = flight.signal.aborted || clock.nowMs() >= limits.untilMs
-        flight.complete(wasCut ? undefined : reply)
+        flight.complete(wasCut || isStreamed(reply) ? undefined : reply)
       }
     }
   return coalesce
@@ -70,9 +70,14 @@ function asJoined(
   }
 }
 
+/** A stream has only one reader, so the others make the call in turn. */
+function isStreamed(reply: Reply<ForwardResponse> | undefined): boolean {
+  return reply?.value?.streamed !== undefined
+}
+
 function isCacheable(reply: Reply<ForwardResponse>): reply is typeof reply & { value: ForwardResponse } {
   if (reply.kind !== 'answer' || reply.value === undefined) return false
-  const { kind, json, errorKind, isUpstream } = reply.value
-  if (isUpstream || json.length > RESPONSE_CHARACTERS_MAX) return false
+  const { kind, json, errorKind, isUpstream, streamed } = reply.value
+  if (isUpstream || streamed || json.length > RESPONSE_CHARACTERS_MAX) return false
   return kind === 'result' ? json !== 'null' : errorKind === 'reverted'
 }

@@ -96,6 +96,8 @@ export interface CallContext {
   readonly hold?: HoldBudget | undefined
   /** Set if the response goes to the caller by itself, so that a replica's may be streamed. */
   readonly mayStream?: boolean
+  /** Set if the response is passed on unread, even in a batch, so that one which is too large to buffer may be streamed. */
+  readonly isPassedOn?: boolean
   /** Set beside a dev node, which may have reverted to a block before the head. */
   readonly mayRevert?: boolean
   readonly preconfirmations?: boolean | undefined
@@ -121,6 +123,8 @@ export class CallRoute {
   readonly #lacking: Lack[] = []
   #attempts: Sent<Served>[] = []
   #isBeyondReplicas = false
+  /** Set if the response is too large for a batch at a replica. */
+  #goesAlone = false
   /** The answer from `referTogether`. */
   #referred: Served | undefined
 
@@ -136,6 +140,7 @@ export class CallRoute {
       routed.kind === 'standIn' ? routed.silences : [],
     )
     if (routed.kind === 'standIn') this.#attempts = [...routed.failures]
+    else if (item?.reason === 'batch_size') this.#goesAlone = true
     else if (item !== undefined) this.#noteLack({ ...item, from: routed.from })
   }
 
@@ -143,6 +148,7 @@ export class CallRoute {
   static async referTogether(routes: readonly CallRoute[]): Promise<void> {
     const groups: { readonly holder: Holder; readonly routes: [CallRoute, ...CallRoute[]] }[] = []
     for (const route of routes) {
+      if (route.#goesAlone) continue
       const sources = route.#replicaSources()
       const group = groups.find(({ holder }) => sources.some(({ id }) => id === holder.link))
       const holder = group ? undefined : route.#replicas.choose(sources)?.holder
@@ -282,7 +288,10 @@ export class CallRoute {
       attempts: this.#attempts,
       view: () => ({ sources: [...this.#replicaSources(), ...others()], stalled: this.#replicas.stalled() }),
       choose: (due) => this.#replicas.choose(due),
-      discard: (served) => served.kind === 'streamed' && served.stream.cancel(),
+      discard: (served) =>
+        isForwarded(served)
+          ? served.streamed?.stream.cancel()
+          : served.kind === 'streamed' && served.stream.cancel(),
     })
   }
 
@@ -313,7 +322,7 @@ export class CallRoute {
     holder: Holder,
     limits: CallLimits,
   ): Promise<Reply<Served>[]> {
-    const { budget, mayStream } = this.#context
+    const { budget, mayStream, isPassedOn } = this.#context
     if (budget.isSpent()) return routes.map(() => ({ kind: 'answer', value: TOO_LARGE }))
     if (this.#lacking.length > 0) {
       this.#deps.metrics.reroutedRequests.add(1)
@@ -335,9 +344,12 @@ export class CallRoute {
       if (item?.kind === 'retry' && (item.cause === 'left' || item.block !== undefined))
         return { kind: 'left', position: this.head.position }
       if (item === undefined || item.kind === 'silent' || item.kind === 'retry') return { kind: 'refused' }
+      if (item.kind === 'streamed' && route.#goesAlone && isPassedOn)
+        return { kind: 'answer', value: budget.admit(item.stream) ? item : TOO_LARGE }
       if (item.kind !== 'forward')
         return mayStream ? { kind: 'answer', value: item } : budget.collect(textOf(item))
-      route.#noteLack({ ...item, from: holder.link })
+      if (item.reason === 'batch_size') route.#goesAlone = true
+      else route.#noteLack({ ...item, from: holder.link })
       return { kind: 'lacks' }
     })
     return Promise.all(replies).finally(mayStream ? undefined : free)
@@ -356,7 +368,7 @@ export class CallRoute {
     const { head, lack } = this
     const { standIn, options } = this.#deps
     const settings = { ...this.#deps.settings(), requestTimeMaxMs: options.requestTimeMaxMs }
-    const { budget, mayRevert } = this.#context
+    const { budget, mayRevert, isPassedOn } = this.#context
     const isCacheable = lack?.reason === 'no_rules' && !mayRevert
     const isTrusted = allowsUnbounded([options, this.#context.limits.caller.forwardLists ?? {}]) || undefined
     const direct = (request: ForwardRequest) =>
@@ -379,7 +391,11 @@ export class CallRoute {
     if (filled !== undefined && 'kind' in filled) return replies.at(-1) as Reply<ForwardResponse>
     const limited = filled && (await withinSettings(filled, context))
     if (limited === undefined) return failure()
-    const reply = await this.#sendPinned(limited, send)
+    // The gateway reads the results of lookups, of simulations, and of the calls that prepare another.
+    const mayStream = isPassedOn && !hasTrait(call.method, 'lookup') && call.method !== 'eth_simulateV1'
+    const reply = await this.#sendPinned(limited, (one) =>
+      send({ ...one, mayStream: mayStream && one.method === call.method }),
+    )
     const error = limitError({ given: call, sent: limited }, reply.value, settings)
     return error === undefined ? reply : { kind: 'answer', value: error }
   }

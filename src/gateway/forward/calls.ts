@@ -14,6 +14,7 @@ import { toClientParams } from '#rpc/dialect/client-params.ts'
 import type { ForwardResponse } from './master-request.ts'
 import { forwardingError } from './policy.ts'
 import type { Origin } from './origin.ts'
+import { concatStreams } from '#lib/byte-stream.ts'
 
 /** The `params` of a read are those that a node would get (`toClientParams`), and every decision is made on them. */
 export interface Call extends RpcCall, Pick<Method, 'where' | 'repeatable'> {
@@ -65,9 +66,14 @@ export function isSettled(item: Call | Settled): item is Settled {
 
 /** Builds the response to a forwarded call from the master's result and the caller's id. */
 export function success(call: RpcCall, response: ForwardResponse): Settled {
-  if (call.notification) return {}
+  const { stream } = response.streamed ?? {}
+  if (call.notification) {
+    stream?.cancel()
+    return {}
+  }
   const { kind, clientHead, wasIncluded, isMissing, isRetryable: retryLater = false } = response
-  const json = `{"jsonrpc":"2.0","id":${call.idText},"${kind}":${response.json}}`
+  const start = `{"jsonrpc":"2.0","id":${call.idText},"${kind}":`
+  const json = stream ? concatStreams([[start], stream]) : `${start}${response.json}}`
   return { json, clientHead, wasIncluded, isMissing, retryLater }
 }
 

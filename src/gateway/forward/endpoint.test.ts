@@ -9,6 +9,9 @@ import { createGatewayMetrics } from '#gateway/metrics.ts'
 import type { Links } from '#gateway/routing/links.ts'
 import { Endpoint, type EndpointDeps } from './endpoint.ts'
 import { Upstream } from './upstreams.ts'
+import { collectBody } from '#io/net/http.ts'
+import { Fault } from '#lib/fault.ts'
+import { ownCall, success } from './calls.ts'
 
 const KEY = 'n0t-a-real-key'
 
@@ -74,4 +77,35 @@ test('an upstream serves eth_getAccountInfo through three other methods, or not 
   assert.deepEqual((await read()).value, { kind: 'result', json, isUpstream: true })
   results.delete('eth_getCode')
   assert.deepEqual(await read(), { kind: 'lacks' })
+})
+
+test("an upstream's large result is passed on within the size limit, if the gateway need not read it", async () => {
+  const read = async (responseBytesMax: number, mayStream: boolean) => {
+    const deps: EndpointDeps = {
+      http: {
+        async request(_url, { overflow }) {
+          const sink = overflow?.()
+          if (sink === undefined) throw new Fault('net/response-too-large', 'too large')
+          for (const piece of ['{"result":[1,', '2],"id":1}']) sink.write(utf8(piece))
+          sink.end()
+          return { status: 200, headers: {}, body: new Uint8Array(0) }
+        },
+      },
+      sizeLimits: { responseBytesMax },
+      clock: createVirtualClock(),
+      log: silent,
+      metrics: createGatewayMetrics(createMeterRegistry()),
+    }
+    const endpoint = new Endpoint('https://archive.example', { kind: 'upstream', index: 0 }, deps)
+    const response = await endpoint.request('trace_block', [], {
+      untilMs: 1_000,
+      caller: new AbortController(),
+      mayStream,
+    })
+    const { json: body = '' } = success(ownCall('trace_block', [], '7'), response ?? assert.fail())
+    return JSON.parse(fromUtf8(await collectBody({ body })))
+  }
+  assert.deepEqual(await read(100, true), { jsonrpc: '2.0', id: 7, result: [1, 2] })
+  assert.equal((await read(20, true)).error.code, -32003)
+  assert.equal((await read(100, false)).error.code, -32003)
 })

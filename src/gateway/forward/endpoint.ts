@@ -24,12 +24,17 @@ import {
   toForwardResponse,
   TOO_LARGE,
 } from './master-request.ts'
+import { concatStreams } from '#lib/byte-stream.ts'
+import { sizeOf } from '#lib/bytes.ts'
+import { extractResult, type SizeLimits, withinLimits } from '#rpc/large-responses.ts'
 
 /** Providers use these codes when their quota is used up. */
 const THROTTLED: readonly unknown[] = [CODE.limit, 429]
 
 export interface EndpointDeps {
   readonly http: HttpClient
+  /** Without them, no response is streamed. */
+  readonly sizeLimits?: SizeLimits | undefined
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: GatewayMetrics
@@ -65,9 +70,9 @@ export class Endpoint {
   async request(
     method: string,
     params: unknown,
-    { untilMs, caller }: CallLimits,
+    { untilMs, caller, mayStream }: CallLimits & Pick<ForwardRequest, 'mayStream'>,
   ): Promise<ForwardResponse | undefined> {
-    const { http, clock, metrics } = this.#deps
+    const { http, clock, metrics, sizeLimits } = this.#deps
     const { client, signal } = caller
     const turn = await this.#permits.acquire({ caller: client, signal, deadline: { clock, untilMs } })
     if (turn !== 'acquired') return undefined
@@ -75,6 +80,9 @@ export class Endpoint {
       const timeoutMs = Math.ceil(untilMs - clock.nowMs())
       if (timeoutMs <= 0) return undefined
       metrics.externalCalls.add(1, { target: this.#kind })
+      // A gateway may have no disk, so a large result waits in memory, but is not parsed.
+      const pieces: Uint8Array[] = []
+      const large = { write: (piece: Uint8Array) => void pieces.push(piece), end() {} }
       const response = await http.request(this.#url, {
         method: 'POST',
         headers: { 'content-type': 'application/json' },
@@ -82,8 +90,10 @@ export class Endpoint {
         timeoutMs,
         signal,
         responseBytesMax: routingLimits.upstreamResponseBytesMax.value,
+        overflow: mayStream && sizeLimits ? () => withinLimits(sizeLimits, extractResult(large)) : undefined,
       })
-      const forwarded = reencode(parseResponse(response, { method, params }))
+      const forwarded =
+        pieces.length > 0 ? toStreamed(pieces) : reencode(parseResponse(response, { method, params }))
       this.#problem.resolved()
       return forwarded.kind === 'error'
         ? { ...forwarded, json: this.#withoutKeys(forwarded.json) }
@@ -108,7 +118,9 @@ export class Endpoint {
     response: ForwardResponse,
     limits: CallLimits,
   ): Promise<ForwardResponse | undefined> {
-    const parse = ({ kind, json }: ForwardResponse): ClientResponse => ({ [kind]: JSON.parse(json) })
+    const parse = ({ kind, json, streamed }: ForwardResponse): ClientResponse => ({
+      [kind]: streamed ? {} : JSON.parse(json),
+    })
     const request = async (method: string, params: unknown) => {
       const further = await this.request(method, params, limits)
       return further && parse(further)
@@ -128,6 +140,12 @@ export class Endpoint {
       keys.reduce((text, key) => text.replaceAll(key, REDACTED), found),
     )
   }
+}
+
+function toStreamed(pieces: Uint8Array[]): ForwardResponse {
+  const bytes = sizeOf(pieces)
+  const stream = concatStreams([...pieces.splice(0), '}'].map((piece) => [piece]))
+  return { kind: 'result', json: '', streamed: { stream, bytes } }
 }
 
 /**

@@ -199,12 +199,16 @@ export class Forwarder {
   }
 
   async #askNode(link: Link, call: ForwardRequest, limits: CallLimits): Promise<Reply<ForwardResponse>> {
-    const { method, params, head } = call
+    const { method, params, head, mayStream } = call
     const { explain } = limits.caller
     explain?.(`forwarded ${method} to the execution client of ${link.member.name}`)
     const history = historyOf(call)
     const body = encodeCall(method, params, { ...call, finalized: history && finalizedFor(link, history) })
-    const { kind, value: response } = await requestMaster(link, body, { ...limits, clock: this.#deps.clock })
+    const { kind, value: response } = await requestMaster(link, body, {
+      ...limits,
+      mayStream,
+      clock: this.#deps.clock,
+    })
     if (kind === 'lost') return this.#afterLoss(call, limits)
     if (response?.isShared) explain?.("from the master's history cache")
     const { number = Infinity } = clientOf(link) ?? {}

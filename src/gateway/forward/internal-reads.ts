@@ -12,6 +12,7 @@ import { CallRoute, type CallRouteDeps } from './call-route.ts'
 import { type Call, mapInChunks, readCalls, success } from './calls.ts'
 import { isForwarded, toForwardResponse } from './master-request.ts'
 import { ResponseBudget } from './response-budget.ts'
+import type { ByteStream } from '#lib/byte-stream.ts'
 
 /** A response in which a `forward` item means that no replica has the data. */
 type Read = Pick<ReplicaResponse, 'response' | 'head'> & { readonly from?: Link }
@@ -58,7 +59,7 @@ export class InternalReader {
       if (item !== undefined && item.kind !== 'forward') return item
       const route = new CallRoute(
         call,
-        { routed, item, limits, budget, mayStream: calls.length === 1 },
+        { routed, item, limits, budget, mayStream: calls.length === 1, isPassedOn: calls.length === 1 },
         this.#deps,
       )
       const served =
@@ -66,7 +67,8 @@ export class InternalReader {
         route.lack ??
         ((await limits.isAbsent?.(route)) ? toForwardResponse({ result: null }) : await route.fromAnyone())
       if (!isForwarded(served)) return served
-      const json = success(call, served).json as string
+      const json = success(call, served).json as string | ByteStream
+      if (typeof json !== 'string') return { kind: 'streamed', stream: json }
       const cause = route.isStale ? 'left' : 'deferred'
       return served.isOwn && !served.isMissing ? { kind: 'retry', cause, json } : { kind: 'responded', json }
     })

@@ -20,7 +20,10 @@ export function withinLogLimits(
   const range = method === 'eth_getLogs' && head !== undefined ? queriedRange(request, head) : undefined
   if (range === undefined || range.from >= range.to) return response
   const { from, to } = range
-  if (response.errorKind === 'tooLarge')
+  // The logs in a stream cannot be counted.
+  const mayExceed = exceeds((response.streamed?.bytes ?? 0) / LOG_CHARACTERS_MIN, logsMax)
+  if (mayExceed) response.streamed?.stream.cancel()
+  if (response.errorKind === 'tooLarge' || mayExceed)
     return toForwardResponse({ error: logsTooLarge({ from, to: Math.floor((from + to) / 2) }).error })
   if (response.kind !== 'result' || !exceeds(response.json.length / LOG_CHARACTERS_MIN, logsMax))
     return response

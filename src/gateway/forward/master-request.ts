@@ -9,13 +9,19 @@ import type { Link } from '#link/client.ts'
 import { CODE, type RpcError, TIMED_OUT } from '#rpc/errors.ts'
 import { classifyError } from '#rpc/dialect/client-errors.ts'
 import type { ErrorKind } from '#rpc/dialect/error-table.ts'
-import { responseText } from '#link/codec/response.ts'
+import { COLLECTED_BYTES_MAX, responseText } from '#link/codec/response.ts'
 import { readMasterResponse } from '#link/codec/master-status.ts'
 import type { SentTransaction } from '#link/codec/sent-transactions.ts'
 import type { CallLimits, Reply } from '#gateway/routing/route-loop.ts'
 import type { FeedHead } from '#gateway/routing/members.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import { NODE_LOST } from '#rpc/node-load/workload.ts'
+import { type ByteStream, readThrough } from '#lib/byte-stream.ts'
+import { faultCode } from '#lib/fault.ts'
+import { collectBody } from '#io/net/http.ts'
+
+/** Enough for the members that a master writes before a result. */
+const PREFIX_BYTES_MAX = 256
 
 export interface ForwardRequest {
   readonly method: string
@@ -43,6 +49,8 @@ export interface ForwardRequest {
   readonly isCacheable?: boolean
   /** Set if the operator has allowed the caller work that the server cannot bound. */
   readonly isTrusted?: true | undefined
+  /** Set if the gateway need not read the result, so that a large one may be streamed. */
+  readonly mayStream?: boolean | undefined
 }
 
 /** Sends one call to one node or upstream. */
@@ -54,6 +62,11 @@ export type Ask = (call: ForwardRequest, limits: CallLimits) => Promise<Reply<Fo
 export interface ForwardResponse {
   readonly kind: 'result' | 'error'
   readonly json: string
+  /**
+   * A large result, followed by the brace that closes its response. `json` is then empty. The stream has one reader,
+   * and its link cancels it if nobody begins to read.
+   */
+  readonly streamed?: { readonly stream: ByteStream; readonly bytes: number }
   /** Present for an execution client's error. */
   readonly errorKind?: ErrorKind
   /** The response comes from outside the cluster. */
@@ -92,7 +105,9 @@ export async function requestMaster(
     caller,
     clock,
     isTransaction,
-  }: CallLimits & { readonly clock: Clock; readonly isTransaction?: true },
+    mayStream,
+  }: CallLimits &
+    Pick<ForwardRequest, 'mayStream'> & { readonly clock: Clock; readonly isTransaction?: true },
 ): Promise<Reply<ForwardResponse>> {
   const deadlineMs = untilMs - clock.nowMs()
   if (deadlineMs <= 0) return { kind: 'deferred' }
@@ -102,9 +117,31 @@ export async function requestMaster(
     return { kind: outcome.kind === 'rejected' && outcome.reason === 'draining' ? 'deferred' : 'lost' }
   const { items, block: clientHead } = outcome.response
   const cause = items[0]?.kind === 'retry' ? items[0].cause : 'lost'
+  if (items[0]?.kind === 'streamed') return readStream(items[0].stream, { clientHead, mayStream })
   const text = responseText(outcome.response)
   if (text === undefined) return { kind: cause === 'stalled' || cause === 'early' ? 'deferred' : cause }
   return { kind: 'answer', value: { ...readResponse(text), ...(clientHead && { clientHead }) } }
+}
+
+async function readStream(
+  stream: ByteStream,
+  { clientHead, mayStream }: Pick<ForwardResponse, 'clientHead'> & Pick<ForwardRequest, 'mayStream'>,
+): Promise<Reply<ForwardResponse>> {
+  try {
+    const { start, rest } = await readThrough(stream, '"result":', PREFIX_BYTES_MAX)
+    const streamed = { stream: rest, bytes: readMasterResponse(start)?.bytes ?? Infinity }
+    const text = mayStream
+      ? ''
+      : new TextDecoder().decode(await collectBody({ body: rest }, COLLECTED_BYTES_MAX))
+    return {
+      kind: 'answer',
+      value: { ...readResponse(start + text), ...(mayStream && { streamed }), clientHead },
+    }
+  } catch (error) {
+    if (faultCode(error) === 'net/response-too-large') return { kind: 'answer', value: TOO_LARGE }
+    if (faultCode(error) !== 'net/lost') throw error
+    return { kind: 'lost' }
+  }
 }
 
 /** The response to a call that may have had its side effect. It is not -32005, which client libraries retry. */

@@ -1,6 +1,7 @@
 /**
  * Bounds the responses to the calls of one body that are routed one by one. All of them stay in memory until the last
- * one arrives. Once a node has lost a heavy call of the body, no further one is sent.
+ * one arrives, except that one may be a stream: like geth, a batch includes the response that exceeds its limit.
+ * Once a node has lost a heavy call of the body, no further one is sent.
  */
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { CallLimits, Reply } from '#gateway/routing/route-loop.ts'
@@ -14,6 +15,8 @@ import { retryError } from '#rpc/retry-reasons.ts'
 import { type Ask, type ForwardResponse, gatewayError, HEAVY_CALL_LOST, TOO_LARGE } from './master-request.ts'
 import { isHeavy } from '#rpc/node-load/workload.ts'
 import { anySignal } from '#lib/abort.ts'
+import type { ByteStream } from '#lib/byte-stream.ts'
+import { STREAMED_BYTES_MIN } from '#rpc/large-responses.ts'
 
 const BYTES_MAX = gatewayLimits.forwardedBytesMax.value
 /** A body that holds more than this gives up under memory pressure, which frees it. Any other waits. */
@@ -38,6 +41,7 @@ export class ResponseBudget {
       if (this.#isShort())
         return { kind: this.bytes > WAITING_BYTES_MAX ? 'answer' : 'deferred', value: OUT_OF_MEMORY }
       const reply = await ask(call, isHeavy(call) ? this.#untilSpent(limits) : limits)
+      if (reply.value?.streamed) this.admit(reply.value.streamed.stream)
       if (this.isSpent()) return { kind: 'answer', value: TOO_LARGE }
       // A response that was dropped under memory pressure must not look as if the source had failed.
       const isLost = reply.kind === 'lost' || reply.value === HEAVY_CALL_LOST
@@ -46,11 +50,22 @@ export class ResponseBudget {
         return { kind: 'answer', value: OUT_OF_MEMORY }
       this.hasLostNode ||= reply.value === HEAVY_CALL_LOST
       this.bytes += reply.value?.json.length ?? 0
-      if (!this.isSpent()) return reply
-      this.#spent?.abort()
-      this.#spent = undefined // a rebind returns the budget
-      return { kind: 'answer', value: TOO_LARGE }
+      return this.#stopIfSpent() ? { kind: 'answer', value: TOO_LARGE } : reply
     }
+  }
+
+  /** Counts a streamed response. If there is no room for it, cancels it and returns false. */
+  admit(stream: ByteStream): boolean {
+    this.bytes += STREAMED_BYTES_MIN
+    if (this.#stopIfSpent()) stream.cancel()
+    return !this.isSpent()
+  }
+
+  #stopIfSpent(): boolean {
+    if (!this.isSpent()) return false
+    this.#spent?.abort()
+    this.#spent = undefined // a rebind returns the budget
+    return true
   }
 
   /** Cancels a call once there is no room for its response, so that no node builds it and no master reads it. */

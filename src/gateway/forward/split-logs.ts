@@ -27,6 +27,10 @@ export async function readSplitLogs(route: CallRoute, logsMax: number, caller: C
     ownCall(call.method, [{ ...filter, fromBlock: quantityText(first), toBlock: quantityText(last) }])
   const [pinned] = route.pinned.params as [object]
   const older = await route.fromAnyone({ params: [{ ...pinned, toBlock: quantityText(oldest - 1) }] })
+  if (older.kind === 'result' && older.streamed !== undefined) {
+    older.streamed.stream.cancel()
+    return toForwardResponse(logsTooLarge({ from, to: oldest - 1 }))
+  }
   if (older.kind !== 'result' || !older.json.startsWith('[')) return older
   const readRecent = async (last: number): Promise<ForwardResponse> => {
     const rest = route.beside(part(oldest, last))

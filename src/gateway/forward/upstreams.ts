@@ -73,13 +73,14 @@ function requiredBlockOf(call: ForwardRequest): ForwardRequest['at'] {
  * An upstream may be the operator's own archive node, so it gets no unbounded work either. Returns the parameters to
  * send, or what cannot be limited.
  */
-function boundedParams(call: ForwardRequest): Pick<ForwardRequest, 'params'> | string {
+function boundedParams(call: ForwardRequest): Pick<ForwardRequest, 'params' | 'mayStream'> | string {
   const bound = boundOf(call, DEFAULT_SETTINGS.callGasMax)
   if (call.isTrusted || bound.kind === 'bounded') return call
   if (bound.kind === 'unbounded') return bound.what
   if (bound.of === 'block') return 'the struct logs of a whole block'
   // A result that is cut at this limit is too large to be received.
   return {
+    mayStream: false,
     params:
       withStructLogLimit(call, routingLimits.upstreamResponseBytesMax.value) ?? withTraceOptions(call, {}),
   }
@@ -130,7 +131,7 @@ export class Upstream {
   }
 
   async #request(call: ForwardRequest, limits: CallLimits, place: Place): Promise<ForwardResponse | Failure> {
-    const { method, params, reportHeadFrom: from } = call
+    const { method, params, reportHeadFrom: from, mayStream } = call
     const at = requiredBlockOf(call)
     const info = await this.#probe(limits)
     if (info === undefined) return 'no response'
@@ -140,7 +141,7 @@ export class Upstream {
     if (lag !== undefined) return lag
     const response = await (method === 'eth_getAccountInfo'
       ? this.#accountInfo(params, limits)
-      : this.#call(method, params, limits))
+      : this.#call(method, params, { ...limits, mayStream }))
     if (response === undefined) return 'no response'
     if (response.errorKind === 'unsupported') {
       info.unknownMethods.add(method)
@@ -154,7 +155,11 @@ export class Upstream {
     return (await this.endpoint.withHead({ method, params, from }, response, limits)) ?? 'no response'
   }
 
-  async #call(method: string, params: unknown, limits: CallLimits): Promise<ForwardResponse | undefined> {
+  async #call(
+    method: string,
+    params: unknown,
+    limits: CallLimits & Pick<ForwardRequest, 'mayStream'>,
+  ): Promise<ForwardResponse | undefined> {
     const response = await this.endpoint.request(method, params, limits)
     if (response === undefined && !limits.caller.signal.aborted) this.#hasFailed = true
     return response

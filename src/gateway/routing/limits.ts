@@ -31,8 +31,8 @@ export const routingLimits = {
   upstreamResponseBytesMax: {
     value: 16 * 1024 * 1024,
     unit: 'bytes',
-    what: 'size of a response from an upstream or private relay',
-    over: 'rejected with -32003',
+    what: 'size of a response from an upstream or private relay that is parsed',
+    over: "an upstream's result is passed on as it is, if there is memory for it; struct logs are rejected with -32003",
   },
   ...linkClientLimits,
 } as const satisfies LimitTable

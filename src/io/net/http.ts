@@ -222,6 +222,15 @@ export interface HttpListener {
 /** Receives the length of each piece that arrives. If it returns a promise, reading pauses until that resolves. */
 export type Throttle = (bytes: number) => Promise<void> | undefined
 
+/** Receives a message piece by piece, and may keep the pieces. Either method may throw, which abandons the message. */
+export interface MessageSink {
+  write(piece: Uint8Array): void
+  end(): void
+}
+
+/** Opens the sink for a message that is over a connection's size limit, and so is not buffered. */
+export type Overflow = () => MessageSink
+
 export interface HttpClient {
   /**
    * Sends a request and buffers its response.
@@ -238,6 +247,8 @@ export interface HttpClient {
       readonly responseBytesMax: number
       readonly signal?: AbortSignal | undefined
       readonly throttle?: Throttle | undefined
+      /** Takes an oversized body with the status 200. The response then has an empty one. */
+      readonly overflow?: Overflow | undefined
     },
   ): Promise<{
     readonly status: number

@@ -1,7 +1,7 @@
 /** WebSocket interfaces: a client for connections to execution clients, and a server for JSON-RPC callers. */
 import type { ByteStream } from '#lib/byte-stream.ts'
 import type { ByteParts } from '#lib/bytes.ts'
-import type { HttpHead, HttpResponse, HttpUpgrade, BufferedBody, Throttle } from './http.ts'
+import type { HttpHead, HttpResponse, HttpUpgrade, BufferedBody, Overflow, Throttle } from './http.ts'
 
 export interface WebSocketClient {
   /**
@@ -18,7 +18,7 @@ export interface WebSocketClient {
 /** A client connection. It carries text messages only. */
 export interface WebSocketConnection {
   send(text: string): void
-  onMessage(handler: (text: string) => void, throttle?: Throttle): void
+  onMessage(handler: (text: string) => void, throttle?: Throttle, overflow?: Overflow): void
   /** Sets a handler that is called once when the connection ends for any reason. */
   onLost(handler: (cause: unknown) => void): void
   close(): void

@@ -4,13 +4,47 @@
  */
 import type { ByteStream } from '#lib/byte-stream.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
+import type { LimitTable } from '#lib/limit.ts'
+import type { OptionTable } from '#lib/options.ts'
 
 export interface Spools {
+  /** The size of the largest response, which its writer enforces. */
+  readonly responseBytesMax: number
   /** Creates an empty spool that counts against this caller's quota, and returns its name. */
   create(client?: CallerKey): string
   /** Appends bytes synchronously. Returns false if the quota or the disk has no space for them. */
   append(name: string, bytes: Uint8Array): boolean
+  /** Reads back some of the appended bytes synchronously. */
+  readAt(name: string, offset: number, length: number): Uint8Array
+  truncate(name: string, length: number): void
   /** Streams a spool, and deletes it when the stream ends, fails or is cancelled. */
   read(name: string): ByteStream
   drop(name: string): void
 }
+
+export const responseSizeOptions = {
+  responseBytesMax: {
+    flag: 'max-response-size',
+    type: 'bytes',
+    default: '1GiB',
+    min: 64 * 1024 * 1024,
+    group: 'Limits',
+    help: 'Maximum size of a trace of mined transactions, and of a response from an execution client or an upstream',
+    over: 'rejected with -32003; a block with such a witness is proven with `eth_getProof`',
+  },
+} as const satisfies OptionTable
+
+export const spoolLimits = {
+  spoolsBytesMax: {
+    value: 4 * 1024 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'total size of all spool files, or four times --max-response-size if that is more; one caller may use half',
+    over: 'a further large response is rejected with -32005',
+  },
+  spoolTtlMs: {
+    value: 600_000,
+    unit: 'ms',
+    what: 'time for a caller to read a spooled response',
+    over: 'the next large response deletes the file, which aborts this one',
+  },
+} as const satisfies LimitTable

@@ -221,19 +221,28 @@ export interface MasterResponse {
   readonly history?: HistoryMark | undefined
   /** Set on the rejection of a transaction that an earlier request has delivered to the execution client. */
   readonly isDuplicate?: true | undefined
+  /** The length of a result that is streamed. */
+  readonly bytes?: number | undefined
 }
 
 const RESPONSE_PREFIX =
-  /^\{"jsonrpc":"2\.0","id":1,(?:"history":"(\w+)",)?(?:"errorKind":"(\w+)",)?("isDuplicate":true,)?"(result|error)":/
+  /^\{"jsonrpc":"2\.0","id":1,(?:"history":"(\w+)",)?(?:"errorKind":"(\w+)",)?("isDuplicate":true,)?(?:"bytes":(\d+),)?"(result|error)":/
 
 /** Writes a master's JSON-RPC response. Its members have a fixed order, so that a gateway need not parse it. */
-export function writeMasterResponse({ kind, json, history, errorKind, isDuplicate }: MasterResponse): string {
-  return `${JSON.stringify({ jsonrpc: '2.0', id: 1, history, errorKind, isDuplicate }).slice(0, -1)},"${kind}":${json}}`
+export function writeMasterResponse({
+  kind,
+  json,
+  history,
+  errorKind,
+  isDuplicate,
+  bytes,
+}: MasterResponse): string {
+  return `${JSON.stringify({ jsonrpc: '2.0', id: 1, history, errorKind, isDuplicate, bytes }).slice(0, -1)},"${kind}":${json}}`
 }
 
 /** Reads what `writeMasterResponse` has written. Returns undefined for any other text. */
 export function readMasterResponse(text: string): MasterResponse | undefined {
-  const [prefix, history, errorKind, duplicate, kind] = RESPONSE_PREFIX.exec(text) ?? []
+  const [prefix, history, errorKind, duplicate, bytes, kind] = RESPONSE_PREFIX.exec(text) ?? []
   if (prefix === undefined) return undefined
   return {
     kind,
@@ -241,5 +250,6 @@ export function readMasterResponse(text: string): MasterResponse | undefined {
     history,
     errorKind,
     ...(duplicate && { isDuplicate: true }),
+    ...(bytes && { bytes: Number(bytes) }),
   } as MasterResponse
 }

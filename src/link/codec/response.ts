@@ -183,13 +183,17 @@ export interface StreamStart extends Pick<ResponseItem, 'usedClient'> {
  *
  * @throws Fault link/malformed
  */
-export function readStreamStart(bytes: Uint8Array, memo: BlockMemo): StreamStart | undefined {
+export function readStreamStart(
+  bytes: Uint8Array,
+  memo: BlockMemo,
+  bufferedBytesMax: number,
+): StreamStart | undefined {
   const reader = new LinkReader(bytes)
   const head = readHead(reader, memo)
   if (reader.u32() !== 1) return undefined
   const tag = reader.u8()
   const kind = kindOf(tag)
-  const isLong = kind === 'streamed' || (kind === 'responded' && reader.u32() > UNSTREAMED_BYTES_MAX)
+  const isLong = kind === 'streamed' || (kind === 'responded' && reader.u32() > bufferedBytesMax)
   return isLong ? withFlag(tag, { head, bytes: bytes.subarray(reader.at()) }) : undefined
 }
 

@@ -92,7 +92,7 @@ export function createIncomingStream(
       reader = Promise.withResolvers()
       timeout = clock.after(
         STALL_TIMEOUT_MS,
-        timeOut('timed out waiting for the replica to continue a streamed response'),
+        timeOut('timed out waiting for the member to continue a streamed response'),
       )
       return reader.promise
     },

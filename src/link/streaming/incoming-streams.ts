@@ -15,7 +15,7 @@ type RequestMessage = Extract<ToCaller, { readonly id: number }>
 
 export interface IncomingStreams {
   /** Opens a stream if `piece` starts a response that is too long to buffer. Otherwise returns undefined. */
-  tryOpen(piece: Piece): RpcResponse | undefined
+  tryOpen(piece: Piece, bufferedBytesMax: number): RpcResponse | undefined
   /** Delivers a message to its stream. Returns false if it belongs to no open stream. */
   deliver(message: RequestMessage): boolean
   abortAll(reason: string): void
@@ -30,8 +30,8 @@ export function createIncomingStreams(
   const open = new Map<number, IncomingStream>()
   const memo = new BlockMemo()
   return {
-    tryOpen({ id, last, bytes }) {
-      const start = last ? undefined : readStreamStart(bytes, memo)
+    tryOpen({ id, last, bytes }, bufferedBytesMax) {
+      const start = last ? undefined : readStreamStart(bytes, memo, bufferedBytesMax)
       if (start === undefined) return undefined
       const stream = createIncomingStream(deps, {
         onConsumed: (taken) => connection.send(encodeToServer({ kind: 'consumed', id, bytes: taken })),

@@ -180,7 +180,7 @@ test('a streamed response times out if the replica stalls', async () => {
   const stream = await requestStream(link, () => clock.advance(20))
   await assert.rejects(
     readAll(stream, () => clock.advance(STALL_TIMEOUT_MS + 1)),
-    /timed out waiting for the replica/,
+    /timed out waiting for the member/,
   )
 })
 

@@ -33,8 +33,10 @@ export interface CallTracker {
   request(method: string, params: readonly unknown[], batchCalls?: number): Promise<RpcOutcome>
   /** Handles one raw response. Pass `id` if the transport knows which call it belongs to. */
   receive(text: string, id?: number): void
+  /** Like `receive`, for a response that is already parsed. */
+  accept(response: unknown, id?: number): void
   /** Fails every call in flight. */
-  failAll(fault: Fault): void
+  failAll(fault: unknown): void
 }
 
 interface Pending {
@@ -58,8 +60,7 @@ export function createCallTracker(
   let lastId = 0
   let failed = new AbortController()
 
-  const settle = (text: string, id: number | undefined): void => {
-    const response = parseMessage(text)
+  const settle = (text: string, id: number | undefined, response = parseMessage(text)): void => {
     const pendingCall = pending.get(id ?? response?.id ?? 0)
     if (pendingCall === undefined) return
     if (response === undefined)
@@ -113,6 +114,7 @@ export function createCallTracker(
       if (pacer === undefined) settle(text, id)
       else pacer(text.length, () => settle(text, id), failed.signal)
     },
+    accept: (response, id) => settle('', id, response as Message),
     failAll(fault) {
       failed.abort()
       failed = new AbortController()

@@ -11,7 +11,7 @@ import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { redactUrl } from '#lib/url-format.ts'
 import { orAborted } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
-import type { HttpClient, Throttle } from '#io/net/http.ts'
+import type { HttpClient, Overflow, Throttle } from '#io/net/http.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Random } from '#io/random.ts'
 import type { WebSocketClient, WebSocketConnection } from '#io/net/web-socket.ts'
@@ -28,6 +28,7 @@ import {
 } from './calls.ts'
 import { isRefusedPoll, pollHeads } from './poll-heads.ts'
 import { assertIpcMethod } from './ipc-allowlist.ts'
+import { parseInPieces, type SizeLimits, STREAMED_BYTES_MIN, withinLimits } from '#rpc/large-responses.ts'
 
 /** Called when the head may have changed. `announced` is the new head's hash, if the client sent it. */
 type OnHead = (announced?: string) => void
@@ -64,6 +65,8 @@ export interface ExecutionClient {
 export interface ClientOptions extends CallLimits {
   /** ws(s)://, http(s):// or ipc:PATH. */
   readonly url: string
+  /** Without them, a response must fit the buffer. */
+  readonly sizeLimits?: SizeLimits
 }
 
 export interface ExecutionClientDeps {
@@ -131,7 +134,8 @@ class ReconnectingClient implements ExecutionClient {
         { client: this.#redactedUrl },
       )
     this.#calls = createCallTracker(options, deps.clock, async (text, id) => {
-      if (this.#overHttp) this.#calls.receive(await post(deps.http, options, text), id)
+      if (this.#overHttp)
+        this.#calls.receive(await post(deps.http, { ...options, overflow: this.#overflow(id) }, text), id)
       else if (this.#socket === undefined) throw lost(this.#redactedUrl, this.#oversized)
       else this.#socket.send(text)
     })
@@ -170,6 +174,13 @@ class ReconnectingClient implements ExecutionClient {
     return redial(connect, { ...this.#deps, onFailure: ({ message }) => this.#onLost(message) }, signal)
   }
 
+  /** Parses a witness, a block or its receipts as they arrive, if they are too large for the buffer. */
+  #overflow(id?: number): Overflow | undefined {
+    const { sizeLimits } = this.#options
+    const accept = (response: unknown): void => this.#calls.accept(response, id)
+    return sizeLimits && (() => withinLimits(sizeLimits, parseInPieces(accept)))
+  }
+
   /** Subscribes to heads over WebSocket or IPC. Runs until the connection ends. */
   async #subscribeHeads(onHead: OnHead, signal: AbortSignal): Promise<void> {
     const connection = await this.#deps.webSocket
@@ -189,12 +200,13 @@ class ReconnectingClient implements ExecutionClient {
         url: this.#redactedHeadsUrl,
         onHead,
         onSubscribed,
+        overflow: this.#overHttp ? undefined : this.#overflow(),
         signal,
       })
     } catch (error) {
       if (isResponseTooLarge(error)) {
         this.#oversized = (error as Fault).cause
-        const fields = { client: this.#redactedHeadsUrl, limitBytes: limits.RESPONSE_BYTES_MAX }
+        const fields = { client: this.#redactedHeadsUrl, reason: messageOf(this.#oversized) }
         this.#deps.log.warn('execution client response is over the size limit; reconnecting', fields)
       }
       throw error
@@ -277,6 +289,7 @@ interface HeadListener {
   readonly onHead: OnHead
   /** Called with the client's response to the subscription: undefined, or why it refused. */
   readonly onSubscribed: (refusal: string | undefined) => void
+  readonly overflow: Overflow | undefined
   readonly signal: AbortSignal
 }
 
@@ -288,16 +301,17 @@ interface HeadListener {
 async function listen(
   connection: WebSocketConnection,
   calls: CallTracker,
-  { url, onHead, onSubscribed, signal }: HeadListener,
+  { url, onHead, onSubscribed, overflow, signal }: HeadListener,
 ): Promise<void> {
   const { promise: ended, reject: fail } = Promise.withResolvers<never>()
   connection.onLost((cause) => fail(lost(url, cause)))
-  connection.onMessage((text) => {
+  const onText = (text: string): void => {
     const notification = parseNotification(text)
     if (notification === undefined) return calls.receive(text)
     const hash = (notification.result as { readonly hash?: unknown } | null | undefined)?.hash
     onHead(typeof hash === 'string' ? hash : undefined)
-  })
+  }
+  connection.onMessage(onText, undefined, overflow)
   const subscribed = await orAborted(
     Promise.race([ended, calls.request('eth_subscribe', ['newHeads'])]),
     signal,
@@ -348,7 +362,11 @@ function headCalls(
  */
 export async function post(
   http: HttpClient,
-  options: ClientOptions & { readonly signal?: AbortSignal; readonly throttle?: Throttle },
+  options: ClientOptions & {
+    readonly signal?: AbortSignal
+    readonly throttle?: Throttle
+    readonly overflow?: Overflow | undefined
+  },
   text: string,
 ): Promise<string> {
   const response = await http.request(options.url, {
@@ -356,9 +374,10 @@ export async function post(
     headers: { 'content-type': 'application/json' },
     body: text,
     timeoutMs: options.timeoutMs,
-    responseBytesMax: limits.RESPONSE_BYTES_MAX,
+    responseBytesMax: options.overflow ? STREAMED_BYTES_MIN : limits.RESPONSE_BYTES_MAX,
     signal: options.signal,
     throttle: options.throttle,
+    overflow: options.overflow,
   })
   const body = new TextDecoder().decode(response.body)
   const { status } = response

@@ -7,12 +7,13 @@
  */
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { Timer } from '#io/clock.ts'
-import type { Throttle } from '#io/net/http.ts'
+import type { MessageSink, Overflow, Throttle } from '#io/net/http.ts'
 import * as limits from '#master/client-limits.ts'
 import { redactUrl } from '#lib/url-format.ts'
 import { type CallTracker, createCallTracker, isResponseTooLarge, type RpcOutcome } from './calls.ts'
 import { type ClientOptions, type ExecutionClientDeps, lost, post } from './client.ts'
 import { assertIpcMethod } from './ipc-allowlist.ts'
+import { STREAMED_BYTES_MIN } from '#rpc/large-responses.ts'
 
 const IDLE_MS = 30_000
 /** An unwanted response is read up to this length, to keep its connection. */
@@ -26,12 +27,17 @@ export interface PooledCall {
   /** Set if the client stops working on the call when its connection closes: how long an unwanted call may run. */
   readonly cancelAfterMs?: number | undefined
   readonly throttle?: Throttle
+  /** Opens the sink for a large response, which ends by reporting the call's result. Without it, such a call fails. */
+  readonly overflow?: ((onResult: (result: unknown) => void) => MessageSink) | undefined
 }
 
 interface Connection {
   readonly calls: CallTracker
   close(): void
   throttle?: Throttle | undefined
+  overflow?: PooledCall['overflow']
+  /** The id of its call. */
+  id?: number
   idleTimer?: Timer
 }
 
@@ -67,10 +73,18 @@ export class ConnectionPool {
       this.#drop(connection, new Fault('master/response-dropped', 'too many large responses are waiting'))
     let [received, isReusable] = [0, false]
     let paused: Timer | undefined
+    let stalled: Timer | undefined
     connection.idleTimer?.cancel()
+    connection.overflow = call.overflow
     connection.throttle = (bytes) => {
       // Once a response arrives, the client's work on it is done.
       if ((received += bytes) > DRAINED_BYTES_MAX && signal?.aborted) cancel()
+      if (received > STREAMED_BYTES_MIN) {
+        // The rest takes no memory, and so never waits. geth may give up on it in silence, as after a pause.
+        ;(stalled ?? paused)?.cancel()
+        stalled = clock.after(PAUSED_MS_MAX, () => this.#drop(connection, this.#lost('a response broke off')))
+        return undefined
+      }
       const resumed = throttle?.(bytes)
       if (resumed !== undefined) paused ??= clock.after(PAUSED_MS_MAX, giveUp)
       return resumed
@@ -81,7 +95,7 @@ export class ConnectionPool {
     try {
       if (this.#isClosed) throw notSent('the master is stopping')
       const outcome = await connection.calls.request(method, params)
-      isReusable = paused === undefined && received <= limits.RESPONSE_BYTES_MAX
+      isReusable = paused === undefined && stalled === undefined
       return outcome
     } catch (error) {
       if (isResponseTooLarge(error)) throw new Fault('net/response-too-large', messageOf(error))
@@ -89,8 +103,9 @@ export class ConnectionPool {
     } finally {
       signal?.removeEventListener('abort', cancel)
       paused?.cancel()
+      stalled?.cancel()
       patience?.cancel()
-      connection.throttle = undefined
+      connection.overflow = connection.throttle = undefined
       if (isReusable && this.#open.has(connection)) this.#keep(connection)
       else this.#drop(connection)
     }
@@ -112,12 +127,16 @@ export class ConnectionPool {
   #overHttp(): Connection {
     const closed = new AbortController()
     const throttle: Throttle = (bytes) => connection.throttle?.(bytes)
-    const calls = createCallTracker(this.#options, this.#deps.clock, async (text, id) =>
-      calls.receive(
-        await post(this.#deps.http, { ...this.#options, signal: closed.signal, throttle }, text),
-        id,
-      ),
-    )
+    const calls = createCallTracker(this.#options, this.#deps.clock, async (text, id) => {
+      connection.id = id
+      const options = {
+        ...this.#options,
+        signal: closed.signal,
+        throttle,
+        overflow: this.#overflow(connection),
+      }
+      calls.receive(await post(this.#deps.http, options, text), id)
+    })
     const connection: Connection = { calls, close: () => closed.abort(this.#lost()) }
     return connection
   }
@@ -126,17 +145,34 @@ export class ConnectionPool {
     const socket = await this.#deps.webSocket
       .connect(this.#options.url, {
         timeoutMs: limits.CONNECT_TIMEOUT_MS,
-        messageBytesMax: limits.RESPONSE_BYTES_MAX,
+        messageBytesMax: STREAMED_BYTES_MIN,
       })
       .catch((cause: unknown) => Promise.reject(notSent(cause)))
-    const calls = createCallTracker(this.#options, this.#deps.clock, async (text) => {
+    const calls = createCallTracker(this.#options, this.#deps.clock, async (text, id) => {
+      connection.id = id
       if (!this.#open.has(connection)) throw notSent('the connection has closed')
       socket.send(text)
     })
     const connection: Connection = { calls, close: () => socket.close() }
     socket.onLost((cause) => this.#drop(connection, this.#lost(cause)))
-    socket.onMessage(calls.receive, (bytes) => connection.throttle?.(bytes))
+    socket.onMessage(calls.receive, (bytes) => connection.throttle?.(bytes), this.#overflow(connection))
     return connection
+  }
+
+  /** If the sink fails, the call gets its error, and the rest of the response is not read. */
+  #overflow(connection: Connection): Overflow {
+    return () => {
+      const sink = connection.overflow?.((result) => connection.calls.accept({ result }, connection.id))
+      if (sink === undefined) throw new Fault('net/response-too-large', 'response too large')
+      const attempt = (step: () => void): void => {
+        try {
+          if (this.#open.has(connection)) step()
+        } catch (error) {
+          this.#drop(connection, error)
+        }
+      }
+      return { write: (piece) => attempt(() => sink.write(piece)), end: () => attempt(() => sink.end()) }
+    }
   }
 
   #keep(connection: Connection): void {
@@ -144,7 +180,7 @@ export class ConnectionPool {
     this.#idle.push(connection)
   }
 
-  #drop(connection: Connection, fault = this.#lost()): void {
+  #drop(connection: Connection, fault: unknown = this.#lost()): void {
     if (!this.#open.delete(connection)) return
     this.#idle = this.#idle.filter((other) => other !== connection)
     connection.idleTimer?.cancel()

@@ -57,6 +57,8 @@ import { isHeavy, workloadOf } from '#rpc/node-load/workload.ts'
 import { type GatedCall, type GateDeps, NodeGate } from './node-gate.ts'
 import { ResponseMemory } from './response-memory.ts'
 import type { Workload } from '#rpc/pass-through/table.ts'
+import type { Spools } from '#io/storage/spools.ts'
+import { ResponseSpool } from './response-spool.ts'
 
 /** A replica requests a proof for every cold read. A client that serves none gets one in this many. */
 const REFUSED_PROOFS_PER_RETRY = 256
@@ -88,6 +90,7 @@ interface Body {
 
 interface Call extends Omit<Body, keyof GatedCall>, GatedCall {
   readonly throttle: Throttle
+  readonly spool: ResponseSpool | undefined
   /** False while only the calls that prepare it have been made. */
   isSent: boolean
   /** Set if the call sends a transaction. */
@@ -101,6 +104,7 @@ export function createForwarder(
     readonly clock?: Clock
     /** Without it, calls use `client`. So do light ones while the client accepts no further connection. */
     readonly pool?: Pick<ConnectionPool, 'request'> | undefined
+    readonly spools?: Spools | undefined
     readonly clientState: () => ClientState
     readonly profile?: () => ClientProfile | undefined
     readonly chain?: () => ChainView | undefined
@@ -118,7 +122,7 @@ export function createForwarder(
         return deps.client.request(method, params)
       }) ?? deps.client.request(method, params),
   }
-  const gate = new NodeGate({ ...deps, client })
+  const gate = new NodeGate({ ...deps, client, responseBytesMax: deps.spools?.responseBytesMax })
   const memory = new ResponseMemory(masterLimits.forwardedBytesMax.value)
   const permits = new ForwardPermits(deps.callsMax)
   /** The proofs requested since the client last refused one, while its profile has none. */
@@ -155,8 +159,13 @@ export function createForwarder(
 
   /** Makes one call, and translates its outcome into geth's. */
   const execute = async (call: Call, signal: AbortSignal): Promise<Outcome> => {
-    const { method, params, throttle } = call
-    const options = { signal, throttle, cancelAfterMs: CANCEL_AFTER_MS[workloadOf(call)] }
+    const { method, params, throttle, spool } = call
+    const options = {
+      signal,
+      throttle,
+      overflow: spool?.open,
+      cancelAfterMs: CANCEL_AFTER_MS[workloadOf(call)],
+    }
     const request: ExecutionClient['request'] = (name, values) => client.request(name, values, options)
     const hasProofs = !isDoubtedProof(method)
     const own = await gate.pass(call, (limited) => {
@@ -166,6 +175,7 @@ export function createForwarder(
     const outcome = await diagnoseError(client, own, { method, params, hasProofs })
     // The diagnosis shows only that the block is missing too, and not that the client has the method.
     if (!hasProofs) sinceRefusedProof = isRefusal(own) ? 0 : undefined
+    if ('result' in outcome && outcome.result instanceof ResponseSpool) return outcome
     if ('result' in outcome) return { result: toGethResult(method, outcome.exact ?? outcome.result) ?? null }
     if (isSend(method)) deps.onTransactionRejected?.(String(outcome.error.message))
     return { error: toGethError(method, outcome.error, params) }
@@ -201,18 +211,20 @@ export function createForwarder(
       json: JSON.stringify(error ?? outcome.result),
       errorKind: error && classifyError(error),
     } as const
-    const settled = read && history?.settle(read, outcome, own)
+    const spooled = outcome.result instanceof ResponseSpool ? outcome.result : undefined
+    const settled = read && history?.settle(read, outcome, spooled ? undefined : own)
     const isDuplicate = (error && call.delivery?.isDuplicate) || undefined
-    const response = toLinkResponse({ ...own, history: settled?.mark, isDuplicate })
-    if (settled?.isFinal) return response
+    const response = () =>
+      spooled?.toResponse(settled?.mark) ?? toLinkResponse({ ...own, history: settled?.mark, isDuplicate })
+    if (settled?.isFinal) return response()
     // The hash has turned out not to be in a finalized block, so the call needs both checks after all.
     if (isUnchecked && !wasLocated && at !== undefined) return respond(call, signal, undefined)
     if (!(await isOnChain(client, at))) return retryLater('left')
     if (typeof from !== 'number' || !(await mayRevealBlock({ method, params, from }, outcome, request)))
-      return response
+      return response()
     const block = await readHead()
     return block
-      ? { ...response, block }
+      ? { ...response(), block }
       : retryLater(call.weight > 0 && methodOf(method) ? 'refused' : 'lost', 'it reports no head')
   }
 
@@ -273,9 +285,10 @@ export function createForwarder(
       return failure(methodNotFound(method))
     const { throttle, beforeSending, release } = memory.reserve()
     work.holdPermit(release)
+    const spool = deps.spools && new ResponseSpool(deps.spools, work.client, release)
     try {
       const gated = gate.classify(method, list, { isTrusted: given.isTrusted === true })
-      const call = { ...given, ...gated, throttle, isSent: false }
+      const call = { ...given, ...gated, throttle, spool, isSent: false }
       const read = typeof finalized === 'number' ? history?.open({ ...call, finalized }) : undefined
       const response = await (history && read
         ? history.serve(read, work, (caller) => send(call, caller, read))
@@ -286,6 +299,8 @@ export function createForwarder(
     } catch (error) {
       if (error instanceof RpcFailure) return failure(error.error)
       throw error
+    } finally {
+      spool?.drop()
     }
   }
 }
@@ -294,7 +309,7 @@ export function createForwarder(
 function responseToFailure(error: unknown, { weight, isSent }: Pick<Call, 'weight' | 'isSent'>): RpcResponse {
   const code = faultCode(error)
   if (code === undefined) throw error
-  if (code === 'net/response-too-large') return failure(TOO_LARGE)
+  if (code === 'net/response-too-large') return failure(tooLarge(messageOf(error)))
   if (isRefusedAsTooLarge(error)) return failure(REQUEST_TOO_LARGE)
   if (code === 'master/response-dropped') return retryLater('deferred', messageOf(error))
   // A heavy call that is lost goes to no other node, so it counts as lost only if it may be the cause.
@@ -332,7 +347,12 @@ const REQUEST_TOO_LARGE: RpcError = {
   code: CODE.invalidRequest,
   message: 'request too large for the execution client',
 }
-const TOO_LARGE = withKind({ code: CODE.tooLarge, message: 'response too large' }, 'tooLarge')
+
+/** Passes on only the messages of rpc/large-responses.ts, because others may name the client's address. */
+function tooLarge(reason: string): RpcError {
+  const message = reason.startsWith('response too large') ? reason : 'response too large'
+  return withKind({ code: CODE.tooLarge, message }, 'tooLarge')
+}
 
 async function isOnChain(client: Pick<ExecutionClient, 'request'>, at: Call['at']): Promise<boolean> {
   if (at === undefined) return true

@@ -166,12 +166,13 @@ export class HistoryCache {
   /**
    * Takes the client's response to a call, and caches it if it is permanent.
    *
+   * @param response undefined if it is spooled, and so can be neither cached nor shared
    * @returns `isFinal` if the response holds at every head, so that the client's head needs no check
    */
   settle(
     read: Read,
     outcome: Outcome,
-    response: MasterResponse,
+    response: MasterResponse | undefined,
   ): { readonly isFinal: boolean; readonly mark: HistoryMark | undefined } {
     const { location, method } = read
     const { result, error } = outcome
@@ -181,11 +182,13 @@ export class HistoryCache {
     const has = (resource: Need['resource']): boolean => retains(client, resource, from)
     // A block above the finalized one may be absent because the client has not reached it.
     const isOld = from <= read.finalized || !isAbsent(method, result)
-    const isIncomplete = error === undefined && isOld && mayBeIncomplete(read, result, { client, from })
+    const isIncomplete =
+      error === undefined && isOld && mayBeIncomplete(read, response ? result : [result], { client, from })
     const isFinal = this.#isFinal(read) && (!suggestsRewind(method, outcome) || !has('blocks'))
     if (!isFinal) return { isFinal, mark: isIncomplete ? 'incomplete' : undefined }
     const { metrics, clock } = this.#deps
     metrics.historyReads.add(1, { result: 'miss' })
+    if (response === undefined) return { isFinal, mark: isIncomplete ? 'incomplete' : 'fetched' }
     const shared = { ...response, history: isIncomplete ? ('incomplete' as const) : ('cached' as const) }
     read.entry = { ...location, response: shared, resources: [] }
     const resources = error === undefined ? resourcesBehind(read, result) : undefined

@@ -27,6 +27,7 @@ import { createForwarder } from './forwarder.ts'
 import { HistoryCache } from './history-cache.ts'
 import type { MasterStatusSource } from './status-tracker.ts'
 import type { WatchedClient } from './watched-client.ts'
+import type { Spools } from '#io/storage/spools.ts'
 
 export interface MasterLinkOptions {
   readonly id: string
@@ -40,6 +41,7 @@ export interface MasterLinkDeps {
   readonly client: WatchedClient
   /** Carries forwarded calls, whose responses would otherwise queue ahead of the master's own. */
   readonly pool?: ConnectionPool | undefined
+  readonly spools?: Spools
   readonly transport: Transport
   readonly clock: Clock
   readonly random: Random

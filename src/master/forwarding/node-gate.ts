@@ -19,6 +19,7 @@ import { WEIGHTS, workloadOf } from '#rpc/node-load/workload.ts'
 import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 import { objectsAt } from '#rpc/node-load/endpoint-limits.ts'
 import { CALL_PATHS } from '#rpc/pass-through/table.ts'
+import { ResponseSpool } from './response-spool.ts'
 
 /** Struct logs take the most memory, so by default a client builds two at a time. */
 const STRUCT_LOGS_WEIGHT = 8
@@ -50,6 +51,7 @@ export interface GateDeps {
   readonly client: Pick<ExecutionClient, 'request'>
   /** The client's own gas cap, if it is known. 0 means none. */
   readonly gasCap?: () => number | undefined
+  readonly responseBytesMax?: number | undefined
   /** Changes when the client may have been replaced. */
   readonly connectionId?: () => number | undefined
 }
@@ -104,14 +106,17 @@ export class NodeGate {
     if (bound.kind === 'unbounded' && !isTrusted) return this.#refuse(method, bound.what)
     if (bound.kind !== 'structLogs') return send(params)
     // A result that is cut at this limit is too large to be received.
-    if (isTrusted) return send(withStructLogLimit(call, RESPONSE_BYTES_MAX) ?? params)
+    if (isTrusted)
+      return send(withStructLogLimit(call, this.#deps.responseBytesMax ?? RESPONSE_BYTES_MAX) ?? params)
     const probe = await this.#probe('debug_traceCall', LIMIT_PROBE)
     if (structLogsIn(probe)[0]?.length !== 1) return this.#refuse(method, 'the size of its struct logs')
     const transactions = bound.of === 'block' ? await this.#transactionCount(call) : 1
     const bytesMax = Math.max(1, Math.floor(nodeLimits.nodeTraceBytesMax.value / transactions))
     const limited = withStructLogLimit(call, bytesMax)
     const outcome = await send(limited ?? params)
-    if (limited && structLogsIn(outcome).some((logs) => JSON.stringify(logs).length > CUT_SHARE * bytesMax)) {
+    const isSpooled = 'result' in outcome && outcome.result instanceof ResponseSpool
+    const isCut = (logs: unknown): boolean => JSON.stringify(logs).length > CUT_SHARE * bytesMax
+    if (limited && (isSpooled || structLogsIn(outcome).some(isCut))) {
       const message = `response too large: the execution client may return ${bytesMax} bytes of struct logs for each transaction of this call. Trace less at once, or set --forward-methods ${UNBOUNDED_CALLS} for the gateway or an API key`
       throw new RpcFailure(withKind({ code: CODE.tooLarge, message }, 'tooLarge'))
     }

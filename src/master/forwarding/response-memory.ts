@@ -18,7 +18,7 @@ export interface Reservation {
   readonly throttle: Throttle
   /** Waits until a link has room for a response of this length, which may be from the cache. */
   beforeSending(bytes: number, signal: AbortSignal): Promise<void>
-  /** Call it once. */
+  /** Call it once after `beforeSending`. An earlier call only forgets the bytes that have arrived. */
   readonly release: () => void
 }
 

@@ -4,6 +4,7 @@ import type { LimitTable } from '#lib/limit.ts'
 import { filterLimits } from '#link/filter-records.ts'
 import { linkServerLimits } from '#link/limits.ts'
 import { REMOVED_BLOCKS_MAX, REMOVED_SECONDS_MAX } from '#store/progress/removed-blocks.ts'
+import { spoolLimits } from '#io/storage/spools.ts'
 
 export const replicaRpcLimits = {
   computeQueueBytesMax: {
@@ -34,7 +35,7 @@ export const replicaRpcLimits = {
     value: 64,
     unit: 'blocks',
     what: 'length of a non-canonical branch up to a block that is requested by hash',
-    over: 'the block is reported as unknown',
+    over: 'the call is forwarded',
   },
   threadRestartsMax: {
     value: 5,
@@ -64,49 +65,32 @@ export const replicaRpcLimits = {
     value: 60 * 1024 * 1024, // less than a link buffers
     unit: 'bytes',
     what: 'size of a batch response, including the call that exceeds --batch-response-max-size',
-    over: 'that call is rejected with -32003 too; sent alone, its response is streamed',
+    over: 'a gateway repeats that call alone and streams its response; a direct caller gets -32003',
   },
   traceBytesMax: {
     value: 56 * 1024 * 1024, // with the rest of its response, less than a connection may leave unread
     unit: 'bytes',
-    what: 'memory for the trace of one transaction; in a batch, trace_block or trace_filter, for all traces of the call',
+    what: "memory for the trace of a caller's own call",
     over: 'rejected with -32003',
   },
   traceStepsBytesMax: {
     value: 256 * 1024 * 1024,
     unit: 'bytes',
-    what: 'struct logs or vmTrace of one transaction',
+    what: "struct logs or vmTrace of a caller's own call",
     over: 'rejected with -32003',
   },
-  spoolBytesMax: {
-    value: 1024 * 1024 * 1024,
-    unit: 'bytes',
-    what: 'size of one spool file, which holds all traces of a response',
-    over: 'rejected with -32003',
-  },
-  spoolsBytesMax: {
-    value: 4 * 1024 * 1024 * 1024,
-    unit: 'bytes',
-    what: 'total size of all spool files',
-    over: 'a further large trace is rejected with -32005',
-  },
-  callerSpoolsBytesMax: {
-    value: 2 * 1024 * 1024 * 1024,
-    unit: 'bytes',
-    what: "total size of one caller's spool files",
-    over: 'its next large trace is rejected with -32005',
-  },
+  ...spoolLimits,
   fetchedStateBytesMax: {
     value: 2 * 1024 * 1024 * 1024,
     unit: 'bytes',
     what: 'size of the state that a replica has fetched on demand',
     over: 'random entries are evicted, and fetched again when a call needs them',
   },
-  spoolTtlMs: {
-    value: 600_000,
-    unit: 'ms',
-    what: 'time for a caller to read a spooled trace',
-    over: 'the next large trace deletes the file, which aborts the response',
+  fetchedResponseBytesMax: {
+    value: 192 * 1024 * 1024, // it is copied into a compute thread's heap
+    unit: 'bytes',
+    what: 'size of a witness or of the prestates that a replica fetches for a trace; a third of it for other responses',
+    over: 'the replica fetches the state in another way, or the call is forwarded',
   },
   traceStateFetchTimeoutMs: {
     value: 10_000,
@@ -124,7 +108,7 @@ export const replicaRpcLimits = {
     value: 200_000,
     unit: 'values',
     what: 'accounts and slots in one drover_getBlockDelta',
-    over: 'rejected with -32000',
+    over: 'it runs on a compute thread, and is rejected with -32000 if that lacks the memory',
   },
   rangeSlotsMax: {
     value: 1_024,
@@ -153,7 +137,7 @@ export const replicaRpcLimits = {
   callMemoryBytesMax: {
     value: Number(RUN_MEMORY_BYTES),
     unit: 'bytes',
-    what: 'EVM memory of one call',
+    what: "EVM memory of a caller's own call",
     over: 'the call runs out of gas',
   },
   filterRecordsBytesMax: {

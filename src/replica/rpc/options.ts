@@ -6,6 +6,7 @@ import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { vhostOptions } from '#io/net/ports.ts'
 import { gateOptions } from '#rpc/gate.ts'
 import { rpcSettingsOptions } from '#rpc/settings.ts'
+import { responseSizeOptions } from '#io/storage/spools.ts'
 
 export const replicaOptions = {
   id: {
@@ -105,6 +106,7 @@ export const replicaOptions = {
     help: 'Keep a state trie: verify every state root before serving a block, and serve eth_getProof and eth_simulateV1. It is built in the background once the store has the full state. Removing the option drops it',
   },
   ...floorOptions,
+  ...responseSizeOptions,
   horizon: {
     flag: 'state-history',
     type: 'horizon',

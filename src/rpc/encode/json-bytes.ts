@@ -135,14 +135,19 @@ export class JsonBytes {
   #bytes: Uint8Array
   #view: DataView
   #length = 0
+  #drainedBytes = 0
+  readonly #drain: ((written: Uint8Array) => boolean) | undefined
 
-  constructor(expectedBytes = FIRST_BYTES) {
+  /** @param drain is offered the written bytes before the buffer grows. If it returns true, they are discarded. */
+  constructor(expectedBytes = FIRST_BYTES, drain?: (written: Uint8Array) => boolean) {
+    this.#drain = drain
     this.#bytes = new Uint8Array(expectedBytes + SLACK_BYTES)
     this.#view = new DataView(this.#bytes.buffer)
   }
 
+  /** Includes drained bytes, so that every write increases it. */
   get length(): number {
-    return this.#length
+    return this.#drainedBytes + this.#length
   }
 
   /** Writes bytes that are already encoded. */
@@ -257,9 +262,9 @@ export class JsonBytes {
     this.#bytes.fill(0, 0, this.#length)
   }
 
-  /** Discards the written bytes and keeps the buffer. */
-  reset(): void {
-    this.#length = 0
+  /** Discards the bytes of `view` after the first `length`, and keeps the buffer. */
+  reset(length = 0): void {
+    this.#length = length
   }
 
   /** The capacity in bytes. */
@@ -271,17 +276,22 @@ export class JsonBytes {
   #grow(count: number): number {
     const at = this.#length
     this.#length += count
-    if (this.#length + SLACK_BYTES > this.#bytes.length) this.#reallocate(at)
-    return at
+    return this.#length + SLACK_BYTES > this.#bytes.length ? this.#makeRoom(at, count) : at
   }
 
-  #reallocate(kept: number): void {
+  #makeRoom(kept: number, count: number): number {
+    if (kept > 0 && this.#drain?.(this.#bytes.subarray(0, kept))) {
+      this.#drainedBytes += kept
+      this.#length = 0
+      return this.#grow(count)
+    }
     // Add headroom after a long value, or the short members that follow it would double the array.
     const wider = new Uint8Array(Math.max(this.#length + FIRST_BYTES, 2 * this.#bytes.length))
     wider.set(this.#bytes.subarray(0, kept))
     release(this.#bytes)
     this.#bytes = wider
     this.#view = new DataView(wider.buffer)
+    return kept
   }
 }
 

@@ -20,12 +20,6 @@ export const subscriptionLimits = {
     what: 'block events that wait for slow WebSockets, and likewise pending transactions; shared bytes count once',
     over: 'the WebSocket that is furthest behind is closed with code 1013',
   },
-  traceChainBlockBytesMax: {
-    value: 64 * 1024 * 1024,
-    unit: 'bytes',
-    what: 'size of the traces of one block in a traceChain subscription',
-    over: "the block's first trace is an error",
-  },
   resumingMax: {
     value: 20,
     unit: 'subscriptions',

@@ -12,15 +12,11 @@ import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { Semaphore } from '#lib/semaphore.ts'
 import type { ResponseText } from '#rpc/response.ts'
 import type { BodyItem, Call } from '#rpc/envelope.ts'
-import { CODE, errorText, type RpcError, RpcFailure, TIMED_OUT } from '#rpc/errors.ts'
+import { errorText, type RpcError, RpcFailure, TIMED_OUT } from '#rpc/errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
-import { subscriptionLimits } from './limits.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 
 const BUFFERED_BYTES_MAX = 16 * 1024 * 1024
-const WHOLE_BYTES_MAX = subscriptionLimits.traceChainBlockBytesMax.value
-const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
-const QUOTA_EXCEEDED = retryError('large_responses')
 const INTERRUPTED = retryError('response_interrupted')
 
 /** Response objects in call order, without notifications, or one error that applies to every call. */
@@ -53,8 +49,6 @@ export interface BufferContext {
   readonly signal: AbortSignal
   readonly client: CallerKey
   readonly quota: Semaphore
-  /** Rejects a response that cannot be buffered whole, instead of streaming it. */
-  readonly isWhole?: boolean
 }
 
 /** A response object or a message, whose bytes stay valid unless it is a stream. */
@@ -109,21 +103,18 @@ function isBuffered(text: ResponseText): text is string | ByteParts {
  *
  * @param held the bytes that the whole message has acquired from the quota
  * @returns the whole text, or else a stream of it
- * @throws RpcFailure, and whatever the stream throws
+ * @throws the reason of the signal, and whatever the stream throws
  */
 async function buffer(
   stream: ByteStream,
   held: { bytes: number },
-  { signal, client, quota, isWhole = false }: BufferContext,
+  { signal, client, quota }: BufferContext,
 ): Promise<MessageText> {
   const pieces: Uint8Array[] = []
   for (;;) {
-    const isTooLarge = held.bytes >= (isWhole ? WHOLE_BYTES_MAX : BUFFERED_BYTES_MAX)
-    const isFull = isTooLarge || !quota.isAvailable(client)
-    if (signal.aborted || (isFull && isWhole)) {
-      stream.cancel()
-      throw new RpcFailure(isTooLarge ? TOO_LARGE : QUOTA_EXCEEDED)
-    }
+    if (signal.aborted) stream.cancel()
+    signal.throwIfAborted()
+    const isFull = held.bytes >= BUFFERED_BYTES_MAX || !quota.isAvailable(client)
     if (isFull) return concatStreams([...pieces.map((piece) => [piece]), stream])
     const parts = await stream.next()
     if (parts === undefined) return pieces

@@ -6,11 +6,11 @@ import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { type GenesisSettings, genesisSource } from '#cli/shared/genesis-file.ts'
 import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
-import { openTraceSpools } from '#cli/replica/trace-spools.ts'
+import { openSpools } from '#cli/shared/spools.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { dropInstances, nativeEvmBytes } from '#wasm/evm.ts'
 import { releaseWhenIdle, threadUsage } from '#io/node/memory/idle-release.ts'
-import { collectGarbage } from '#io/node/memory/memory.ts'
+import { collectGarbage, createThreadRoomCheck } from '#io/node/memory/memory.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import { createThreadMeter } from '#telemetry/node/process-meter.ts'
 import { createSharedStatus } from '#store/progress/shared-status.ts'
@@ -62,7 +62,8 @@ await runThread('compute', async ({ scope }) => {
     {
       missed: data.missingKeysPort && ((keys) => data.missingKeysPort?.postMessage(keys)),
       openStore,
-      spools: openTraceSpools(options),
+      spools: openSpools(options),
+      hasRoom: createThreadRoomCheck(options.memoryMaxBytes),
       sharedStatus: createSharedStatus(data.sharedStatus),
       config: genesisSource(options)?.config,
       clock,

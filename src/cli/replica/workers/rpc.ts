@@ -10,7 +10,7 @@ import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
 import { openDivertedPort, type ProcessPort } from '#cli/shared/port.ts'
 import { type ChannelEnd, receiveSockets } from '#io/node/net/thread-channel.ts'
 import { resolveSecret, type SecretSettings } from '#cli/shared/secret.ts'
-import { openTraceSpools } from '#cli/replica/trace-spools.ts'
+import { openSpools } from '#cli/shared/spools.ts'
 import { type TlsSettings, transportFor } from '#cli/shared/tls.ts'
 import { tracerFor, type TraceSettings } from '#cli/shared/traces.ts'
 import { dropInstances, nativeEvmBytes } from '#wasm/evm.ts'
@@ -131,7 +131,7 @@ await runThread('rpc', async ({ scope, onCommand, stop }) => {
     },
     {
       openStore,
-      spools: openTraceSpools(options),
+      spools: openSpools(options),
       missed: data.missingKeysPort && ((keys) => data.missingKeysPort?.postMessage(keys)),
       serveState: data.stateSyncPort && relayTo(createMailbox(data.stateSyncPort)),
       config: genesisSource(options)?.config,

@@ -13,6 +13,7 @@ function rig(t: TestContext, limits: Partial<SpoolLimits> = {}) {
   return {
     folder,
     spools: createSpools(folder, {
+      responseBytesMax: 1e7,
       bytesMax: 1e7,
       clientBytesMax: 1e7,
       freeBytesMin: 0,

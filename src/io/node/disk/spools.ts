@@ -5,7 +5,16 @@
  * thread leaves only a file behind, which is deleted when it expires.
  */
 import { randomUUID } from 'node:crypto'
-import { appendFileSync, readdirSync, rmSync, statSync } from 'node:fs'
+import {
+  appendFileSync,
+  closeSync,
+  openSync,
+  readdirSync,
+  readSync,
+  rmSync,
+  statSync,
+  truncateSync,
+} from 'node:fs'
 import { extname, join } from 'node:path'
 import type { ByteStream } from '#lib/byte-stream.ts'
 import { freeDiskBytes } from './free-space.ts'
@@ -16,7 +25,7 @@ import { makeDirectory } from './make-directory.ts'
 
 const PIECE_BYTES = 1024 * 1024
 
-export interface SpoolLimits {
+export interface SpoolLimits extends Pick<Spools, 'responseBytesMax'> {
   /** The limit for all spools together. */
   readonly bytesMax: number
   /** The limit for the spools of one caller. */
@@ -29,7 +38,7 @@ export interface SpoolLimits {
 /** Creates a Spools implementation that keeps its files in `dir`. */
 export function createSpools(
   dir: string,
-  { bytesMax, clientBytesMax, freeBytesMin, ageMaxMs }: SpoolLimits,
+  { responseBytesMax, bytesMax, clientBytesMax, freeBytesMin, ageMaxMs }: SpoolLimits,
 ): Spools {
   const drop = (name: string): void => rmSync(join(dir, name), { force: true })
   /** Deletes expired files and returns the bytes that this spool may still use. */
@@ -47,6 +56,7 @@ export function createSpools(
     return Math.min(all, ofCaller)
   }
   return {
+    responseBytesMax,
     drop,
     create(client) {
       makeDirectory(dir)
@@ -58,6 +68,15 @@ export function createSpools(
       appendFileSync(join(dir, name), bytes)
       return true
     },
+    readAt(name, offset, length) {
+      const [file, bytes] = [openSync(join(dir, name), 'r'), new Uint8Array(length)]
+      try {
+        return bytes.subarray(0, readSync(file, bytes, 0, length, offset))
+      } finally {
+        closeSync(file)
+      }
+    },
+    truncate: (name, length) => truncateSync(join(dir, name), length),
     read: (name) => streamOf(join(dir, name), () => drop(name)),
   }
 }

@@ -7,7 +7,7 @@ import { Agent as PlainAgent, type IncomingMessage, request as plainRequest } fr
 import { Agent as SecureAgent, request as secureRequest } from 'node:https'
 import { Fault } from '#lib/fault.ts'
 import { redactUrl } from '#lib/url-format.ts'
-import type { HttpClient } from '#io/net/http.ts'
+import type { HttpClient, MessageSink } from '#io/net/http.ts'
 import { networkReason } from '#lib/network-error.ts'
 import {
   createHostProbe,
@@ -90,25 +90,29 @@ function exchange(
 async function collect(
   response: IncomingMessage,
   url: string,
-  { responseBytesMax: bytesMax, throttle }: RequestOptions,
+  { responseBytesMax: bytesMax, throttle, overflow }: RequestOptions,
 ): Promise<Response> {
   const chunks: Uint8Array[] = []
   let length = 0
+  let sink: MessageSink | undefined
   try {
     for await (const chunk of response as AsyncIterable<Uint8Array>) {
       length += chunk.length
-      if (length > bytesMax)
+      if (length > bytesMax && response.statusCode === 200) sink ??= overflow?.()
+      if (length > bytesMax && sink === undefined)
         throw new Fault('net/response-too-large', `response from ${url} exceeds ${bytesMax} bytes`, { url })
       chunks.push(chunk)
+      if (sink !== undefined) for (const piece of chunks.splice(0)) sink.write(piece)
       await throttle?.(chunk.length)
     }
+    sink?.end()
   } catch (error) {
     throw error instanceof Fault ? error : unreachable(url, error)
   }
   const headers: Record<string, string> = {}
   for (const [name, value] of Object.entries(response.headers))
     if (value !== undefined) headers[name] = Array.isArray(value) ? value.join(', ') : value
-  return { status: response.statusCode ?? 0, headers, body: new Uint8Array(Buffer.concat(chunks, length)) }
+  return { status: response.statusCode ?? 0, headers, body: new Uint8Array(Buffer.concat(chunks)) }
 }
 
 function unreachable(url: string, cause: unknown): Fault {

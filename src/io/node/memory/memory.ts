@@ -7,7 +7,7 @@ import { totalmem } from 'node:os'
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import type { Memory, MemoryUse } from '#io/memory.ts'
-import { freeBytes } from '#io/memory-guard.ts'
+import { createRoomCheck, type RoomCheck, freeBytes } from '#io/memory-guard.ts'
 import { numericFields, findCgroups, tryReadText } from './cgroup.ts'
 
 /** Has no `reclaim`, because garbage is collected per thread. */
@@ -56,6 +56,11 @@ export function createHeapMemory(): Memory {
 /** Combines the limits of this thread's heap and of its process into one Memory. */
 export function joinMemories(heap: Memory, process: ProcessMemory): Memory {
   return { read: () => [...process.read(), ...heap.read()], reclaim: () => heap.reclaim() }
+}
+
+/** Creates a check against the limits of this thread's heap and of its process. */
+export function createThreadRoomCheck(maxBytes?: number): RoomCheck {
+  return createRoomCheck(joinMemories(createHeapMemory(), createProcessMemory({ maxBytes })))
 }
 
 function systemUse(root: string): MemoryUse {

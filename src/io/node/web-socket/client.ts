@@ -1,6 +1,6 @@
 /**
  * A WebSocketClient on top of `ws`: text messages only, and no compression, because the peer is nearby.
- * A message over the size limit closes the connection, and `onLost` receives `net/response-too-large`.
+ * Without an overflow, a message over the size limit closes the connection, and `onLost` receives `net/response-too-large`.
  */
 import { once } from 'node:events'
 import type { Socket } from 'node:net'
@@ -12,6 +12,9 @@ import type { WebSocketClient, WebSocketConnection } from '#io/net/web-socket.ts
 import { networkReason } from '#lib/network-error.ts'
 import { createHostProbe, type ProbeHost, watchSocket } from '#io/node/net/foreign-socket.ts'
 import { createResolver, lookupOptions } from '#io/node/net/resolver.ts'
+import { createMessageAssembler } from '#io/node/net/message-assembler.ts'
+import { splitTextFrames } from './text-frames.ts'
+import type { MessageSink } from '#io/net/http.ts'
 
 /** Time without any data, not even a pong, before reconnecting to an execution client whose host is reachable. */
 const IDLE_TIMEOUT_MS = 60_000
@@ -77,14 +80,16 @@ function connectionOf(
   })
   return {
     send: (text) => webSocket.send(text),
-    onMessage(handler, throttle) {
+    onMessage(handler, throttle, overflow) {
+      if (overflow !== undefined)
+        divertText(socket, createMessageAssembler(messageBytesMax, handler, overflow), fail)
       if (throttle !== undefined)
         socket.prependListener('data', ({ length }: Buffer) => {
           if (throttle(length)?.then(() => webSocket.resume())) webSocket.pause()
         })
       webSocket.on('message', (data: Buffer, isBinary) => {
         if (isBinary) fail(new Fault('net/protocol', 'received a binary WebSocket message, expected text'))
-        else handler(data.toString())
+        else if (overflow === undefined) handler(data.toString())
       })
       webSocket.resume()
       const onDead = (reason: string): void => fail(new Fault('net/lost', reason))
@@ -105,6 +110,22 @@ function connectionOf(
     onLost: (handler) => void lost.promise.then(handler),
     close: () => webSocket.terminate(),
   }
+}
+
+/** Puts itself between a socket that has not been read yet and the listener of `ws`. */
+function divertText(socket: Socket, messages: MessageSink, fail: (fault: Fault) => void): void {
+  const [listener] = socket.listeners('data')
+  const consume = splitTextFrames(messages, (bytes) => listener?.call(socket, bytes))
+  const onData = (bytes: Buffer): void => {
+    try {
+      consume(bytes)
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+      socket.off('data', onData)
+      fail(error)
+    }
+  }
+  socket.removeAllListeners('data').on('data', onData)
 }
 
 /** Checks whether a new connection gets a pong in time, and closes it. */

@@ -21,7 +21,7 @@ import type { Meter } from '#io/meter.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { RpcResponse, ResponseItem } from '#rpc/response.ts'
 import type { Body, BodyItem, Call } from '#rpc/envelope.ts'
-import { CODE, type RpcError, TIMED_OUT } from '#rpc/errors.ts'
+import { CODE, errorText, type RpcError, TIMED_OUT } from '#rpc/errors.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Store } from '#store/store.ts'
 import { type CallResponse, failure, type Retry, retryLater, runCall } from '#replica/rpc/call/run-call.ts'
@@ -54,6 +54,7 @@ import type { ResultCache } from '#replica/rpc/view/result-cache.ts'
 import type { SharedSnapshots } from '#replica/rpc/view/shared-snapshot.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import type { CurrentSettings } from '#replica/rpc/view/current-settings.ts'
+import { errorCodeIn } from '#rpc/response-error.ts'
 
 /** A batch yields to the event loop after this time slice. */
 const SLICE_MS_MAX = 20
@@ -65,6 +66,8 @@ const BUFFERED_BYTES_MAX = replicaRpcLimits.bufferedResponseBytesMax.value
 const LONG_BATCHES_MAX = replicaRpcLimits.longBatchesMax.value
 
 const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
+/** The methods that refuse chain data in a batch which they would stream alone. */
+const STREAMED = /^(eth_getLogs|debug_trace(Block|Transaction)|trace_(?!call))/
 const WAITING_LENGTH_MAX = replicaRpcLimits.waitingBatchBytesMax.value
 /** The first turn of a log search, after which a compute thread continues it. */
 export const SCAN_TURN_MS = 4
@@ -182,6 +185,7 @@ export class BatchExecution implements RpcContext {
   #hasPermit = false
   #hasHeavyPermit = false
   #isLong = false
+  #isBatch = false
   /** While a call runs, the time at which it started. */
   #nowMs: number
   #sliceEndsMs: number
@@ -244,6 +248,7 @@ export class BatchExecution implements RpcContext {
   }
 
   start(body: Calls): BatchOutcome | Promise<BatchOutcome> {
+    this.#isBatch = body.batch
     const { head, minBlock = 0 } = this.#request
     if (head !== undefined && !canServeHead(this.snapshot, head.head)) {
       // Other namespaces read parts of the store that the view of a branch lacks.
@@ -394,7 +399,18 @@ export class BatchExecution implements RpcContext {
       return this.#markForOffload(at, call)
     metrics.count(call.method, (this.#nowMs - startMs) / 1_000, outcome.errorCode)
     if (outcome.free !== undefined) this.#releasers.push(outcome.free)
-    return this.#set(at, outcome.item)
+    return this.#setResponse(at, call, outcome.item)
+  }
+
+  /** Leaves a response that a batch cannot hold to the gateway, which repeats its call alone and streams it. */
+  #setResponse(at: number, call: Call, item: ResponseItem, refusal?: string): undefined {
+    const before = this.#length
+    this.#set(at, item)
+    if (!this.#isBatch || before > BUFFERED_BYTES_MAX || (this.#length <= BUFFERED_BYTES_MAX && !refusal))
+      return
+    const otherwise = refusal ?? errorText(call.idText, TOO_LARGE)
+    this.#items[at] = { kind: 'forward', reason: 'batch_size', blocks: [], otherwise }
+    this.#length = Math.max(this.#length, BUFFERED_BYTES_MAX + 1) // as in geth, the remaining calls fail
   }
 
   #markForOffload(at: number, call: HeavyCall): undefined {
@@ -430,17 +446,20 @@ export class BatchExecution implements RpcContext {
     this.#leaveThread()
     while (this.#heavy.length > 0 || this.#suspended !== undefined) {
       const next = this.#heavy.shift()
-      const ended = await (next === undefined ? this.#takeSuspended() : this.#offload(next, response.batch))
+      const ended = await (next === undefined ? this.#takeSuspended() : this.#offload(next))
       if (ended !== undefined) return ended
     }
     return { kind: 'responded', response }
   }
 
   /** Runs one call on a compute thread. Returns the batch's outcome if the batch ends here. */
-  async #offload(
-    { at, call }: { readonly at: number; readonly call: HeavyCall },
-    isBatch: boolean,
-  ): Promise<BatchOutcome | undefined> {
+  async #offload({
+    at,
+    call,
+  }: {
+    readonly at: number
+    readonly call: HeavyCall
+  }): Promise<BatchOutcome | undefined> {
     const { offload, clock, metrics, sliced, sharedStatus, isShort } = this.#deps
     assert(offload !== undefined, 'calls are offloaded only if there is a compute worker')
     const { signal, client, untilMs = Number.POSITIVE_INFINITY } = this.#request
@@ -452,7 +471,7 @@ export class BatchExecution implements RpcContext {
     signal.throwIfAborted()
     sharedStatus.takeIdleComputeThread() // only a call that reaches the queue makes it count again
     // A batch response is sent in one piece, so its large results are not paged.
-    const outcome = await offload(isBatch ? call : { ...call, paging: {} }, this.head, {
+    const outcome = await offload(this.#isBatch ? call : { ...call, paging: {} }, this.head, {
       signal,
       client,
       onFetch: (units) => this.#request.onFetch?.(units),
@@ -469,9 +488,10 @@ export class BatchExecution implements RpcContext {
       return this.#set(at, rejected.item)
     }
     if (outcome.slices !== undefined) sliced.record(shapeOf(call, client), outcome.slices)
-    this.#set(at, outcome.item)
-    if (isBatch && this.#length > BUFFERED_BYTES_MAX) this.#items[at] = failure(call, TOO_LARGE).item
-    else if (outcome.next !== undefined) this.#items[at] = this.#paged(call, outcome.item, outcome.next)
+    const { item } = outcome
+    const isRefused = item.kind === 'responded' && errorCodeIn(item.json) === CODE.tooLarge
+    this.#setResponse(at, call, item, isRefused && STREAMED.test(call.method) ? item.json : undefined)
+    if (outcome.next !== undefined) this.#items[at] = this.#paged(call, outcome.item, outcome.next)
     return undefined
   }
 

@@ -26,6 +26,8 @@ export type OffloadOutcome =
       readonly item: ResponseItem
       readonly next?: Cursor
       readonly spool?: string
+      /** Holds the first part of a result, for whose rest the state could not be fetched. */
+      readonly unfinishedSpool?: string
       /** Set if a scan has paused. See `ScanPaused`. */
       readonly progress?: object
       /** The time slices that a resumable call would have needed on an RPC thread. */

@@ -58,6 +58,7 @@ export interface ComputeWorkerDeps {
   /** See `RpcContext`. */
   readonly missed?: RpcContext['missed']
   readonly spools?: RpcContext['spools']
+  readonly hasRoom?: RpcContext['hasRoom']
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
@@ -117,6 +118,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
         missed: call.waitsForState && supplied ? (missing) => void awaited.push(missing) : deps.missed,
         paging: call.notification ? undefined : call.paging,
         spools: deps.spools,
+        hasRoom: deps.hasRoom,
         client,
         nowMs: runningMs,
         pace() {
@@ -137,8 +139,13 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
       assert(!(attempt instanceof OffloadRequired), 'a call on a compute worker is never offloaded again')
       if (attempt instanceof BlockNotYetServed) return post({ kind: 'tooLow', number: attempt.number })
       const need = attempt.need ?? (attempt.item.kind === 'forward' ? stateNeedOf(awaited) : undefined)
+      const unfinishedSpool = need?.progress?.found?.spool
       if (need !== undefined)
-        return queue.post({ job, outcome: { kind: 'responded', item: attempt.item }, need })
+        return queue.post({
+          job,
+          outcome: { kind: 'responded', item: attempt.item, ...(unfinishedSpool && { unfinishedSpool }) },
+          need,
+        })
       if (attempt.progress !== undefined)
         return post({ kind: 'responded', item: attempt.item, progress: attempt.progress })
       metrics.count(call.method, (clock.nowMs() - startMs) / 1_000, attempt.errorCode)

@@ -27,6 +27,7 @@ export function createOffload(queue: Mailbox<ComputeRequest, ComputeReply>, spoo
   const waiting = new Map<number, (outcome: ComputeReply['outcome']) => void>()
   let lastId = 0
   queue.onMessage(({ id, outcome }) => {
+    if ('unfinishedSpool' in outcome) spools?.drop(outcome.unfinishedSpool)
     const settle = waiting.get(id)
     if (settle !== undefined) settle(outcome)
     else if ('spool' in outcome) spools?.drop(outcome.spool)

@@ -18,6 +18,8 @@ import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { notSynced, type RpcContext, viewAt } from '#replica/rpc/view/rpc-context.ts'
 
 const KEYS_MAX = replicaRpcLimits.deltaKeysMax.value
+/** The heap that a key takes until the result is encoded. */
+const KEY_BYTES = 1_000
 const ADDRESS_BYTES = 20
 
 type Storage = Record<string, Record<string, Json>>
@@ -30,7 +32,9 @@ type Storage = Record<string, Record<string, Json>>
 export function blockDelta(number: number, context: RpcContext): Steps<Record<string, Json>> {
   const changed = context.snapshot.changedBy(number)
   const count = changed.keys.length
-  if (count > KEYS_MAX) throw failed('server', `block ${number} changed ${count} keys, more than ${KEYS_MAX}`)
+  if (count > KEYS_MAX) context.offloadNow?.()
+  if (count > KEYS_MAX && !context.hasRoom?.(KEY_BYTES * count))
+    throw failed('server', `block ${number} changed ${count} keys, more than fit in this replica's memory`)
   return changed.preimages
     ? plainChanges(number, changed.preimages, context)
     : hashedChanges(number, changed, context)

@@ -229,7 +229,9 @@ function receiptsOf(
  *
  * @throws OffloadRequired
  */
-export function offloadManyReceipts({ snapshot, offloadNow }: RpcContext, number: number): void {
+export function offloadManyReceipts(context: RpcContext, number: number): void {
+  const { snapshot, offloadNow } = context
+  offloadLargeBlock(context, number) // a few logs may have much data
   const list = offloadNow && snapshot.receiptList(number)
   if (list !== undefined && countReceiptsAndLogs(list) > INLINE_RECEIPTS_AND_LOGS_MAX) offloadNow?.()
 }

@@ -306,6 +306,8 @@ function createLogWriter(
       if (written !== undefined && number === written.number && log.logIndex < written.logIndex) return true
       if (!matches(filter, log)) return true
       if (exceeds(count + 1, logsMax)) throw tooManyLogs(logsMax, { from: range.from, to: number - 1 })
+      // The scan can no longer pause, and only a compute thread can split its result into pages.
+      if (out.length > PAUSED_BYTES_MAX) context.offloadNow?.()
       if (next === undefined && out.length > bytesMax) {
         if (written === undefined) throw logsTooLarge({ from: range.from, to: number - 1 })
         next = { number, logIndex: log.logIndex, count }

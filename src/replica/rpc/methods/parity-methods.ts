@@ -25,14 +25,13 @@ import {
   traceTypes,
 } from '#rpc/decode/trace-filter.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
-import { JsonBytes } from '#rpc/encode/json-bytes.ts'
 import { failed } from '#rpc/errors.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import type { FilterProgress } from '#replica/rpc/state-fetch/state-need.ts'
 import type { RawCall } from '#replica/rpc/trace-state/prestate-call.ts'
 import { createDeadline } from '#replica/rpc/tracers/deadline.ts'
 import { executionResultOf } from '#replica/rpc/tracers/replayed-block.ts'
-import { createTraceBudget, type TraceOutput, writeTrace } from '#replica/rpc/view/trace-output.ts'
+import { type TraceOutput, type TraceResult, writeTrace } from '#replica/rpc/view/trace-output.ts'
 import {
   type RpcContext,
   ForwardRequired,
@@ -42,10 +41,11 @@ import {
 import { callContext, callMergeRule } from './call-context.ts'
 import { withSourceAt } from './parity-pending.ts'
 import { type Replayable, requireBlock, type TraceSource, withSource } from './parity-sources.ts'
-import { createLocatedTracer, createReplayTracer, type FlatTrace } from './parity-tracer.ts'
+import { createLocatedTracer, createReplayTracer, type FlatTrace, type TraceSink } from './parity-tracer.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import { exceeds } from '#chain/client-settings.ts'
 import { traceRangeTooLarge } from '#rpc/size-errors.ts'
+import type { SpillBuffer } from '#rpc/spill-buffer.ts'
 
 /** A turn of trace_filter also ends every so many blocks, because the time to fetch state is limited for each turn. */
 const BLOCKS_PER_TURN = 16
@@ -74,16 +74,30 @@ export function parityMethods() {
   return {
     trace_block: (params, context) => {
       const [where] = readParams(params, required(traceBlockSelector))
-      return withSourceAt(context, where, (source) => tracesOf(source, requireBlock(source, where)))
+      return withSourceAt(context, where, (source) =>
+        listTraces(context, source, { number: requireBlock(source, where) }),
+      )
     },
-    trace_transaction: (params, context) =>
-      transactionTraces(context, ...readParams(params, required(hash32))) ?? null,
+    trace_transaction: (params, context) => {
+      const [hash] = readParams(params, required(hash32))
+      return withSource(context, 'request', (source) => {
+        const found = source.findTransaction(hash)
+        return found ? listTraces(context, source, found) : null
+      })
+    },
     trace_get: (params, context) => {
       const [hash, [index, ...more]] = readParams(params, required(hash32), required(traceIndexes))
       // As in reth, this is a position in the list of traces. Parity took a trace address.
-      return index === undefined || more.length > 0
-        ? null
-        : (transactionTraces(context, hash)?.[index] ?? null)
+      if (index === undefined || more.length > 0) return null
+      return withSource(context, 'request', (source) => {
+        const found = source.findTransaction(hash)
+        let [position, wanted]: [number, Json] = [0, null]
+        const take = (trace: FlatTrace): void => {
+          if (position++ === index) wanted = trace
+        }
+        if (found) writeTrace(context, (output) => emitTraces(source, found, { take, output }))
+        return wanted
+      })
     },
     trace_filter: (params, context) => filterTraces(context, ...readParams(params, required(traceFilter))),
     trace_replayTransaction: (params, context) => {
@@ -130,17 +144,21 @@ export function parityMethods() {
       const raw = { call: given[0], stateOverrides: given[3], blockOverrides: given[4] }
       const traced = { calls: [{ call, types, raw }], where, state, block }
       return withSourceAt(context, where, (source) =>
-        writeTrace(context, (output) => traceCalls(context, source, traced, output)),
+        writeTrace(context, (output) => traceCalls(context, source, traced, output), { of: 'calls' }),
       )
     },
     trace_callMany: (params, context) => {
       const [calls, where] = readParams(params, required(callsWithTypes), AT)
       return withSourceAt(context, where, (source) =>
-        writeTrace(context, (output) => {
-          output.out.text('[')
-          traceCalls(context, source, { calls, where }, output)
-          output.out.text(']')
-        }),
+        writeTrace(
+          context,
+          (output) => {
+            output.out.text('[')
+            traceCalls(context, source, { calls, where }, output)
+            output.out.text(']')
+          },
+          { of: 'calls' },
+        ),
       )
     },
   } satisfies Handlers
@@ -185,26 +203,34 @@ function gasOf(call: CallObject, { view, header, environment, gasMax }: CallCont
   return least(spare > 0n ? spare / price : 0n, least(environment?.gasLimit ?? header.gasLimit, gasMax))
 }
 
-function transactionTraces(context: RpcContext, hash: Uint8Array): readonly FlatTrace[] | undefined {
-  return withSource(context, 'request', (source) => {
-    const found = source.findTransaction(hash)
-    return found && tracesOf(source, found.number, found.index)
+/** A block including its rewards, or the transaction at `index`. */
+interface Traced {
+  readonly number: number
+  readonly index?: number
+}
+
+function listTraces(context: RpcContext, source: TraceSource, traced: Traced): TraceResult {
+  return writeTrace(context, (output) => {
+    const out = output.out.text('[')
+    let count = 0
+    const take = (trace: FlatTrace): void =>
+      void out.text(count++ === 0 ? '' : ',').text(JSON.stringify(trace))
+    emitTraces(source, traced, { take, output })
+    out.text(']')
   })
 }
 
-/** Returns the traces of a block including its rewards, or of the transaction at `index`. */
-function tracesOf(source: TraceSource, number: number, index?: number): readonly FlatTrace[] {
+function emitTraces(
+  source: TraceSource,
+  { number, index }: Traced,
+  sink: TraceSink & { readonly output: TraceOutput },
+): void {
   // The genesis block has no transactions, and pays no reward.
   const ready = number === 0 ? [] : source.readyTraces(number, index)
-  if (ready !== undefined) return ready
+  if (ready !== undefined) return ready.forEach(sink.take)
   const replay = source.replay(number, index)
-  const lists: (readonly FlatTrace[])[] = []
-  replay.trace(
-    { tracer: (deps) => createLocatedTracer(deps, (traces) => void lists.push(traces)), around: unwrapped },
-    { out: new JsonBytes(), budget: createTraceBudget() },
-  )
-  if (index === undefined) lists.push(rewardTraces(replay))
-  return lists.flat()
+  replay.trace({ tracer: (deps) => createLocatedTracer(deps, sink), around: unwrapped }, sink.output)
+  if (index === undefined) rewardTraces(replay).forEach(sink.take)
 }
 
 function unwrapped(_index: number, trace: () => void): void {
@@ -228,47 +254,58 @@ function rewardTraces({ header, rules, ommers }: Replayable): FlatTrace[] {
  * Traces one block after the other, each from the source that can serve it. If a block has to wait for a
  * fetch, the call resumes there with the traces that it has found.
  */
-function filterTraces(context: RpcContext, filter: TraceFilter): Json {
+function filterTraces(context: RpcContext, filter: TraceFilter): TraceResult {
   const { supplied, turn } = context
   const resumed = supplied?.progress ?? (turn?.resumed as FilterProgress | undefined)
   const progress = resumed ?? startFilter(context, filter)
-  const { last, found } = progress
-  let { next, toSkip, bytes } = progress
-  const matches = matcher(filter)
-  const budget = createTraceBudget()
-  budget.reserve(bytes)
-  try {
-    for (; next <= last && found.length < filter.count; next++) {
-      const mayPause = turn !== undefined && next > progress.next && bytes <= PAUSED_BYTES_MAX
+  const { last } = progress
+  let { next, matched } = progress
+  const [matches, wants] = [matcher(filter), involves(filter)]
+  const write = (output: TraceOutput, buffer: SpillBuffer): void => {
+    const { out } = output
+    if (resumed === undefined) out.text('[')
+    const take = (trace: FlatTrace): void => {
+      const position = matches(trace) ? matched++ - filter.after : -1
+      if (position >= 0 && position < filter.count)
+        out.text(position === 0 ? '' : ',').text(JSON.stringify(trace))
+    }
+    const suspend = (): FilterProgress => ({ next, last, matched, found: buffer.finish() })
+    for (; next <= last && Math.max(0, matched - filter.after) < filter.count; next++) {
+      const mayPause = turn !== undefined && next > progress.next && buffer.length <= PAUSED_BYTES_MAX
       if (mayPause && (turn.isOver() || (supplied?.progress !== undefined && next % BLOCKS_PER_TURN === 0)))
-        throw new ScanPaused({ next, last, toSkip, found, bytes } satisfies FilterProgress)
-      for (const trace of tracesAt(context, next)) {
-        if (found.length === filter.count || !matches(trace) || toSkip-- > 0) continue
-        const { length } = JSON.stringify(trace)
-        budget.reserve(length)
-        bytes += length
-        found.push(trace)
+        throw new ScanPaused(suspend())
+      const before = { matched, length: buffer.length }
+      // A source may give up in the middle of a block.
+      const rewind = (): void => {
+        matched = before.matched
+        buffer.truncate(before.length)
+        output.budget.endTransaction()
+      }
+      try {
+        withSourceOf(context, next, (source) => {
+          rewind()
+          emitTraces(source, { number: next }, { take, wants, output })
+        })
+      } catch (error) {
+        if (!(error instanceof ForwardRequired) || error.need === undefined) throw error
+        rewind()
+        const retry = retryError('trace_state', `block ${next}; a shorter range needs less`)
+        throw new ForwardRequired(
+          { reason: 'missing_state', error: retry },
+          { ...error.need, progress: suspend() },
+        )
       }
     }
-  } catch (error) {
-    if (!(error instanceof ForwardRequired) || error.need === undefined) throw error
-    const need = { ...error.need, progress: { next, last, toSkip, found, bytes } }
-    throw new ForwardRequired(
-      {
-        reason: 'missing_state',
-        error: retryError('trace_state', `block ${next}; a shorter range needs less`),
-      },
-      need,
-    )
+    out.text(']')
   }
-  return found as Json
+  return writeTrace(context, write, { resumed: progress.found })
 }
 
 /** Traces a block of a filter's range, in which the block after the head is the pending one. */
-function tracesAt(context: RpcContext, number: number): readonly FlatTrace[] {
+function withSourceOf(context: RpcContext, number: number, trace: (source: TraceSource) => void): void {
   const where: BlockSelector =
     number > context.head.head.number ? { kind: 'tag', tag: 'pending' } : { kind: 'number', number }
-  return withSourceAt(context, where, (source) => tracesOf(source, number), number)
+  withSourceAt(context, where, trace, number)
 }
 
 function startFilter(context: RpcContext, filter: TraceFilter): FilterProgress {
@@ -280,7 +317,13 @@ function startFilter(context: RpcContext, filter: TraceFilter): FilterProgress {
   if (next > last) throw failed('invalidParams', 'invalid block range params')
   const { traceFilterBlocksMax } = context.settings
   if (exceeds(last - next, traceFilterBlocksMax)) throw traceRangeTooLarge(traceFilterBlocksMax)
-  return { next, last, toSkip: filter.after, found: [], bytes: 0 }
+  return { next, last, matched: 0 }
+}
+
+/** Returns a test that holds for every frame whose trace may match. */
+function involves({ fromAddresses, toAddresses }: TraceFilter): NonNullable<TraceSink['wants']> {
+  const addresses = new Set([...fromAddresses, ...toAddresses].map((one) => toHex(one)))
+  return ({ from, to }) => addresses.size === 0 || addresses.has(toHex(from)) || addresses.has(toHex(to))
 }
 
 function matcher({ fromAddresses, toAddresses, mode }: TraceFilter): (trace: FlatTrace) => boolean {

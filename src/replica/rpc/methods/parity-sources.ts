@@ -37,6 +37,9 @@ import type { TraceOutput } from '#replica/rpc/view/trace-output.ts'
 import { requireRules, rulesOfBlock } from '#replica/rpc/view/block-rules.ts'
 import type { FlatTrace } from './parity-tracer.ts'
 
+/** trace_* has no parameter for a longer timeout, so a mined transaction has all of its request's time. */
+const UNTIMED = { timeout: '24h' }
+
 export interface TransactionLocation {
   readonly number: number
   readonly index: number
@@ -72,7 +75,7 @@ export function withSource<T>(context: RpcContext, of: Subject, trace: (source: 
   try {
     if (!client.hasResponses) return trace(storeSource(context))
   } catch (error) {
-    if (!(error instanceof ForwardRequired)) throw error
+    if (!(error instanceof ForwardRequired) || error.fallback.reason === 'low_memory') throw error
     // Without a witness, a block's keys would be fetched one round trip at a time.
     const isSlow = error.need?.kind === 'keys' && typeof error.need.of === 'number'
     if (error.need !== undefined && !isSlow) throw error
@@ -122,7 +125,7 @@ function storeSource(context: RpcContext): TraceSource {
       // A backfilled block (`--block-history`) is stored without its parent's state.
       if (snapshot.hasPartialState && number <= snapshot.headersFrom) throw prunedHistory(context)
       const replay = replayOf(context, number, index)
-      const range = { first: index ?? 0, last: index ?? replay.block.transactions.length - 1 }
+      const range = { ...UNTIMED, first: index ?? 0, last: index ?? replay.block.transactions.length - 1 }
       return {
         header: replay.block.header,
         rules: replay.rules,
@@ -236,7 +239,7 @@ class ClientSource implements TraceSource {
                 write: (ended) => (ended.gasUsed === gasUsed ? write(ended) : void wrong.push(i)),
               }
             }
-            const range = { tracer: checked, around, first: i, last: i }
+            const range = { ...UNTIMED, tracer: checked, around, first: i, last: i }
             traceTransactions(context, { block, rules, view, startIndex: i }, range, output)
           }
           if (wrong.length > 0)

@@ -21,15 +21,16 @@ import type { Tracer, TracerDeps } from '#replica/rpc/tracers/tracer.ts'
 
 export type FlatTrace = Readonly<Record<string, Json | undefined>>
 
-/**
- * Creates a tracer that passes one transaction's traces, with their block and transaction fields, to a
- * callback.
- */
-export function createLocatedTracer(
-  deps: TracerDeps,
-  onTraces: (traces: readonly FlatTrace[]) => void,
-): Tracer {
-  const { frames, traces } = watchCalls(deps)
+/** Receives traces one at a time, because those of a transaction may not fit in memory together. */
+export interface TraceSink {
+  take(trace: FlatTrace): void
+  /** Returns false for a frame whose trace will be discarded, and so needs no input or output. */
+  readonly wants?: (frame: EnteredFrame) => boolean
+}
+
+/** Creates a tracer that passes one transaction's traces, with their block and transaction fields, to a sink. */
+export function createLocatedTracer(deps: TracerDeps, { take, wants }: TraceSink): Tracer {
+  const { frames, traces } = watchCalls(deps, wants)
   const { location } = deps.traced
   const block = location && { blockHash: location.header.hash, blockNumber: location.header.number }
   const transaction = location && {
@@ -38,10 +39,10 @@ export function createLocatedTracer(
   }
   return {
     watcher: { frames, hasRevmHalts: true },
-    write: () =>
-      onTraces(
-        traces().map(({ type, action, ...rest }) => ({ action, ...block, ...rest, ...transaction, type })),
-      ),
+    write() {
+      for (const { type, action, ...rest } of traces())
+        take({ action, ...block, ...rest, ...transaction, type })
+    },
   }
 }
 
@@ -97,32 +98,35 @@ export function createReplayTracer(
     },
     write({ output }) {
       budget.reserve(2 * output.length)
-      const result: Json = {
-        output: toHex(output),
-        stateDiff: hasDiff ? stateDiff(accounts) : null,
-        trace: traces(),
-        ...(isOfBlock && traced.location && { transactionHash: toHex(traced.location.hash) }),
-      }
-      out.text(',').text(JSON.stringify(result).slice(1))
+      out.text(',"output":').hex(output)
+      out.text(`,"stateDiff":${JSON.stringify(hasDiff ? stateDiff(accounts) : null)},"trace":[`)
+      let count = 0
+      for (const trace of traces()) out.text(count++ === 0 ? '' : ',').text(JSON.stringify(trace))
+      out.text(isOfBlock && traced.location ? `],"transactionHash":"${toHex(traced.location.hash)}"}` : ']}')
     },
   }
 }
 
 interface Call {
   readonly entered: EnteredFrame
-  readonly traceAddress: readonly number[]
+  readonly parent: Call | undefined
+  /** Its position among the subcalls of its parent. */
+  readonly index: number
+  readonly isWanted: boolean
   subtraces: number
   exited?: ExitedFrame
 }
 
-/** Memory held per element of a `traceAddress`. */
-const INDEX_BYTES = 16
+const NO_BYTES = new Uint8Array(0)
 const NO_ADDRESS = new Uint8Array(20)
 
 /** Collects a transaction's frames in order of entry. Inner calls to precompiles count only if they carry ether. */
-function watchCalls({ traced, budget }: TracerDeps): {
+function watchCalls(
+  { traced, budget }: TracerDeps,
+  wants?: TraceSink['wants'],
+): {
   readonly frames: NonNullable<RunWatcher['frames']>
-  traces(): FlatTrace[]
+  traces(): Iterable<FlatTrace>
 } {
   const precompiles = precompilesOf(traced)
   const calls: Call[] = []
@@ -139,30 +143,37 @@ function watchCalls({ traced, budget }: TracerDeps): {
     !created.has(toHex(from)) &&
     !open.some((call) => call && isCreation(call.entered.opcode) && equalBytes(call.entered.to, from))
   return {
-    traces: () => calls.map(traceOf),
+    *traces() {
+      for (const call of calls) yield traceOf(call)
+    },
     frames: {
       enter(frame) {
         const parent = open.at(-1)
         if (open.length > 0 && isHidden(frame)) return void open.push(undefined)
-        budget.reserve(FRAME_BYTES + INDEX_BYTES * open.length + 2 * frame.input.length)
-        const entered = hasNoEffect(frame) ? { ...frame, from: NO_ADDRESS, to: NO_ADDRESS, value: 0n } : frame
-        const traceAddress = parent === undefined ? [] : [...parent.traceAddress, parent.subtraces++]
-        const call = { entered, traceAddress, subtraces: 0 }
+        const shown = hasNoEffect(frame) ? { ...frame, from: NO_ADDRESS, to: NO_ADDRESS, value: 0n } : frame
+        const isWanted = wants?.(shown) ?? true
+        const entered = isWanted ? shown : { ...shown, input: NO_BYTES }
+        budget.reserve(FRAME_BYTES)
+        budget.hold(entered, 'input')
+        const call = { entered, parent, index: parent ? parent.subtraces++ : 0, isWanted, subtraces: 0 }
         calls.push(call)
         open.push(call)
       },
       exit(exited) {
         const call = open.pop()
         if (call === undefined) return
-        budget.reserve(2 * exited.output.length)
-        call.exited = exited
+        call.exited = call.isWanted ? exited : { ...exited, output: NO_BYTES }
+        budget.hold(call.exited, 'output')
         if (isCreation(call.entered.opcode) && exited.kind === 'success') created.add(toHex(call.entered.to))
       },
     },
   }
 }
 
-function traceOf({ entered, exited, subtraces, traceAddress }: Call): FlatTrace {
+function traceOf(call: Call): FlatTrace {
+  const { entered, exited, subtraces } = call
+  const path: number[] = []
+  for (let at = call; at.parent !== undefined; at = at.parent) path.push(at.index)
   const type = typeOf(entered.opcode)
   const error = exited && errorOf(exited)
   const hasResult = exited !== undefined && type !== 'suicide' && (error === undefined || error === REVERTED)
@@ -172,7 +183,7 @@ function traceOf({ entered, exited, subtraces, traceAddress }: Call): FlatTrace 
     ...(error !== undefined && { error }),
     result: hasResult ? resultOf(entered, exited) : null,
     subtraces,
-    traceAddress,
+    traceAddress: path.reverse(),
   }
 }
 

@@ -106,12 +106,18 @@ export function traceMethods() {
       const rejection = checkCallArgs(call, environment)
       if (rejection !== undefined) throw failed('server', rejection.reason)
       const gas = call.gas === undefined || call.gas > at.gasMax ? at.gasMax : call.gas
-      return writeTrace(context, (output) => {
-        const tracer = createTracer(config, { traced: { gas, spec, chain, logsBefore }, ...output })
-        const { pace, start } = createDeadline(context)
-        start(config.timeout)
-        tracer.write(executionResultOf(runner.call(call, { ...at, pace, watcher: tracer.watcher }), context))
-      })
+      return writeTrace(
+        context,
+        (output) => {
+          const tracer = createTracer(config, { traced: { gas, spec, chain, logsBefore }, ...output })
+          const { pace, start } = createDeadline(context)
+          start(config.timeout)
+          tracer.write(
+            executionResultOf(runner.call(call, { ...at, pace, watcher: tracer.watcher }), context),
+          )
+        },
+        { of: 'calls' },
+      )
     },
   } satisfies Handlers
 }

@@ -16,7 +16,7 @@ import type { DialDeps } from '#net/dial.ts'
 import type { HistoryMark } from '#link/codec/master-status.ts'
 import { measureMaster } from '#link/measure.ts'
 import { distanceMs, isFarther, SAME_DISTANCE_MS } from '#net/distance.ts'
-import { responseText } from '#link/codec/response.ts'
+import { parseResponse } from '#link/streaming/parse-response.ts'
 import { classifyError, isMissingData } from '#rpc/dialect/client-errors.ts'
 import type { RpcError } from '#rpc/errors.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
@@ -24,6 +24,7 @@ import type { ErrorKind } from '#rpc/dialect/error-table.ts'
 import type { ExecutionClientRpc } from './state-fetcher.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import { isHeavy } from '#rpc/node-load/workload.ts'
+import type { RoomCheck } from '#io/memory-guard.ts'
 
 /** Timeout of one fetch of missing state. */
 const DEADLINE_MS = 5_000
@@ -38,6 +39,7 @@ const MEASURE_EVERY_MS = 60_000
 export interface MasterClientDeps extends DialDeps {
   readonly chunks: BufferPool
   readonly log: Logger
+  readonly hasRoom?: RoomCheck
   /** Aborted when the replica shuts down. */
   readonly signal: AbortSignal
 }
@@ -105,6 +107,7 @@ export function createMasterClient(
       readonly deadlineMs: number
       readonly client: CallerKey
       readonly awaitedMs: number
+      readonly responseBytesMax: number
     },
     onStalled: () => void,
   ): Promise<ClientResponse | 'lost' | undefined> => {
@@ -136,8 +139,9 @@ export function createMasterClient(
       (item?.kind === 'retry' && item.cause === 'lost')
     )
       return 'lost'
-    const text = outcome?.kind === 'response' ? responseText(outcome.response) : undefined
-    return text === undefined ? undefined : (JSON.parse(text) as ClientResponse)
+    if (outcome?.kind !== 'response') return undefined
+    const limits = { responseBytesMax: call.responseBytesMax, hasRoom: deps.hasRoom }
+    return (await parseResponse(outcome.response, limits)) as ClientResponse | undefined
   }
   const preferNearer = async (): Promise<void> => {
     const { masters, name, secret } = options
@@ -155,6 +159,9 @@ export function createMasterClient(
   const request: ExecutionClientRpc = async (method, params, caller = {}) => {
     const { client, onUnavailable, onLost, hasLostNode } = caller
     const heavy = isHeavy({ method, params })
+    // Witnesses and prestates consist of long strings, which take less memory than objects.
+    const responseBytesMax =
+      replicaRpcLimits.fetchedResponseBytesMax.value / (method.startsWith('debug_') ? 1 : 3)
     const finalized = options.usesCache ? Number.MAX_SAFE_INTEGER : undefined
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params, finalized }))
     const { masters } = options
@@ -175,7 +182,7 @@ export function createMasterClient(
       if (heavy && hasLostNode?.()) break
       const awaitedMs =
         heavy && Number.isFinite(caller.untilMs) ? Number(caller.untilMs) - deps.clock.nowMs() : 0
-      const sent = await send(address, { body, deadlineMs, client, awaitedMs }, onStalled)
+      const sent = await send(address, { body, deadlineMs, client, awaitedMs, responseBytesMax }, onStalled)
       const response = sent === 'lost' ? undefined : sent
       const kind = response?.error && (response.errorKind ?? classifyError(response.error))
       if (response?.history === 'incomplete') incomplete = response.result

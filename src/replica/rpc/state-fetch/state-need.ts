@@ -6,6 +6,7 @@ import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { FetchedValue } from '#store/base-state/base.ts'
 import type { MissingKeys } from './missing-keys.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
+import type { SpillState } from '#rpc/spill-buffer.ts'
 
 /** What is being traced: a block by its number, calls, or whatever the request selects. */
 export type Subject = number | 'calls' | 'request'
@@ -22,10 +23,10 @@ export interface FilterProgress {
   /** The blocks that remain. */
   readonly next: number
   readonly last: number
-  readonly toSkip: number
-  /** The matching traces so far, and the length of their JSON. */
-  readonly found: object[]
-  readonly bytes: number
+  /** The matching traces so far, including skipped ones. */
+  readonly matched: number
+  /** The JSON of the result so far. */
+  readonly found?: SpillState
 }
 
 interface Resumable {

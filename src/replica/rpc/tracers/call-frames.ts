@@ -82,17 +82,19 @@ export function watchFrames(
           isOutOfGas: false,
         }
         open.push({ frame, logsBefore: logs })
-        if (isKept()) budget.reserve(FRAME_BYTES + 2 * entered.input.length)
+        if (!isKept()) return
+        budget.reserve(FRAME_BYTES)
+        budget.hold(frame, 'input')
       },
       exit(left) {
         const last = open.at(-1)
         if (last === undefined) return
         const { frame, logsBefore } = last
         const parent = open.at(-2)?.frame
-        if (isKept()) budget.reserve(2 * left.output.length)
+        finish(frame, left, traced.spec)
+        if (isKept()) budget.hold(frame, 'output')
         open.pop()
         exited = frame
-        finish(frame, left, traced.spec)
         if (frame.error !== undefined) {
           logs = logsBefore
           clearLogs(frame)

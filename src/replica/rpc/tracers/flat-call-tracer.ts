@@ -28,10 +28,10 @@ export function createFlatCallTracer(
     watcher: tree,
     write({ gasUsed }) {
       const root = tree.root()
-      const traces: FlatTrace[] = []
+      out.text('[')
       if (root !== undefined)
-        flatten({ ...root, gasUsed }, [], { location: locationOf(traced), convertParityErrors, traces })
-      out.text(JSON.stringify(traces))
+        flatten({ ...root, gasUsed }, [], { location: locationOf(traced), convertParityErrors, out })
+      out.text(']')
     },
   }
 }
@@ -42,14 +42,19 @@ interface FlattenState {
   readonly location: ReturnType<typeof locationOf>
   readonly convertParityErrors: boolean
   /** The output in pre-order: each frame precedes its subcalls. */
-  readonly traces: FlatTrace[]
+  readonly out: TracerDeps['out']
 }
 
 function flatten(frame: Frame, traceAddress: readonly number[], flat: FlattenState): void {
+  writeFrame(frame, traceAddress, flat)
+  for (const [i, call] of frame.calls.entries()) flatten(call, [...traceAddress, i], flat)
+}
+
+function writeFrame(frame: Frame, traceAddress: readonly number[], flat: FlattenState): void {
   const { error, calls, opcode } = frame
   const hasResult = opcode !== FRAME_OPCODE.selfDestruct && (error === undefined || error === REVERTED)
   const { blockHash, blockNumber, transactionHash, transactionPosition } = flat.location
-  flat.traces.push({
+  const trace: FlatTrace = {
     action: actionOf(frame, traceAddress.length === 0),
     blockHash,
     blockNumber,
@@ -60,8 +65,8 @@ function flatten(frame: Frame, traceAddress: readonly number[], flat: FlattenSta
     transactionHash,
     transactionPosition,
     type: isCreation(opcode) ? 'create' : opcode === FRAME_OPCODE.selfDestruct ? 'suicide' : 'call',
-  })
-  for (const [i, call] of calls.entries()) flatten(call, [...traceAddress, i], flat)
+  }
+  flat.out.text(traceAddress.length === 0 ? '' : ',').text(JSON.stringify(trace))
 }
 
 function actionOf({ opcode, from, to, gas, input, value }: Frame, isRoot: boolean): Json {

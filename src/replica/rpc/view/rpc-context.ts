@@ -30,6 +30,7 @@ import type { Paging } from './result-page.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import type { ForwardReason } from '#rpc/forward-reasons.ts'
 import type { RpcSettings } from '#rpc/settings.ts'
+import type { RoomCheck } from '#io/memory-guard.ts'
 
 /** History seeks per key allowed on an RPC thread. `finalized` on a 200 ms chain needs about 400. */
 export const SEEKS_MAX = 512
@@ -218,6 +219,8 @@ export interface RpcContext {
   readonly supplied?: SuppliedState | undefined
   /** Present if a large trace may be spooled to disk. */
   readonly spools?: Spools | undefined
+  /** Lets the tracer of a mined transaction grow as far as the memory allows. */
+  readonly hasRoom?: RoomCheck | undefined
   readonly client?: CallerKey
   readonly cache: ResultCache
   readonly settings: RpcSettings
@@ -299,7 +302,7 @@ export function withNearestRules(context: RpcContext, config: ChainConfig): RpcC
 
 function inBranch(context: RpcContext, { snapshot, head }: Branch): RpcContext {
   const { config, cache, gasMax, timeMaxMs, nowMs, pace, announcedNumber, missed, supplied } = context
-  const { paging, spools, client, offloadNow, isSliceOver, settings, clientTip } = context
+  const { paging, spools, hasRoom, client, offloadNow, isSliceOver, settings, clientTip } = context
   return {
     treatsUnknownHashAsAbsent: true,
     settings,
@@ -317,6 +320,7 @@ function inBranch(context: RpcContext, { snapshot, head }: Branch): RpcContext {
     supplied,
     paging,
     spools,
+    hasRoom,
     client,
     offloadNow,
     isSliceOver,

@@ -2,26 +2,38 @@
  * Buffers a trace's JSON in memory, and spills it to a spool file if it grows large. The response starts only
  * once the trace is complete, so an oversized trace fails with an error that states the limit instead of
  * being truncated.
+ *
+ * The trace of a caller's own call has fixed limits. That of a mined transaction has only --max-response-size: the
+ * data of its frames spills to a second file, and if the rest does not fit in memory, the call goes to a node.
  */
-import { release } from '#lib/bytes.ts'
 import { EncodedResult } from '#rpc/response.ts'
-import { JsonBytes } from '#rpc/encode/json-bytes.ts'
+import type { JsonBytes } from '#rpc/encode/json-bytes.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import type { RpcContext } from './rpc-context.ts'
+import { ForwardRequired, type RpcContext } from './rpc-context.ts'
 import { ResultPage } from './result-page.ts'
-import { retryFailure } from '#rpc/retry-reasons.ts'
+import { SpillBuffer, type SpillState } from '#rpc/spill-buffer.ts'
 import { traceTooLarge } from '#rpc/size-errors.ts'
 
 const HELD_BYTES_MAX = replicaRpcLimits.traceBytesMax.value
 const STEPS_BYTES_MAX = replicaRpcLimits.traceStepsBytesMax.value
 /** Finished trace output held in memory; the rest is spooled to a file. */
 const UNSPOOLED_BYTES_MAX = 15 * 1024 * 1024
-const SPOOL_BYTES_MAX = replicaRpcLimits.spoolBytesMax.value
+/** The same for the inputs and outputs of one transaction's frames, and the size of the writes that spill them. */
+const [UNSPOOLED_DATA_BYTES_MAX, DATA_WRITE_BYTES] = [8 * 1024 * 1024, 1024 * 1024]
+/** Shorter data takes less memory than the getter that would replace it. */
+const GETTER_BYTES = 512
+/** How much a tracer may grow between two checks of the free memory. */
+const CHECK_EVERY_BYTES = 16 * 1024 * 1024
 
 /** Accounts for the size of a trace. Each method throws an `RpcFailure` above a limit. */
 export interface TraceBudget {
   /** Charges for memory that a tracer holds until it writes its result. */
   reserve(bytes: number): void
+  /**
+   * Charges for the data in `owner[key]`. It may be moved to disk, and the property is then a getter that works until
+   * the transaction ends. A tracer must therefore write its frames one at a time.
+   */
+  hold<K extends string>(owner: Readonly<Record<K, Uint8Array>>, key: K): void
   /** Charges for output that a tracer wrote while its transaction was running. */
   recordOutput(bytes: number): void
   /** Signals that a transaction's trace is written and its tracer holds no more memory. */
@@ -44,68 +56,84 @@ export class SpooledResult {
 
 export type TraceResult = EncodedResult | ResultPage | SpooledResult
 
+type Context = Pick<RpcContext, 'paging' | 'spools' | 'hasRoom' | 'client'>
+
 /**
  * Runs `write` and returns its output, spooled to disk if it is large. In a batch the output stays in memory,
  * because a batch response is sent in one piece.
  *
+ * @param options.of whether it traces mined transactions, or the caller's own calls
+ * @param options.resumed the output of an earlier `write`, which has finished its buffer and then thrown
  * @throws whatever `write` throws
  */
 export function writeTrace(
-  { paging, spools, client }: Pick<RpcContext, 'paging' | 'spools' | 'client'>,
-  write: (output: TraceOutput) => void,
+  context: Context,
+  write: (output: TraceOutput, buffer: SpillBuffer) => void,
+  {
+    of = 'mined',
+    resumed,
+  }: { readonly of?: 'mined' | 'calls'; readonly resumed?: SpillState | undefined } = {},
 ): TraceResult {
-  const out = new JsonBytes()
-  if (paging === undefined || spools === undefined) {
-    write({ out, budget: createTraceBudget() })
-    return new EncodedResult(out.view())
-  }
-  let name: string | undefined
-  const spooled = createTraceBudget(SPOOL_BYTES_MAX)
-  const spill = (): void => {
-    spooled.reserve(out.length)
-    name ??= spools.create(client)
-    if (!spools.append(name, out.view())) throw retryFailure('trace_disk')
-    out.reset()
-  }
+  const { paging, client } = context
+  const spools = paging && context.spools
+  const check = (length: number): void => requireAtMost(length, spools?.responseBytesMax ?? HELD_BYTES_MAX)
+  const buffer = new SpillBuffer({ spools, client, check, heldBytesMax: UNSPOOLED_BYTES_MAX }, resumed)
+  const budget = of === 'mined' ? createSpillingBudget(context) : createTraceBudget()
   try {
-    write({ out, budget: createSpillingBudget(() => out.length > UNSPOOLED_BYTES_MAX && spill()) })
+    write({ out: buffer.out, budget }, buffer)
+    const { spool, rest } = buffer.finish()
+    if (spool !== undefined) return new SpooledResult(spool)
     // Returned as a page, the bytes are transferred between threads without a copy.
-    if (name === undefined) return new ResultPage(out.view(), undefined)
-    spill()
-    return new SpooledResult(name)
-  } catch (error) {
-    if (name !== undefined) spools.drop(name)
-    throw error
+    return spools ? new ResultPage(rest, undefined) : new EncodedResult(rest)
   } finally {
-    if (name !== undefined) release(new Uint8Array(out.view().buffer))
+    budget.endTransaction()
+    buffer.drop()
   }
 }
 
-/** Creates a budget for traces that stay entirely in memory. It throws an `RpcFailure` above `bytesMax`. */
-export function createTraceBudget(bytesMax: number = HELD_BYTES_MAX): TraceBudget {
-  let taken = 0
-  const take = (bytes: number): void => {
-    taken += bytes
-    if (taken <= bytesMax) return
-    throw traceTooLarge(bytesMax)
-  }
-  return { reserve: take, recordOutput: take, endTransaction() {} }
-}
-
-/** Creates a budget whose limits apply to each transaction separately. */
-function createSpillingBudget(spillIfLong: () => void): TraceBudget {
-  let held = createTraceBudget()
-  let steps = createTraceBudget(STEPS_BYTES_MAX)
+/** Creates a budget with fixed limits for each transaction. */
+export function createTraceBudget(heldBytesMax: number = HELD_BYTES_MAX): TraceBudget {
+  let [held, steps] = [0, 0]
+  const reserve = (bytes: number): void => requireAtMost((held += bytes), heldBytesMax)
   return {
-    reserve: (bytes) => held.reserve(bytes),
-    recordOutput(bytes) {
-      steps.reserve(bytes)
-      spillIfLong()
+    reserve,
+    hold: (owner, key) => reserve(2 * owner[key].length),
+    recordOutput: (bytes) => requireAtMost((steps += bytes), STEPS_BYTES_MAX),
+    endTransaction: () => void (held = steps = 0),
+  }
+}
+
+function createSpillingBudget({ spools, client, hasRoom }: Context): TraceBudget {
+  if (spools === undefined) return createTraceBudget()
+  let [held, granted, dataBytes] = [0, HELD_BYTES_MAX, 0]
+  let spilled: SpillBuffer | undefined
+  const reserve = (bytes: number): void => {
+    if ((held += bytes) <= granted) return
+    // Writing the result takes memory in proportion to what the tracer holds.
+    if (!hasRoom?.(held / 2))
+      throw new ForwardRequired({ reason: 'low_memory', error: traceTooLarge(granted).error })
+    granted = held + CHECK_EVERY_BYTES
+  }
+  return {
+    reserve,
+    hold(owner, key) {
+      const { length } = owner[key]
+      requireAtMost(2 * (dataBytes += length), spools.responseBytesMax)
+      if (length <= GETTER_BYTES || dataBytes <= UNSPOOLED_DATA_BYTES_MAX) return reserve(length)
+      reserve(GETTER_BYTES)
+      const data = (spilled ??= new SpillBuffer({ spools, client, heldBytesMax: DATA_WRITE_BYTES }))
+      const offset = data.length
+      data.out.raw(owner[key])
+      Object.defineProperty(owner, key, { get: () => data.readAt(offset, length) })
     },
+    recordOutput() {},
     endTransaction() {
-      held = createTraceBudget()
-      steps = createTraceBudget(STEPS_BYTES_MAX)
-      spillIfLong()
+      spilled?.drop()
+      ;[held, granted, dataBytes, spilled] = [0, HELD_BYTES_MAX, 0, undefined]
     },
   }
+}
+
+function requireAtMost(bytes: number, bytesMax: number): void {
+  if (bytes > bytesMax) throw traceTooLarge(bytesMax)
 }

@@ -6,7 +6,7 @@ import type { BufferPool } from '#lib/buffer-pool.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { type Link, openLink } from '#link/client.ts'
-import { responseText } from '#link/codec/response.ts'
+import { parseResponse } from '#link/streaming/parse-response.ts'
 import type { DialDeps } from '#net/dial.ts'
 import { withKind } from '#rpc/dialect/client-errors.ts'
 import type { CallClient } from './fetch-block.ts'
@@ -39,8 +39,8 @@ export function createBulkClient(
     const outcome = await link.request({ body, deadlineMs: DEADLINE_MS }, { signal })
     if (outcome.kind !== 'response')
       throw new Fault('backfill/unavailable', `the master did not respond to ${method} (${outcome.kind})`)
-    const text = responseText(outcome.response)
-    const response = text === undefined ? undefined : JSON.parse(text)
+    // The master has applied its --max-response-size.
+    const response = await parseResponse(outcome.response, { responseBytesMax: Infinity })
     if (response) return response.error ? { error: withKind(response.error, response.errorKind) } : response
     const [item] = outcome.response.items
     const reason = item?.kind === 'retry' ? JSON.parse(item.json).error?.message : undefined

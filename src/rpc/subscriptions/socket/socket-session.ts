@@ -146,7 +146,7 @@ export class SocketSession {
       traces: {
         clock: deps.clock,
         request: (call, signal) => this.#requestFor(call, signal),
-        isReady: () => socket.unreadBytes() === 0,
+        isReady: () => socket.unreadBytes() === 0 && socket.flushed() === undefined,
         notify: (notification) => this.#send(notification),
       },
     })
@@ -233,9 +233,9 @@ export class SocketSession {
 
   /**
    * Executes a call on behalf of a subscription. It counts towards the caller's limits until its response is
-   * complete.
+   * complete or streamed.
    */
-  async #requestFor(call: Call, signal: AbortSignal): Promise<ByteParts> {
+  async #requestFor(call: Call, signal: AbortSignal): Promise<MessageText> {
     const body = bodyOf([call], false)
     const error = this.#deps.charge && (await this.#deps.charge(body))
     if (error !== undefined) return [errorText(call.idText, error)]
@@ -244,10 +244,10 @@ export class SocketSession {
     try {
       const caller = { signal, client: this.#gate.client, waitedMs: entry.waitedMs }
       const response = await this.#deps.handle(body, caller)
-      const context = { ...caller, quota: this.#deps.bufferQuota, isWhole: true }
+      const context = { ...caller, quota: this.#deps.bufferQuota }
       const { texts, release } = await textsOf(response, [call], context)
       release?.()
-      return asMessage(texts, false) as ByteParts
+      return asMessage(texts, false)
     } finally {
       entry.leave()
     }

@@ -38,6 +38,7 @@ import { retryFailure } from '#rpc/retry-reasons.ts'
 import type { RpcSettings } from '#rpc/settings.ts'
 import { exceeds } from '#chain/client-settings.ts'
 import { tooManyBlocks } from '#rpc/size-errors.ts'
+import { asMessage } from '#rpc/subscriptions/response-texts.ts'
 
 /** Notifications held until eth_subscribe has responded; above it, further events wait in their queue. */
 export const HELD_BYTES_MAX = 1024 * 1024
@@ -243,7 +244,8 @@ export class SocketSubscriptions {
     })
     sendAll({
       isReady: () => !this.#held.has(id) && traces.isReady(),
-      notify: (result) => traces.notify([startOf('debug_subscription', id), ',"result":', ...result, END]),
+      notify: (result) =>
+        traces.notify(asMessage([[startOf('debug_subscription', id), ',"result":'], result, [END]], false)),
     }).then(
       () => this.#tracing.delete(id),
       () => ended.signal.aborted || onLost('unreadable'),

@@ -7,7 +7,7 @@
  * block.
  */
 import { BLOCK_READ_TIMEOUT_MS } from '#rpc/subscriptions/limits.ts'
-import { fromUtf8, joinParts, type ByteParts, utf8 } from '#lib/bytes.ts'
+import { fromUtf8, joinParts } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import type { NumberSelector } from '#rpc/decode/params.ts'
 import type { TraceChainRequest } from '#rpc/decode/subscription.ts'
@@ -16,6 +16,9 @@ import type { Call } from '#rpc/envelope.ts'
 import { CODE, failed, resultText, type RpcError, RpcFailure } from '#rpc/errors.ts'
 import { exceeds } from '#chain/client-settings.ts'
 import { tooManyBlocks } from '#rpc/size-errors.ts'
+import { collectBody } from '#io/net/http.ts'
+import { readThrough } from '#lib/byte-stream.ts'
+import { asMessage, type MessageText } from '#rpc/subscriptions/response-texts.ts'
 
 const RETRY_PAUSE_MS = 250
 const UNREAD_PAUSE_MS = 20
@@ -25,8 +28,8 @@ const [BEFORE = '', AFTER = ''] = resultText('1', '|').split('|')
 const TAG_NUMBERS = { pending: -1, latest: -2, finalized: -3, safe: -4, earliest: -5 } as const
 
 export interface TraceChainDeps {
-  /** Executes a call within the subscriber's own request limits and returns the complete response. */
-  readonly request: (call: Call, signal: AbortSignal) => Promise<ByteParts>
+  /** Executes a call within the subscriber's own request limits and returns its response. */
+  readonly request: (call: Call, signal: AbortSignal) => Promise<MessageText>
   readonly clock: Clock
   /** Aborted when the subscription ends. */
   readonly signal: AbortSignal
@@ -35,7 +38,7 @@ export interface TraceChainDeps {
 export interface TraceReader {
   /** Returns true if the caller has received the subscription id and read everything sent so far. */
   isReady(): boolean
-  notify(result: ByteParts): void
+  notify(result: MessageText): void
 }
 
 interface Block {
@@ -79,17 +82,17 @@ export async function openTraceChain(
       // As in geth, the last block is always sent, which signals that the range is complete.
       if (block.transactions.length === 0 && number < to) continue
       const traces = await tracesOf(block, config, deps)
+      if (deps.signal.aborted && 'next' in traces) traces.cancel()
       deps.signal.throwIfAborted()
-      notify([`{"block":"${block.number}","hash":"${block.hash}","traces":`, traces, '}'])
+      notify(asMessage([[`{"block":"${block.number}","hash":"${block.hash}","traces":`], traces], false))
     }
   }
 }
 
 async function blockAt(selector: NumberSelector, deps: TraceChainDeps): Promise<Block> {
   const name = selector.kind === 'tag' ? selector.tag : quantityText(selector.number)
-  const block = JSON.parse(
-    fromUtf8(await resultOf('eth_getBlockByNumber', [name, false], deps)),
-  ) as Block | null
+  const body = await resultOf('eth_getBlockByNumber', [name, false], deps)
+  const block = JSON.parse(fromUtf8(await collectBody({ body })).slice(0, -AFTER.length)) as Block | null
   if (block === null) throw failed('server', `block #${displayNumber(selector)} not found`)
   return block
 }
@@ -100,20 +103,21 @@ function displayNumber(selector: NumberSelector): number | bigint {
 
 /**
  * Traces a block. A failure is reported as in geth: an error instead of a trace, and null for the remaining
- * transactions.
+ * transactions. A closing brace follows, as in `resultOf`.
  */
 async function tracesOf(
   { hash, transactions }: Block,
   config: unknown,
   deps: TraceChainDeps,
-): Promise<Uint8Array> {
+): Promise<MessageText> {
   try {
     return await withRetry(() => resultOf('debug_traceBlockByHash', [hash, config], deps), deps)
   } catch (error) {
     if (!(error instanceof RpcFailure)) throw error
-    return utf8(
+    return [
       JSON.stringify(transactions.map((txHash, i) => (i === 0 ? { txHash, error: error.message } : null))),
-    )
+      AFTER,
+    ]
   }
 }
 
@@ -131,7 +135,8 @@ async function withRetry<T>(read: () => Promise<T>, { clock, signal }: TraceChai
 }
 
 /**
- * Executes a call and returns the JSON bytes of its result without parsing them.
+ * Executes a call and returns the JSON bytes of its result without parsing them, followed by the brace that closes
+ * the response, which a stream could not drop.
  *
  * @throws RpcFailure
  */
@@ -139,11 +144,14 @@ async function resultOf(
   method: string,
   params: readonly unknown[],
   { request, signal }: TraceChainDeps,
-): Promise<Uint8Array> {
+): Promise<MessageText> {
   const requestText = JSON.stringify({ jsonrpc: '2.0', id: 1, method, params })
   const call = { idText: '1', method, params, requestText, notification: false }
-  const bytes = joinParts(await request(call, signal))
+  const response = await request(call, signal)
+  // Only results are streamed.
+  if ('next' in response) return (await readThrough(response, BEFORE, BEFORE.length)).rest
+  const bytes = joinParts(response)
   if (String.fromCharCode(...bytes.subarray(0, BEFORE.length)) === BEFORE)
-    return bytes.subarray(BEFORE.length, -AFTER.length)
+    return [bytes.subarray(BEFORE.length)]
   throw new RpcFailure((JSON.parse(fromUtf8(bytes)) as { readonly error: RpcError }).error)
 }

@@ -1,0 +1,31 @@
+/** The spool files of a replica or a master (`spool` in its data directory). */
+import { rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { createSpools } from '#io/node/disk/spools.ts'
+import { floorOf, type FloorOptions } from '#io/storage/disk-floor.ts'
+import { spoolLimits, type Spools } from '#io/storage/spools.ts'
+
+const DIRECTORY = 'spool'
+
+export interface SpoolOptions extends FloorOptions {
+  readonly dataPath: string
+  readonly responseBytesMax: number
+}
+
+/** Opens the spool directory with its size and age limits. */
+export function openSpools(options: SpoolOptions): Spools {
+  const { dataPath, responseBytesMax } = options
+  const bytesMax = Math.max(spoolLimits.spoolsBytesMax.value, 4 * responseBytesMax)
+  return createSpools(join(dataPath, DIRECTORY), {
+    responseBytesMax,
+    bytesMax,
+    clientBytesMax: bytesMax / 2,
+    freeBytesMin: floorOf('spool', options),
+    ageMaxMs: spoolLimits.spoolTtlMs.value,
+  })
+}
+
+/** Deletes the spool files of an earlier process. Call it before the threads start. */
+export function clearSpools({ dataPath }: Pick<SpoolOptions, 'dataPath'>): void {
+  rmSync(join(dataPath, DIRECTORY), { recursive: true, force: true })
+}
