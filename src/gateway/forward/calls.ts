@@ -16,6 +16,7 @@ import { forwardingError } from './policy.ts'
 import type { Origin } from './origin.ts'
 import type { TraceFormat } from '#chain/trace-format.ts'
 import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
+import { concatStreams } from '#lib/byte-stream.ts'
 
 /** The `params` of a read are those that a node would get (`toClientParams`), and every decision is made on them. */
 export interface Call extends RpcCall, Pick<Method, 'where' | 'repeatable'> {
@@ -69,9 +70,14 @@ export function isSettled(item: Call | Settled): item is Settled {
 
 /** Builds the response to a forwarded call from the master's result and the caller's id. */
 export function success(call: RpcCall, response: ForwardResponse): Settled {
-  if (call.notification) return {}
+  const { stream } = response.streamed ?? {}
+  if (call.notification) {
+    stream?.cancel()
+    return {}
+  }
   const { kind, clientHead, wasIncluded, isMissing, isRetryable: retryLater = false } = response
-  const json = `{"jsonrpc":"2.0","id":${call.idText},"${kind}":${response.json}}`
+  const start = `{"jsonrpc":"2.0","id":${call.idText},"${kind}":`
+  const json = stream ? concatStreams([[start], stream]) : `${start}${response.json}}`
   return { json, clientHead, wasIncluded, isMissing, retryLater }
 }
 

@@ -24,16 +24,17 @@ import { gethAccountDiff, gethHaltLabel } from './parity-geth.ts'
 
 export type FlatTrace = Readonly<Record<string, Json | undefined>>
 
-/**
- * Creates a tracer that passes one transaction's traces, with their block and transaction fields, to a
- * callback.
- */
-export function createLocatedTracer(
-  format: TraceFormat,
-  deps: TracerDeps,
-  onTraces: (traces: readonly FlatTrace[]) => void,
-): Tracer {
-  const { frames, traces } = watchCalls({ format }, deps)
+/** Receives traces one at a time, because those of a transaction may not fit in memory together. */
+export interface TraceSink {
+  readonly format: TraceFormat
+  take(trace: FlatTrace): void
+  /** Returns false for a frame whose trace will be discarded, and so needs no input or output. */
+  readonly wants?: (frame: EnteredFrame) => boolean
+}
+
+/** Creates a tracer that passes one transaction's traces, with their block and transaction fields, to a sink. */
+export function createLocatedTracer(deps: TracerDeps, { format, take, wants }: TraceSink): Tracer {
+  const { frames, traces } = watchCalls({ format }, deps, wants)
   const { location } = deps.traced
   const block = location && { blockHash: location.header.hash, blockNumber: location.header.number }
   const transaction = location && {
@@ -42,10 +43,10 @@ export function createLocatedTracer(
   }
   return {
     watcher: { frames, hasRevmHalts: format === 'reth' },
-    write: () =>
-      onTraces(
-        traces().map(({ type, action, ...rest }) => ({ action, ...block, ...rest, ...transaction, type })),
-      ),
+    write() {
+      for (const { type, action, ...rest } of traces())
+        take({ action, ...block, ...rest, ...transaction, type })
+    },
   }
 }
 
@@ -70,8 +71,9 @@ interface ReplayOptions extends FrameOptions {
 /** Creates the tracer for trace_replay* and trace_call*, which is also geth's parityTracer. */
 export function createReplayTracer(options: ReplayOptions, deps: TracerDeps): Tracer {
   const { format, types, of, touched } = options
-  const { traced, budget, isNested } = deps
-  const out = isNested ? new JsonBytes() : deps.out
+  const { traced, budget, out, isNested } = deps
+  // Inside a muxTracer, the other tracers may write their results first.
+  const start = isNested ? new JsonBytes() : out
   const namesTransaction = format === 'geth' ? of !== undefined : of === 'block'
   const { frames, traces } = watchCalls(options, deps)
   const listed = types.includes('trace') ? frames : undefined
@@ -81,7 +83,7 @@ export function createReplayTracer(options: ReplayOptions, deps: TracerDeps): Tr
   const hasDiff = types.includes('stateDiff')
   const hasOperations = types.includes('vmTrace')
   // The WebAssembly module emits this JSON during execution, so it must come first.
-  out.text(hasOperations ? '{"vmTrace":' : '{"vmTrace":null')
+  start.text(hasOperations ? '{"vmTrace":' : '{"vmTrace":null')
   return {
     watcher: {
       hasRevmHalts: format === 'reth',
@@ -89,7 +91,7 @@ export function createReplayTracer(options: ReplayOptions, deps: TracerDeps): Tr
         operations: {
           form: format === 'reth' && of === 'block' ? 'rethWithoutCodes' : format,
           text(piece) {
-            out.raw(piece)
+            start.raw(piece)
             budget[isNested ? 'reserve' : 'recordOutput'](piece.length)
           },
         },
@@ -117,36 +119,39 @@ export function createReplayTracer(options: ReplayOptions, deps: TracerDeps): Tr
     write(ended) {
       const output = lastOutput ?? ended.output
       budget.reserve(2 * output.length)
-      const result: Json = {
-        output: toHex(output),
-        stateDiff: hasDiff ? stateDiff(accounts, format) : null,
-        trace: traces(),
-        ...(namesTransaction && traced.location && { transactionHash: toHex(traced.location.hash) }),
-      }
-      out.text(',').text(JSON.stringify(result).slice(1))
-      if (isNested) deps.out.raw(out.view())
+      if (isNested) out.raw(start.view())
+      out.text(',"output":').hex(output)
+      out.text(`,"stateDiff":${JSON.stringify(hasDiff ? stateDiff(accounts, format) : null)},"trace":[`)
+      let count = 0
+      for (const trace of traces()) out.text(count++ === 0 ? '' : ',').text(JSON.stringify(trace))
+      out.text(
+        namesTransaction && traced.location ? `],"transactionHash":"${toHex(traced.location.hash)}"}` : ']}',
+      )
     },
   }
 }
 
 interface Call {
   readonly entered: EnteredFrame
-  readonly traceAddress: readonly number[]
+  readonly parent: Call | undefined
+  /** Its position among the subcalls of its parent. */
+  readonly index: number
+  readonly isWanted: boolean
   subtraces: number
   exited?: ExitedFrame
 }
 
-/** Memory held per element of a `traceAddress`. */
-const INDEX_BYTES = 16
+const NO_BYTES = new Uint8Array(0)
 const NO_ADDRESS = new Uint8Array(20)
 
 /** Collects a transaction's frames in order of entry. Inner calls to precompiles count only if they carry ether. */
 function watchCalls(
   { format, moved = [] }: FrameOptions,
   { traced, budget }: TracerDeps,
+  wants?: TraceSink['wants'],
 ): {
   readonly frames: NonNullable<RunWatcher['frames']>
-  traces(): FlatTrace[]
+  traces(): Iterable<FlatTrace>
 } {
   const precompiles = new Set(precompilesOf(traced))
   if (format === 'geth') for (const { at, runs } of moved) precompiles[runs ? 'add' : 'delete'](toHex(at))
@@ -165,34 +170,37 @@ function watchCalls(
     !created.has(toHex(from)) &&
     !open.some((call) => call && isCreation(call.entered.opcode) && equalBytes(call.entered.to, from))
   return {
-    traces: () => calls.map((call) => traceOf(call, format, traced.spec)),
+    *traces() {
+      for (const call of calls) yield traceOf(call, format, traced.spec)
+    },
     frames: {
       enter(frame) {
         const parent = open.at(-1)
         if (open.length > 0 && isHidden(frame)) return void open.push(undefined)
-        budget.reserve(FRAME_BYTES + INDEX_BYTES * open.length + 2 * frame.input.length)
-        const entered = hasNoEffect(frame) ? { ...frame, from: NO_ADDRESS, to: NO_ADDRESS, value: 0n } : frame
-        const traceAddress = parent === undefined ? [] : [...parent.traceAddress, parent.subtraces++]
-        const call = { entered, traceAddress, subtraces: 0 }
+        const shown = hasNoEffect(frame) ? { ...frame, from: NO_ADDRESS, to: NO_ADDRESS, value: 0n } : frame
+        const isWanted = wants?.(shown) ?? true
+        const entered = isWanted ? shown : { ...shown, input: NO_BYTES }
+        budget.reserve(FRAME_BYTES)
+        budget.hold(entered, 'input')
+        const call = { entered, parent, index: parent ? parent.subtraces++ : 0, isWanted, subtraces: 0 }
         calls.push(call)
         open.push(call)
       },
       exit(exited) {
         const call = open.pop()
         if (call === undefined) return
-        budget.reserve(2 * exited.output.length)
-        call.exited = exited
+        call.exited = call.isWanted ? exited : { ...exited, output: NO_BYTES }
+        budget.hold(call.exited, 'output')
         if (isCreation(call.entered.opcode) && exited.kind === 'success') created.add(toHex(call.entered.to))
       },
     },
   }
 }
 
-function traceOf(
-  { entered, exited, subtraces, traceAddress }: Call,
-  format: TraceFormat,
-  spec: number,
-): FlatTrace {
+function traceOf(call: Call, format: TraceFormat, spec: number): FlatTrace {
+  const { entered, exited, subtraces } = call
+  const path: number[] = []
+  for (let at = call; at.parent !== undefined; at = at.parent) path.push(at.index)
   const type = typeOf(entered.opcode)
   const isGeth = format === 'geth'
   const hasStateGas = isGeth && spec >= SPEC.amsterdam && type !== 'suicide'
@@ -208,7 +216,7 @@ function traceOf(
     ...(error !== undefined && { error }),
     result: hasResult ? resultOf(exited, { created: isCreated ? entered.to : undefined, hasStateGas }) : null,
     subtraces,
-    traceAddress,
+    traceAddress: path.reverse(),
   }
 }
 
