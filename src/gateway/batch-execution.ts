@@ -193,7 +193,7 @@ export class BatchExecution {
   async #fromNodeFirst(call: Call, routed: Routed): Promise<Settled> {
     // The other half of the time is for a replica, in case the node hangs.
     const untilMs = (this.#deps.clock.nowMs() + this.#limits.untilMs) / 2
-    const response = await this.#openRoute(call, routed, undefined).beside(call, untilMs).fromNodes()
+    const response = await this.#openRoute(call, routed, { untilMs }).fromNodes()
     if (response === undefined) return this.#route(call, routed)
     this.#forwards.set(call, originOfForward('preferred', response))
     return this.#forwardedResponse(call, response)
@@ -209,13 +209,20 @@ export class BatchExecution {
       : this.#confirmed(call, item, head)
   }
 
-  #openRoute(call: Call, routed: Routed, item: ForwardItem | undefined): CallRoute {
+  #openRoute(
+    call: Call,
+    routed: Routed,
+    {
+      item,
+      untilMs = this.#limits.untilMs,
+    }: { readonly item?: ForwardItem | undefined; readonly untilMs?: number },
+  ): CallRoute {
     const {
       sources,
       devNodeOverride,
       options: { preconfirmations },
     } = this.#deps
-    const [limits, budget, hold] = [this.#limits, this.#budget, this.hold]
+    const [limits, budget, hold] = [{ untilMs, caller: this.#limits.caller }, this.#budget, this.hold]
     const [mayStream, mayRevert] = [!this.#isBatch, devNodeOverride.isActive()]
     return new CallRoute(
       call,
@@ -227,10 +234,10 @@ export class BatchExecution {
   async #referTogether(routed: Routed): Promise<Map<Call, CallRoute>> {
     const routes = this.#toReplicas.flatMap((call, i) => {
       const item = routed.kind === 'response' ? routed.response.items[i] : undefined
-      return item?.kind === 'forward' ? this.#openRoute(call, routed, item) : []
+      return item?.kind === 'forward' ? [[call, this.#openRoute(call, routed, { item })] as const] : []
     })
-    if (routes.length > 1) await CallRoute.referTogether(routes)
-    return new Map(routes.map((route) => [route.call, route]))
+    if (routes.length > 1) await CallRoute.referTogether(routes.map(([, route]) => route))
+    return new Map(routes)
   }
 
   /** Routes a read that the body's replica has not served. */
@@ -239,7 +246,7 @@ export class BatchExecution {
     const { preconfirmations } = options
     const limits = this.#limits
     const referrals = await (this.#referrals ??= this.#referTogether(routed))
-    const route = referrals.get(call) ?? this.#openRoute(call, routed, item)
+    const route = referrals.get(call) ?? this.#openRoute(call, routed, { item })
     referrals.delete(call)
     const nodes = { limits, forwarder: sources.forwarder, masters: sources.masters.alive() }
     const lists = [options, limits.caller.forwardLists ?? {}]

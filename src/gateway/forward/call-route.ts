@@ -210,10 +210,10 @@ export class CallRoute {
    * @param untilMs an earlier deadline than the request's
    */
   beside(call: Call, untilMs = this.#context.limits.untilMs): CallRoute {
-    const { routed, limits, budget, hold, preconfirmations } = this.#context
+    const { routed, limits, budget, hold } = this.#context
     return new CallRoute(
       call,
-      { routed, limits: { untilMs, caller: limits.caller }, budget, hold, preconfirmations },
+      { routed, limits: { untilMs, caller: limits.caller }, budget, hold },
       this.#deps,
     )
   }

@@ -18,11 +18,13 @@ import type { ResponseItem } from '#rpc/response.ts'
 import { NODE_LOST } from '#rpc/node-load/workload.ts'
 import type { TraceFormat } from '#chain/trace-format.ts'
 import { type ByteStream, readThrough } from '#lib/byte-stream.ts'
-import { faultCode } from '#lib/fault.ts'
+import { Fault, faultCode } from '#lib/fault.ts'
 import { collectBody } from '#io/net/http.ts'
 
 /** Enough for the members that a master writes before a result. */
 const PREFIX_BYTES_MAX = 256
+/** After its deadline, a stream may still wait for the earlier responses of its batch to be sent. */
+const UNREAD_GRACE_MS = 60_000
 
 export interface ForwardRequest {
   readonly method: string
@@ -67,7 +69,7 @@ export interface ForwardResponse {
   readonly json: string
   /**
    * A large result, followed by the brace that closes its response. `json` is then empty. The stream has one reader,
-   * and its link cancels it if nobody begins to read.
+   * and is cancelled if nobody begins to read.
    */
   readonly streamed?: { readonly stream: ByteStream; readonly bytes: number }
   /** Present for an execution client's error. */
@@ -120,7 +122,10 @@ export async function requestMaster(
     return { kind: outcome.kind === 'rejected' && outcome.reason === 'draining' ? 'deferred' : 'lost' }
   const { items, block: clientHead } = outcome.response
   const cause = items[0]?.kind === 'retry' ? items[0].cause : 'lost'
-  if (items[0]?.kind === 'streamed') return readStream(items[0].stream, { clientHead, mayStream })
+  if (items[0]?.kind === 'streamed')
+    return readStream(items[0].stream, { clientHead, mayStream }, (rest) =>
+      cancelIfUnread(rest, clock, untilMs - clock.nowMs() + UNREAD_GRACE_MS),
+    )
   const text = responseText(outcome.response)
   if (text === undefined) return { kind: cause === 'stalled' || cause === 'early' ? 'deferred' : cause }
   return { kind: 'answer', value: { ...readResponse(text), ...(clientHead && { clientHead }) } }
@@ -129,10 +134,14 @@ export async function requestMaster(
 async function readStream(
   stream: ByteStream,
   { clientHead, mayStream }: Pick<ForwardResponse, 'clientHead'> & Pick<ForwardRequest, 'mayStream'>,
+  guard: (rest: ByteStream) => ByteStream,
 ): Promise<Reply<ForwardResponse>> {
   try {
     const { start, rest } = await readThrough(stream, '"result":', PREFIX_BYTES_MAX)
-    const streamed = { stream: rest, bytes: readMasterResponse(start)?.bytes ?? Infinity }
+    const streamed = {
+      stream: mayStream ? guard(rest) : rest,
+      bytes: readMasterResponse(start)?.bytes ?? Infinity,
+    }
     const text = mayStream
       ? ''
       : new TextDecoder().decode(await collectBody({ body: rest }, COLLECTED_BYTES_MAX))
@@ -144,6 +153,25 @@ async function readStream(
     if (faultCode(error) === 'net/response-too-large') return { kind: 'answer', value: TOO_LARGE }
     if (faultCode(error) !== 'net/lost') throw error
     return { kind: 'lost' }
+  }
+}
+
+/** Cancels a stream that nobody has begun to read in time, so that a discarded response frees its slot and its spool. */
+function cancelIfUnread(stream: ByteStream, clock: Clock, timeoutMs: number): ByteStream {
+  let isCancelled = false
+  const cancel = (): void => {
+    timer.cancel()
+    if (!isCancelled) stream.cancel()
+    isCancelled = true
+  }
+  const timer = clock.after(timeoutMs, cancel)
+  return {
+    cancel,
+    async next() {
+      timer.cancel()
+      if (isCancelled) throw new Fault('net/lost', 'a streamed response was not read in time')
+      return stream.next()
+    },
   }
 }
 

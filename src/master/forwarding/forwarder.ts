@@ -262,6 +262,10 @@ export function createForwarder(
     )
   }
 
+  /** A simulation's size is up to its caller, and a gateway would not stream it. */
+  const spoolFor = (method: string, caller: Caller['client'], onOpen: () => void) =>
+    deps.spools && method !== 'eth_simulateV1' ? new ResponseSpool(deps.spools, caller, onOpen) : undefined
+
   return async (body, work) => {
     const given = parse(body)
     if (given === undefined) return failure({ code: -32600, message: 'invalid request' })
@@ -296,7 +300,7 @@ export function createForwarder(
       return failure(methodNotFound(method))
     const { throttle, beforeSending, release } = memory.reserve()
     work.holdPermit(release)
-    const spool = deps.spools && new ResponseSpool(deps.spools, work.client, release)
+    const spool = spoolFor(method, work.client, release)
     try {
       const gated = gate.classify(method, list, { isTrusted: given.isTrusted === true, traceFormat })
       const call = { ...given, ...gated, traceFormat, throttle, spool, isSent: false }

@@ -13,6 +13,8 @@ import { type BlockRange, traceRangeTooLarge } from '#rpc/size-errors.ts'
 const NO_TRANSACTION = `0x${'00'.repeat(32)}`
 const BLOCKS_MAX = rpcLimits.gethTraceFilterBlocksMax.value
 const TRACES_MAX = rpcLimits.gethTraceFilterTracesMax.value
+const PROBE_RETRIES = 3
+const MAYBE_TRANSIENT: readonly unknown[] = [CODE.timeout, CODE.internal, CODE.limit]
 
 /** Returns true if a method exists in both formats, so that only a server with the cluster's may serve it. */
 export function hasTraceFormat(method: string): boolean {
@@ -29,7 +31,10 @@ export async function probeTraceFormat(
   request: (method: string, params: readonly unknown[]) => Promise<number | 'unsupported' | undefined>,
 ): Promise<TraceFormat | undefined> {
   const replay = (...types: string[]) => request('trace_replayTransaction', [NO_TRANSACTION, types])
-  const repeated = await replay('trace', 'trace')
+  let repeated = await replay('trace', 'trace')
+  // A busy geth must not pass for reth. Other clients may use these codes for the unknown transaction, though.
+  for (let retries = 0; retries < PROBE_RETRIES && MAYBE_TRANSIENT.includes(repeated); retries++)
+    repeated = await replay('trace', 'trace')
   if (repeated === 'unsupported') return undefined
   return repeated === CODE.invalidParams && (await replay('trace')) !== repeated ? 'geth' : 'reth'
 }

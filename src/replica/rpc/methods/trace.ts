@@ -57,7 +57,7 @@ export function traceMethods() {
     debug_traceBlockByHash: (params, context) => traceStored(context, ...readParams(params, HASH, CONFIG)),
     debug_traceBlock: (params, context) => {
       const [rlp, config] = readParams(params, RLP, CONFIG)
-      return traceBlock(context, replayOfRlp(context, rlp), config)
+      return traceBlock(context, replayOfRlp(context, rlp), { config, of: 'calls' }) // nobody has paid for its gas
     },
     debug_traceBadBlock: (params) => {
       const [hash] = readParams(params, required(hash32), CONFIG)
@@ -132,12 +132,16 @@ function withKnownTracer<C extends TraceConfig>(read: (value: unknown, index: nu
 }
 
 function traceStored(context: RpcContext, where: BlockSelector, config: TraceConfig): TraceResult {
-  return traceBlock(context, replayOf(context, numberOf(context, where)), config)
+  return traceBlock(context, replayOf(context, numberOf(context, where)), { config, of: 'mined' })
 }
 
-function traceBlock(context: RpcContext, replay: Omit<Replay, 'pace'>, config: TraceConfig): TraceResult {
+function traceBlock(
+  context: RpcContext,
+  replay: Omit<Replay, 'pace'>,
+  { config, of }: { readonly config: TraceConfig; readonly of: 'mined' | 'calls' },
+): TraceResult {
   const { transactions } = replay.block
-  return writeTrace(context, (output) => {
+  const write: Parameters<typeof writeTrace>[1] = (output) => {
     const { out } = output
     const around = (i: number, trace: () => void): void => {
       out.text(i === 0 ? '{"txHash":' : ',{"txHash":')
@@ -153,7 +157,8 @@ function traceBlock(context: RpcContext, replay: Omit<Replay, 'pace'>, config: T
       output,
     )
     out.text(']')
-  })
+  }
+  return writeTrace(context, write, { of })
 }
 
 function tracing(config: TraceConfig): Pick<TracedRange, 'tracer' | 'timeout'> {

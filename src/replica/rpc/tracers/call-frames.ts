@@ -60,6 +60,8 @@ export function watchFrames(
   let logs = traced.logsBefore ?? 0
   let exited: Frame | undefined
   const isKept = (depth = open.length): boolean => options.hasCalls || depth === 1
+  const isHeld = (frame: Frame): boolean =>
+    open.length === 1 || (isKept() && options.keeps?.(frame) !== false)
   const addLog = (log: EvmLog, frame: Frame | undefined, depth: number): void => {
     const index = logs++
     if (frame === undefined || frame.error !== undefined || !options.hasLogs || !isKept(depth)) return
@@ -86,7 +88,7 @@ export function watchFrames(
           isOutOfGas: false,
         }
         open.push({ frame, logsBefore: logs })
-        if (!isKept()) return
+        if (!isHeld(frame)) return
         budget.reserve(FRAME_BYTES)
         budget.hold(frame, 'input')
       },
@@ -96,7 +98,7 @@ export function watchFrames(
         const { frame, logsBefore } = last
         const parent = open.at(-2)?.frame
         finish(frame, left, traced.spec)
-        if (isKept()) budget.hold(frame, 'output')
+        if (isHeld(frame)) budget.hold(frame, 'output')
         open.pop()
         exited = frame
         if (frame.error !== undefined) {

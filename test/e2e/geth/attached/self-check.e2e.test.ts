@@ -21,7 +21,7 @@ delete process.env['DROVER_SKIP_SELF_CHECK']
 const ROUND_MS = 900_000
 const OPTIONS = { ...needs('geth'), timeout: scaled(2 * ROUND_MS) }
 /** geth lacks these, or has no result for them on this chain. */
-const WITHOUT_RESULT = /UncleBy|BadBlock|eth_callMany|AccountInfo|^trace_/
+const WITHOUT_RESULT = /UncleBy|BadBlock|eth_callMany|AccountInfo/
 const FIELD = /"\w+":"0x[\da-f]+(?=")/g
 
 test('the self-check beside geth', { ...OPTIONS, concurrency: 2 }, async (t) => {
