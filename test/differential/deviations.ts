@@ -103,7 +103,8 @@ export const DEVIATIONS = {
   'number-form': ({ request: { method, params }, geth, ours }) =>
     (method === 'eth_feeHistory' && Array.isArray(params) && params[0] instanceof Raw) ||
     (method === 'eth_sendRawTransactionSync' && Array.isArray(params) && params[1] instanceof Raw) ||
-    (PASS_THROUGH.has(method) && /cannot unmarshal number \d+e\d+ into/.test(geth.error?.message ?? '')) ||
+    ((PASS_THROUGH.has(method) || method === 'trace_filter') &&
+      /cannot unmarshal number \d+e\d+ into/.test(geth.error?.message ?? '')) ||
     // Drover accepts the limit, and may then find that the transaction or the block is unknown.
     ((ours.error === undefined || / not found$/.test(ours.error.message ?? '')) &&
       /cannot unmarshal number \d+e\d+ into .*Tracer?Config/.test(geth.error?.message ?? '')) ||

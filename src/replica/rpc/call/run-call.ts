@@ -54,7 +54,7 @@ import { toClientParams } from '#rpc/dialect/client-params.ts'
 import { type Handler, isResumable, type Methods, type Result } from './handler.ts'
 import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
 import { TRACE_PARAMS } from '#rpc/decode/trace-params.ts'
-import { checkGethRange, findStored } from '#replica/rpc/methods/parity-sources.ts'
+import { checkGethRange, findStored } from '#replica/rpc/tracers/parity-sources.ts'
 
 const FINALITY_TAGS = ['safe', 'finalized'] as const
 const NULL_IF_UNKNOWN = { reth: /^trace_(transaction|get|replayBlockTransactions)$/, geth: /^trace_/ }

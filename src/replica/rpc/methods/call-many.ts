@@ -23,7 +23,7 @@ import {
 } from '#replica/rpc/view/rpc-context.ts'
 import { evmPace } from './call-context.ts'
 import { withSourceAt } from './parity-pending.ts'
-import { requireBlock } from './parity-sources.ts'
+import { requireBlock } from '#replica/rpc/tracers/parity-sources.ts'
 
 export const ethCallMany: Handler = (params, context) => {
   const request = callManyParams(params)

@@ -39,8 +39,12 @@ import {
   requireBlock,
   type TraceSource,
   withSource,
-} from './parity-sources.ts'
-import { createLocatedTracer, createReplayTracer, type FlatTrace } from './parity-tracer.ts'
+} from '#replica/rpc/tracers/parity-sources.ts'
+import {
+  createLocatedTracer,
+  createReplayTracer,
+  type FlatTrace,
+} from '#replica/rpc/tracers/parity-tracer.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import { exceeds } from '#chain/client-settings.ts'
 import { type BlockRange, traceRangeTooLarge } from '#rpc/size-errors.ts'
@@ -49,7 +53,7 @@ import { gethFilterRange } from '#rpc/dialect/trace-format.ts'
 import { toClientParams } from '#rpc/dialect/client-params.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import { UNCAPPED_GAS } from './calls.ts'
-import { runGethCall, withGethOverrideErrors } from './parity-geth.ts'
+import { runGethCall, withGethOverrideErrors } from '#replica/rpc/tracers/parity-geth.ts'
 
 /** A turn of trace_filter also ends every so many blocks, because the time to fetch state is limited for each turn. */
 const BLOCKS_PER_TURN = 16

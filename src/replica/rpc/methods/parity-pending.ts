@@ -23,7 +23,7 @@ import {
   type RpcContext,
 } from '#replica/rpc/view/rpc-context.ts'
 import { rulesOfBlock } from '#replica/rpc/view/block-rules.ts'
-import { type TraceSource, withSource } from './parity-sources.ts'
+import { type TraceSource, withSource } from '#replica/rpc/tracers/parity-sources.ts'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 
 const zeros = (bytes: number): string => `0x${'00'.repeat(bytes)}`

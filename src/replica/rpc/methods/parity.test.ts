@@ -12,7 +12,7 @@ import { bigintTo, fromHex, toHex } from '#lib/bytes.ts'
 import { SPEC } from '#wasm/evm-values.ts'
 import { JsonBytes } from '#rpc/encode/json-bytes.ts'
 import { createTraceBudget } from '#replica/rpc/view/trace-output.ts'
-import { createReplayTracer, stateDiff } from './parity-tracer.ts'
+import { createReplayTracer, stateDiff } from '#replica/rpc/tracers/parity-tracer.ts'
 
 const values = (balance: bigint, nonce = 0n) => ({
   balance,

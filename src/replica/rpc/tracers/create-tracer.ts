@@ -20,7 +20,7 @@ import {
 } from './small-tracers.ts'
 import { createStructLogger } from './struct-logger.ts'
 import type { Tracer, TracerDeps } from './tracer.ts'
-import { createReplayTracer } from '#replica/rpc/methods/parity-tracer.ts'
+import { createReplayTracer } from './parity-tracer.ts'
 import { TRACE_TYPES } from '#rpc/decode/trace-filter.ts'
 
 type Create = (config: unknown, deps: TracerDeps) => Tracer

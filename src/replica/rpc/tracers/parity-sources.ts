@@ -21,9 +21,9 @@ import type { ClientCall, Subject } from '#replica/rpc/state-fetch/state-need.ts
 import { ClientCalls } from '#replica/rpc/trace-state/client-calls.ts'
 import { type Position, PRESTATE_TRACER, PrestateView } from '#replica/rpc/trace-state/prestate-view.ts'
 import { prestateCalls, type RawCall } from '#replica/rpc/trace-state/prestate-call.ts'
-import { replayOf, stateAfter } from '#replica/rpc/tracers/replayed-block.ts'
-import { type TracedRange, traceTransactions } from '#replica/rpc/tracers/trace-block.ts'
-import type { Tracer, TracerDeps } from '#replica/rpc/tracers/tracer.ts'
+import { replayOf, stateAfter } from './replayed-block.ts'
+import { type TracedRange, traceTransactions } from './trace-block.ts'
+import type { Tracer, TracerDeps } from './tracer.ts'
 import {
   BlockNotYetServed,
   type BlockState,

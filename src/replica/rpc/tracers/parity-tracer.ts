@@ -15,9 +15,9 @@ import {
   type TouchedAccount,
 } from '#wasm/run-watcher.ts'
 import type { TraceType } from '#rpc/decode/trace-filter.ts'
-import { FRAME_BYTES, isCreation, stateGasText } from '#replica/rpc/tracers/call-frames.ts'
-import { nameOf } from '#replica/rpc/tracers/frame-names.ts'
-import type { Tracer, TracerDeps } from '#replica/rpc/tracers/tracer.ts'
+import { FRAME_BYTES, isCreation, stateGasText } from './call-frames.ts'
+import { nameOf } from './frame-names.ts'
+import type { Tracer, TracerDeps } from './tracer.ts'
 import type { TraceFormat } from '#chain/trace-format.ts'
 import { JsonBytes } from '#rpc/encode/json-bytes.ts'
 import { gethAccountDiff, gethHaltLabel } from './parity-geth.ts'
