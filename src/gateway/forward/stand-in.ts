@@ -157,11 +157,8 @@ export class StandIn {
     if (!Array.isArray(numbers)) return numbers
     const later = blocks.find((_, i) => (numbers[i] ?? 0) > head.head.number)
     if (later !== undefined && !isClientOnly(call)) {
-      // geth's trace_* fails if the transaction may be older than its index.
-      if (call.traceFormat === 'geth' && later.named?.by === 'transaction' && numbers[0] === Infinity) {
-        const reply = await send({ method, params })
-        if (reply.value?.errorKind === 'prunedHistory') return { ...reply, isBeyondReplicas: true }
-      }
+      const unindexed = await reportOfShortIndex(call, numbers[0], send)
+      if (unindexed !== undefined) return unindexed
       const checked = hasClientParams(call) ? await send({ method, params }) : undefined
       if (checked && (checked.kind !== 'answer' || isInvalidParams(checked.value))) return checked
       return { kind: 'answer', value: unknownBlockResponse(call, later, head), isDenial: true }
@@ -217,6 +214,18 @@ export class StandIn {
     }
     return blocks.map(({ number, named }) => (named ? numbers.get(`${named.by} ${named.hash}`) : number))
   }
+}
+
+/** Returns the error of geth's trace_* for a transaction that was not found, and may be older than its index. */
+async function reportOfShortIndex(
+  { method, params, traceFormat }: Call,
+  blockNumber: number | undefined,
+  send: Send,
+): Promise<StandInReply | undefined> {
+  if (traceFormat !== 'geth' || !hasTrait(method, 'byTransaction') || blockNumber !== Infinity)
+    return undefined
+  const reply = await send({ method, params })
+  return reply.value?.errorKind === 'prunedHistory' ? { ...reply, isBeyondReplicas: true } : undefined
 }
 
 const LOOKUPS = {

@@ -142,11 +142,8 @@ export class Upstream {
     if (info === undefined) return 'no response'
     if (!info.isOurChain) return 'wrong chain'
     if (info.unknownMethods.has(method)) return 'lacks the method'
-    if (call.traceFormat !== undefined && hasTraceFormat(method)) {
-      info.traces ??= await this.#probeTraces(limits)
-      if (info.traces === undefined) return 'no response'
-      if (info.traces.format !== call.traceFormat) return 'lacks the trace format'
-    }
+    const mismatch = call.traceFormat && (await this.#checkTraceFormat(call, info, limits))
+    if (mismatch !== undefined) return mismatch
     const lag = at && (await this.#check(at, limits, place))
     if (lag !== undefined) return lag
     const response = await (method === 'eth_getAccountInfo'
@@ -169,6 +166,17 @@ export class Upstream {
     const response = await this.endpoint.request(method, params, limits)
     if (response === undefined && !limits.caller.signal.aborted) this.#hasFailed = true
     return response
+  }
+
+  async #checkTraceFormat(
+    call: ForwardRequest,
+    info: UpstreamInfo,
+    limits: CallLimits,
+  ): Promise<Failure | undefined> {
+    if (!hasTraceFormat(call.method)) return undefined
+    info.traces ??= await this.#probeTraces(limits)
+    if (info.traces === undefined) return 'no response'
+    return info.traces.format === call.traceFormat ? undefined : 'lacks the trace format'
   }
 
   async #probeTraces(limits: CallLimits): Promise<UpstreamInfo['traces']> {
