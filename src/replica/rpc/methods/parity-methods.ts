@@ -38,8 +38,13 @@ import {
   requireBlock,
   type TraceSource,
   withSource,
-} from './parity-sources.ts'
-import { createLocatedTracer, createReplayTracer, type FlatTrace, type TraceSink } from './parity-tracer.ts'
+} from '#replica/rpc/tracers/parity-sources.ts'
+import {
+  createLocatedTracer,
+  createReplayTracer,
+  type FlatTrace,
+  type TraceSink,
+} from '#replica/rpc/tracers/parity-tracer.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import { exceeds } from '#chain/client-settings.ts'
 import { type BlockRange, traceRangeTooLarge } from '#rpc/size-errors.ts'
@@ -48,7 +53,7 @@ import { gethFilterRange } from '#rpc/dialect/trace-format.ts'
 import { toClientParams } from '#rpc/dialect/client-params.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import { UNCAPPED_GAS } from './calls.ts'
-import { runGethCall, withGethOverrideErrors } from './parity-geth.ts'
+import { runGethCall, withGethOverrideErrors } from '#replica/rpc/tracers/parity-geth.ts'
 import type { SpillBuffer } from '#rpc/spill-buffer.ts'
 
 /** A turn of trace_filter also ends every so many blocks, because the time to fetch state is limited for each turn. */
