@@ -101,6 +101,7 @@ export const DEVIATIONS = {
   'too-long': ({ geth, ours }) => [geth, ours].some(({ error }) => TOO_LONG.test(error?.message ?? '')),
   /** Drover accepts every JSON notation of a number; geth rejects `1e1` for `10`. */
   'number-form': ({ request: { method, params }, geth, ours }) =>
+    (/^trace_(block|replayBlockTransactions)$/.test(method) && /^\[\d[\de]*[,\]]/.test(jsonText(params))) ||
     (method === 'eth_feeHistory' && Array.isArray(params) && params[0] instanceof Raw) ||
     (method === 'eth_sendRawTransactionSync' && Array.isArray(params) && params[1] instanceof Raw) ||
     ((PASS_THROUGH.has(method) || method === 'trace_filter') &&

@@ -23,7 +23,14 @@ import {
   readParams,
   required,
 } from './params.ts'
-import { callsWithTypes, traceBlockSelector, traceFilter, traceIndexes, traceTypes } from './trace-filter.ts'
+import {
+  callsWithTypes,
+  toBlockQuantity,
+  traceBlockSelector,
+  traceFilter,
+  traceIndexes,
+  traceTypes,
+} from './trace-filter.ts'
 
 const CALLS_MAX = rpcLimits.gethTracedCallsMax.value
 const HASH = required(hash32)
@@ -36,7 +43,10 @@ export const TRACE_PARAMS = { reth: decodersOf('reth'), geth: decodersOf('geth')
 
 function decodersOf(format: TraceFormat) {
   const isGeth = format === 'geth'
-  const block = required<BlockSelector>(isGeth ? numberSelector : traceBlockSelector)
+  // geth takes no JSON number here, but Ape sends one.
+  const block = required<BlockSelector>((value, index) =>
+    (isGeth ? numberSelector : blockSelector)(toBlockQuantity(value), index),
+  )
   const at = optional<BlockSelector>(isGeth ? blockSelector : traceBlockSelector, LATEST)
   const types = required(isGeth ? gethTypes : traceTypes)
   return {

@@ -88,12 +88,13 @@ test('a gateway beside geth can be compared, checked and drained', OPTIONS, asyn
     assert.equal(code, 2)
   })
   await t.test(
-    'the version names geth, whose format of trace_* takes no JSON number for a block',
+    'the version names geth, and a block can be traced by a JSON number, as Ape expects',
     async () => {
       assert.match(String(await result(url, 'web3_clientVersion')), /^drover\/v\S+ \(Geth\/v[\d.]+\)$/)
       const head = await result(url, 'eth_blockNumber')
-      const trace = (at: string) => rpcCall(at, 'trace_replayBlockTransactions', [Number(head), ['trace']])
-      assert.deepEqual((await trace(url)).error, (await trace(rig.twin)).error ?? assert.fail())
+      const trace = (at: string, block: unknown) =>
+        result(at, 'trace_replayBlockTransactions', [block, ['trace']])
+      assert.deepEqual(await trace(url, Number(head)), await trace(rig.twin, head))
     },
   )
   await t.test("the guide covers each flag of geth's RPC server", () => {
