@@ -53,7 +53,6 @@ const JUSTIFIED = {
     'traceChainsMax',
     'filterRecordsBytesMax',
     'spoolsBytesMax',
-    'callerSpoolsBytesMax',
   ],
   'the request has waited, for something that is missing rather than busy': [
     'headWaitMaxMs',

@@ -22,7 +22,8 @@ export function renderVerdict({ level, title, effect, since, advice }) {
  * @param {ClusterStatus} status
  */
 export function renderReads({ reads, selfCheck }) {
-  const differing = selfCheck?.differences.map(({ name }) => name).join(', ') || 'none'
+  const differing =
+    selfCheck?.differences.flatMap(({ name, others = [] }) => [name, ...others]).join(', ') || 'none'
   const checked = selfCheck?.checked
     ? `<p class="muted">${pluralize(selfCheck.checked, 'answer')} checked against the node. Differences: ${escapeHtml(differing)}.</p>`
     : ''

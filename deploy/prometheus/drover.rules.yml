@@ -540,7 +540,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }}: replicas answer a request differently from the execution client"
-          description: Drover status shows the request and the field; upgrade drover, or list the method or tracer in --prefer-node.
+          description: Drover status shows the request and the field; upgrade the older of drover and the client, or list the method or tracer in --prefer-node.
           runbook: docs/operations/runbooks.md#drovergatewaydiffersfromnode
       - alert: DroverGatewayReplicaDiffers
         expr: drover_gateway_condition{code="gateway/replica-differs"} == 1

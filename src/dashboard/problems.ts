@@ -352,9 +352,13 @@ export function listNames(names: readonly string[], max = 4): string {
 export function describeDifference(
   difference: DifferenceReport | undefined,
 ): Record<'effect' | 'advice', string> {
-  const { field, replicaValue, nodeValue, node, request, remedy = '' } = difference ?? {}
+  const { field, replicaValue, nodeValue, node, request, others = [], remedy = '' } = difference ?? {}
   return {
-    effect: `${field} is ${replicaValue} in Drover, but ${nodeValue} at the node of ${node}. The request: ${request}`,
+    effect: sentences(
+      `${field} is ${replicaValue} in Drover, but ${nodeValue} at the node of ${node}.`,
+      others.length > 0 ? `Also affected: ${listNames(others, 8)}.` : '',
+      `The request: ${request}`,
+    ),
     advice: sentence(remedy),
   }
 }

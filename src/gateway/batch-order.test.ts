@@ -14,7 +14,13 @@ import { openHarness, rpc, type StubHandler } from './testing/harness.ts'
 import type { StubResponse } from './testing/stub-master.ts'
 import { block, headAt, type StubReplica } from './testing/stub-replica.ts'
 import { transactionHash } from './transactions/raw-transaction.ts'
+import type { ClientProfile } from '#master/profile/profile.ts'
 
+const PROFILE = {
+  traceFormat: 'reth',
+  witness: { kind: 'refused' },
+  stateproofs: { kind: 'offered' },
+} as ClientProfile
 const FEED_FROM = 100
 /** The served head is block 105 at first. */
 const [OLD, NEXT, SIBLING] = [block(95), block(106), block(106, 1)]
@@ -89,6 +95,7 @@ async function rig({
       client: { request },
       callsMax: 64,
       clientState: () => 'connected',
+      profile: () => PROFILE,
       metrics,
     })
     return client

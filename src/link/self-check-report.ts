@@ -10,6 +10,8 @@ export interface SelfCheckReport {
 export interface DifferenceReport {
   /** The method and its tracer, as in `debug_traceCall:callTracer`. */
   readonly name: string
+  /** The names of further calls that differ, and have the same remedy. */
+  readonly others?: readonly string[]
   readonly request: string
   /** The first field that differs, as in `result.logs[2].data`. */
   readonly field: string

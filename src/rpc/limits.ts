@@ -42,7 +42,7 @@ export const rpcLimits = {
     value: 10_000, // as in geth
     unit: 'values',
     what: "traces that one trace_filter returns in geth's format",
-    over: 'rejected; page with count and after',
+    over: 'rejected with -32000; page with count and after',
   },
   gethTracedCallsMax: {
     value: 10_000, // as in geth

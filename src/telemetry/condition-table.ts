@@ -421,7 +421,7 @@ export const CONDITIONS = {
     message: 'replicas answer a request differently from the execution client',
     resolved: 'this gateway no longer finds a difference from the execution client',
     remedy:
-      'drover status shows the request and the field; upgrade drover, or list the method or tracer in --prefer-node',
+      'drover status shows the request and the field; upgrade the older of drover and the client, or list the method or tracer in --prefer-node',
     ready: 'ready',
     level: 'warn',
   },

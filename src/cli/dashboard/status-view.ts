@@ -57,11 +57,11 @@ export function renderReads(reads: Reads | null): readonly string[] {
 export function renderSelfCheck({ selfCheck, verdict }: ClusterStatus): readonly string[] {
   if (!selfCheck?.checked) return []
   const others = selfCheck.differences
-    .map(describeDifference)
+    .map((one) => ({ name: one.name, ...describeDifference(one) }))
     .filter(({ advice }) => advice !== verdict.advice)
   return [
     `Answers checked against the node: ${count(selfCheck.checked)}`,
-    ...others.flatMap(({ effect, advice }) => [`  ${effect}`, `    ${advice}`]),
+    ...others.flatMap(({ name, effect, advice }) => [`  ${name} differs`, `    ${effect}`, `    ${advice}`]),
     '',
   ]
 }

@@ -28,3 +28,22 @@ test("requestMaster passes a master's result through as text without parsing it"
     json: '{"a": 1.0}',
   })
 })
+
+test('requestMaster cancels a streamed response only if nobody reads it', async () => {
+  for (const isRead of [false, true]) {
+    const clock = createVirtualClock()
+    let cancels = 0
+    const stream = { next: () => ['{"jsonrpc":"2.0","id":1,"result":['], cancel: () => cancels++ }
+    const request = async () => ({ kind: 'response', response: { items: [{ kind: 'streamed', stream }] } })
+    const limits = {
+      untilMs: 1_000,
+      caller: { signal: new AbortController().signal },
+      clock,
+      mayStream: true,
+    }
+    const { value } = await requestMaster({ request } as unknown as Link, new Uint8Array(0), limits)
+    if (isRead) await value?.streamed?.stream.next()
+    await clock.advance(120_000)
+    assert.equal(cancels, isRead ? 0 : 1)
+  }
+})

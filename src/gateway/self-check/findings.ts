@@ -7,6 +7,7 @@ import { nameOf } from '#rpc/compare/calls.ts'
 import { UNBOUNDED_CALLS } from '#rpc/node-load/bounds.ts'
 import type { Mismatch } from './check.ts'
 import type { Example, Sample } from './examples.ts'
+import { GETH_VERSION } from '#rpc/dialect/geth-version.ts'
 
 const REQUEST_CHARACTERS_MAX = 1_000
 const VALUE_CHARACTERS_MAX = 100
@@ -53,10 +54,13 @@ export class Findings {
     this.#update(this.#all.filter((one) => !isOver(one)))
   }
 
-  /** Lists one difference for each remedy. Those of single replicas come first. */
+  /** Lists the difference with the shortest request for each remedy. Those of single replicas come first. */
   reports(): DifferenceReport[] {
-    const byRemedy = Map.groupBy(this.#all, ({ report }) => report.remedy)
-    const firsts = [...byRemedy.values()].flatMap(([first]) => first?.report ?? [])
+    const all = this.#all.map(({ report }) => report).sort((a, b) => a.request.length - b.request.length)
+    const firsts = [...Map.groupBy(all, ({ remedy }) => remedy).values()].map((same) => {
+      const [, ...others] = new Set(same.map(({ name }) => name))
+      return { ...(same[0] as DifferenceReport), others }
+    })
     return firsts.sort((a, b) => b.replicas.length - a.replicas.length).slice(0, REPORTED_MAX)
   }
 
@@ -73,7 +77,10 @@ export class Findings {
 export function describeMismatch(mismatch: Mismatch, node: string): DifferenceReport {
   const { call, path, replicas, client, gateway } = mismatch
   const entry = entryFor(call)
-  const limit = `. The node cannot limit such calls, so it gets them only with --forward-methods ${UNBOUNDED_CALLS}`
+  const setting = `--prefer-node ${entry} (gateway.preferNode in the cluster file, which needs no restart)`
+  const toNode = mayBeUnbounded(call)
+    ? `the node cannot limit such calls, so it serves them only with both ${setting} and --forward-methods ${UNBOUNDED_CALLS}, which lets callers exhaust its memory`
+    : `to serve the node's answer, set ${setting}`
   return {
     name: nameOf(call),
     request: shorten({ jsonrpc: '2.0', id: 1, ...call }, REQUEST_CHARACTERS_MAX),
@@ -85,7 +92,7 @@ export function describeMismatch(mismatch: Mismatch, node: string): DifferenceRe
     remedy:
       replicas.length > 0
         ? `stop ${replicas.join(' and ')}; if its release and options are those of the other replicas, rebuild its store`
-        : `to serve the node's answer, set --prefer-node ${entry} (gateway.preferNode in the cluster file, which needs no restart); to accept the difference, set --skip-self-check ${entry}${mayBeUnbounded(call) ? limit : ''}`,
+        : `upgrade the node if it is a geth older than ${GETH_VERSION}, and otherwise Drover. Until then, ${toNode}. To accept the difference, set --skip-self-check ${entry}`,
   }
 }
 

@@ -158,6 +158,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
         horizon: options.isLocalStore || holds === 'index' ? SHORTEST_WINDOW : options.horizon,
         staleAfterMs: options.staleAfterMs,
         traceFormat: options.traceFormat,
+        isLocalStore: options.isLocalStore,
         feedRetentionMinMs: FEED_RETENTION_MIN_MS,
         verify: options.verify as 'digest' | 'strict',
       },

@@ -70,6 +70,8 @@ export async function followFeed(
     readonly staleAfterMs: number
     readonly feedRetentionMinMs?: number
     readonly traceFormat?: string | undefined
+    /** Set for a master's own store, which serves no traces. */
+    readonly isLocalStore?: boolean | undefined
   },
   baseDeps: FollowDeps,
   signal: AbortSignal,
@@ -86,6 +88,7 @@ export async function followFeed(
     sharedStatus.settings.setTraceFormat(store.identity()?.traceFormat ?? 'reth')
   shareTraceFormat()
   const settings = new AnnouncedSettings(sharedStatus.settings, deps.log, (formats) => {
+    if (options.isLocalStore) return
     const isChosen = options.traceFormat !== undefined
     const served = options.traceFormat ?? sharedStatus.settings.learned().traceFormat
     const client = formats.find((format) => format !== served)
