@@ -404,7 +404,7 @@ test('JSON of another block, in another order or without bounds is refused', asy
     [/transactions in another order/, listing([...client.block.transactions, first])],
     [/levels of nesting/, { header: { ...client.header, x: JSON.parse('['.repeat(1e5) + ']'.repeat(1e5)) } }],
     [/exceed \d+ bytes for its header/, { header: { ...client.header, x: 'x'.repeat(5e6) } }],
-    [/exceed \d+ bytes/, { receipts: client.receipts.map((one) => ({ ...one, x: 'x'.repeat(12e6) })) }],
+    [/exceed \d+ bytes/, { receipts: client.receipts.map((one) => ({ ...one, x: 'x'.repeat(90e6) })) }],
   ]
   for (const [reason, lie] of lies) await assert.rejects(fetchFrom({ ...client, ...lie }), reason)
 })
