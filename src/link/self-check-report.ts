@@ -29,8 +29,10 @@ export function sumSelfChecks(
   statuses: readonly { readonly selfCheck?: SelfCheckReport }[],
 ): SelfCheckReport {
   const reports = statuses.flatMap(({ selfCheck }) => selfCheck ?? [])
+  // A former coordinator keeps its findings for a while.
+  const byRemedy = new Map(reports.flatMap(({ differences }) => differences.map((one) => [one.remedy, one])))
   return {
     checked: reports.reduce((sum, { checked }) => sum + checked, 0),
-    differences: reports.flatMap(({ differences }) => differences),
+    differences: [...byRemedy.values()].sort((a, b) => b.replicas.length - a.replicas.length),
   }
 }

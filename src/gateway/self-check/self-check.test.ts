@@ -163,6 +163,17 @@ test('a malformed block from a replica does not stop the gateway', async () => {
   assert.deepEqual((await stage.post(BALANCE)).json.result, BLOCK)
 })
 
+test('a difference outlasts a restart of its master, but not its removal', async () => {
+  await using stage = await openStage()
+  stage.changes.node = changing('eth_getBalance')
+  await stage.clock.advance(30_000)
+  stage.directory.set({ replica: [], master: [] })
+  await stage.clock.advance(60_000)
+  assert.deepEqual(stage.conditions(), ['gateway/differs-from-node'])
+  await stage.clock.advance(600_000)
+  assert.deepEqual(stage.conditions(), [])
+})
+
 test('a difference lasts while the node is down', async () => {
   await using stage = await openStage()
   stage.changes.node = changing('eth_getBalance')

@@ -36,6 +36,8 @@ const PACES = {
 }
 const PAUSE_MS = { min: 100, idle: 1_000, max: 300_000 }
 const FORK_POLL_MS = 30_000
+/** Findings outlast a restart of their master, and the first round of another coordinator. */
+const HANDOVER_MS = 600_000
 /** On a fast chain, the node has often moved on before a mismatch is confirmed. */
 const TRIES_MAX = 8
 /** Replicas that get each call. Two are enough to tell a faulty one from a difference of all. */
@@ -76,6 +78,8 @@ interface Round {
   readonly version: string | undefined
   fork: { readonly id: unknown; readonly readMs: number }
   pace: keyof typeof PACES
+  /** When this gateway was last the one to check this node. */
+  ownedMs: number
   /** The examples that are left. */
   queue: Example[]
   /** How often the next example has differed without a confirmation. */
@@ -139,9 +143,10 @@ export class SelfCheck {
   }
 
   #forgetObsolete(): void {
-    const { links, isResponsible } = this.#deps
-    for (const address of this.#rounds.keys())
-      if (!isResponsible() || !links.members('master').includes(address)) this.#rounds.delete(address)
+    const { links, isResponsible, clock } = this.#deps
+    for (const [address, round] of this.#rounds)
+      if (isResponsible() && links.members('master').includes(address)) round.ownedMs = clock.nowMs()
+      else if (clock.nowMs() - round.ownedMs > HANDOVER_MS) this.#rounds.delete(address)
     this.#findings.remove(
       ({ master, example }) => !this.#rounds.has(master) || !this.#isWanted(example, links.get(master)),
     )
@@ -177,7 +182,14 @@ export class SelfCheck {
     }
     const isOpen = (example: Example) => Number(this.#findings.get(master.address, example) !== undefined)
     const queue = EXAMPLES.toSorted((a, b) => isOpen(b) - isOpen(a))
-    const round: Round = { version, fork, queue, tries: 0, pace: isUnchanged ? 'later' : 'firstRound' }
+    const round: Round = {
+      version,
+      fork,
+      queue,
+      tries: 0,
+      ownedMs: nowMs,
+      pace: isUnchanged ? 'later' : 'firstRound',
+    }
     this.#rounds.set(master.address, round)
     return round
   }

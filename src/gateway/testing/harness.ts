@@ -164,6 +164,7 @@ export async function openHarness(config: HarnessOptions) {
     begin,
     post,
     grow,
+    directory,
     groupStore: group.store,
     /** Starts another gateway, which shares nothing with the first but the replicas, masters and external servers. */
     async addGateway() {

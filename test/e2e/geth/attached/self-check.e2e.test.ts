@@ -125,6 +125,7 @@ async function findChanges(t: TestContext): Promise<void> {
   }
   const { run, proxy, url, admin, configure } = await startBehindProxy(t, lie)
   const report = reportAt(admin)
+  const rawHead = await result(url, 'debug_getRawBlock', ['latest'])
   isChanged = true
   const preferNode: string[] = []
   const left = new Set(fields.keys())
@@ -140,7 +141,10 @@ async function findChanges(t: TestContext): Promise<void> {
     assert.match(remedy, /--prefer-node \w+/)
     const { output } = await DroverProcess.run('status', '--gateway', admin)
     assert.ok(output.includes(field) && output.includes('Answers checked against the node'), output)
-    const ask = async (at: string) => (await rpcCall(at, method, JSON.parse(request).params)).result
+    // A request that contains a whole block is cut short.
+    const params =
+      method === 'debug_traceBlock' ? [rawHead, { tracer: 'callTracer' }] : JSON.parse(request).params
+    const ask = async (at: string) => (await rpcCall(at, method, params)).result
     assert.notDeepEqual(await ask(url), await ask(proxy.url))
     preferNode.push(method)
     left.delete(method)
