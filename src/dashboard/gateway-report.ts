@@ -8,6 +8,7 @@ import type { ClientSummary, DisputeReport, StopReport, UntrustedRules } from '#
 import type { Service } from './contract.ts'
 import type { ClientPhase, ReplicaPhase } from './states.ts'
 import type { SelfCheckReport } from '#link/self-check-report.ts'
+import { lacksState } from '#link/partial-state.ts'
 
 export interface GatewayReport {
   readonly id: string
@@ -88,13 +89,6 @@ export function isGatewayReport(value: unknown): value is GatewayReport {
 /** Returns true if some replica still depends on the execution client for part of the state. */
 export function hasPartialState({ replicas }: Pick<GatewayReport, 'replicas'>): boolean {
   return replicas.some(lacksState)
-}
-
-/** Returns true if the replica started with partial state and has not finished state sync. */
-export function lacksState({ hasPartialState: isPartial, syncProgress = [] }: ReplicaReport): boolean {
-  return (
-    isPartial === true && !syncProgress.some(({ what, permille }) => what === 'state' && permille === 1_000)
-  )
 }
 
 /** Returns true if some replica reports that the chain is stalled. */

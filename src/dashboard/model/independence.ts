@@ -1,6 +1,7 @@
 /** Summarizes how much an attached cluster still depends on its execution client for reads. */
 import type { Independence } from '#dashboard/contract.ts'
-import { type GatewayReport, lacksState } from '#dashboard/gateway-report.ts'
+import { type GatewayReport } from '#dashboard/gateway-report.ts'
+import { lacksState } from '#link/partial-state.ts'
 
 /**
  * Lists the sync progress of each attached replica, and the requests that still need the execution client.

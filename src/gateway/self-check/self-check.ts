@@ -28,6 +28,7 @@ import { messageOf } from '#lib/fault.ts'
 import { dependsOnHead } from '#rpc/compare/calls.ts'
 import { type EndpointLimits, withEndpointLimits } from '#rpc/node-load/endpoint-limits.ts'
 import { workloadOf } from '#rpc/node-load/workload.ts'
+import { lacksState } from '#link/partial-state.ts'
 
 /** The pause after a check: some time for each call to a node, or a multiple of the time that the node has worked. */
 const PACES = {
@@ -237,7 +238,7 @@ export class SelfCheck {
     const { links, settings } = this.#deps
     const drawn = this.#pickReplicas(partReadBy(call.method, call.params), suspects)
     // To execute a call, each replica without the whole state would fetch the same proofs.
-    const fetching = workloadOf(call) === 'read' ? [] : drawn.filter(lacksState)
+    const fetching = workloadOf(call) === 'read' ? [] : drawn.filter(fetchesState)
     const replicas = drawn.filter((replica) => fetching.indexOf(replica) < 1)
     const members = links.members('replica').map((address) => links.nameOf(address))
     const limited = { method: call.method, params: withEndpointLimits(call, settings()) }
@@ -273,8 +274,7 @@ export class SelfCheck {
   }
 }
 
-function lacksState(replica: Link): boolean {
+function fetchesState(replica: Link): boolean {
   const status = replica.lastStatus()?.status
-  if (status?.kind !== 'status' || !status.hasPartialState) return false
-  return !status.syncProgress?.some(({ what, permille }) => what === 'state' && permille === 1_000)
+  return status?.kind === 'status' && lacksState(status)
 }
