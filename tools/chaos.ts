@@ -1,8 +1,9 @@
 /**
- * `npm run test:chaos -- SCENARIO [--quick] [--flag value …]`: runs test/chaos/SCENARIO.chaos.ts, or all
+ * `npm run test:chaos -- SCENARIO [--quick] [--json] [--flag value …]`: runs test/chaos/SCENARIO.chaos.ts, or all
  * scenarios.
  *
- * Each scenario prints a line with its verdict and a line of JSON with its counts. A scenario that needs a
+ * Each scenario prints a line with its verdict and a line of JSON with its counts; with --json, only the
+ * latter goes to standard output. A scenario that needs a
  * missing program is skipped with a message. The exit code is 1 if a check failed, and 3 if no scenario ran.
  */
 import { readdirSync } from 'node:fs'
@@ -22,7 +23,7 @@ const names = readdirSync(dir).flatMap((file) => (file.endsWith('.chaos.ts') ? [
 const [selected, ...args] = process.argv.slice(2)
 if (selected === undefined || (selected !== 'all' && !names.includes(selected))) {
   console.error(
-    `usage: npm run test:chaos -- SCENARIO [--quick] [--help] [--flag value …]; SCENARIO is all, or one of: ${names.join(', ')}`,
+    `usage: npm run test:chaos -- SCENARIO [--quick] [--json] [--help] [--flag value …]; SCENARIO is all, or one of: ${names.join(', ')}`,
   )
   process.exit(2)
 }
@@ -30,8 +31,12 @@ if (selected === undefined || (selected !== 'all' && !names.includes(selected)))
 const load = async (name: string): Promise<ChaosScenario> =>
   ((await import(join(dir, `${name}.chaos.ts`))) as { scenario: ChaosScenario }).scenario
 // Flags belong to individual scenarios, so `all` accepts none.
-const known = { names: selected === 'all' ? [] : (await load(selected)).flags, switches: ['quick'] } as const
+const known = {
+  names: selected === 'all' ? [] : (await load(selected)).flags,
+  switches: ['quick', 'json'],
+} as const
 const { switches, flags } = readSubcommandFlags(`test:chaos ${selected}`, known, args)
+const printText = switches.has('json') ? console.error : console.log
 const scenarios: ChaosScenario[] = []
 for (const name of selected === 'all' ? names : [selected]) scenarios.push(await load(name))
 for (const scenario of scenarios) scenario.checkFlags?.({ quick: switches.has('quick'), flags })
@@ -46,7 +51,7 @@ for (const scenario of scenarios) {
   const { name } = scenario
   const missing = scenario.missing?.(flags)
   if (missing !== undefined) {
-    console.log(`chaos ${name}: not run, ${missing}`)
+    printText(`chaos ${name}: not run, ${missing}`)
     console.log(JSON.stringify({ chaos: name, ran: false, missing: [missing] }))
     continue
   }
@@ -65,16 +70,17 @@ process.exit(!hasRun ? 3 : isPassing ? 0 : 1)
 
 function print(
   name: string,
-  { verdict, violations, counts, missing = [] }: ChaosReport,
+  { verdict, violations, counts, totals, missing = [] }: ChaosReport,
   seconds: number,
 ): void {
-  for (const violation of violations.slice(0, SHOWN_MAX)) console.log(`  violated: ${violation}`)
-  for (const one of missing) console.log(`  missing here: ${one}`)
+  for (const violation of violations.slice(0, SHOWN_MAX)) printText(`  violated: ${violation}`)
+  for (const one of missing) printText(`  missing here: ${one}`)
   const outcome = violations.length === 0 ? 'held' : `FAILED (${violations.length} violations)`
-  console.log(`chaos ${name}: ${outcome}: ${verdict} (${Math.round(seconds)} s)`)
+  printText(`chaos ${name}: ${outcome}: ${verdict} (${Math.round(seconds)} s)`)
   const shown = violations.slice(0, SHOWN_MAX)
   console.log(
     JSON.stringify({
+      ...totals,
       chaos: name,
       ran: true,
       ok: violations.length === 0,

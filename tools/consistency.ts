@@ -2,11 +2,8 @@
  * `npm run consistency`: a consistency checker. Many concurrent callers send requests over HTTP and
  * WebSockets, and the history of all responses is checked (docs/concepts/one-head.md).
  *
- * Without --url it starts a cluster with three gateways and kills their coordinator. It then injects
- * violations into the history, to prove that the checker detects them.
- *
+ *   --cycles N            N cycles of send, resend and receipt, on its own cluster with geth and a delayed feed
  *   --control ADDRESSES   an empty control store for that cluster, such as etcd://127.0.0.1:2379/history
- *   --cycles N            instead: N cycles of send, resend and receipt, attached to geth with a delayed feed
  *   --url A,B [--ws C,D]  existing endpoints, queried round-robin; --ws '' uses HTTP only
  *   --reference URL       the node that is the source of truth (default: the first endpoint)
  *   --record FILE         writes the history, one JSON entry per line
@@ -18,10 +15,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
 import { messageOf } from '#lib/fault.ts'
 import { startGatewayGroup } from '#test/e2e/cluster/gateway-group.ts'
-import { openRig, rigNeeds } from '#test/e2e/cluster/rig.ts'
-import { CHANGING_ACCOUNT, openGethRig } from '#test/e2e/cluster/geth-rig.ts'
 import { needs } from '#test/support/prerequisites.ts'
-import { waitFor } from '#test/support/wait.ts'
 import { readFlags, exitWithError, integerFlag } from './flags.ts'
 import { type Entry, HistoryChecker, type Verdict } from '#test/consistency/checker.ts'
 import { Clients } from '#test/consistency/clients.ts'
@@ -33,7 +27,6 @@ const TOOL = 'consistency'
 /** Violations are injected into this many leading entries, and into the reference node's responses. */
 const INJECTION_ENTRIES_MAX = 20_000
 
-const BLOCKS_AFTER_KILL = 8
 const SENDERS = 200
 
 const flags = readFlags(TOOL, {
@@ -70,7 +63,7 @@ const { counts, violations } = await (flags.file
     ? checkEndpoints(flags.url)
     : flags.cycles
       ? checkCycles(integerFlag(flags, 'cycles', 0))
-      : checkOwnCluster())
+      : exitWithError(TOOL, 'pass --url, --cycles or --file'))
 const wrong = counts.answers === 0 ? ['no request received a response'] : violations
 for (const [reason, count] of failures) console.log(`retried ${count} times: ${reason}`)
 for (const line of wrong) console.log(`violated: ${line}`)
@@ -100,39 +93,6 @@ async function checkEndpoints(list: string): Promise<Verdict> {
   })
   await sleep(runMs)
   return clients.stop()
-}
-
-async function checkOwnCluster(): Promise<Verdict> {
-  const { skip } = rigNeeds()
-  if (skip !== undefined) exitWithError(TOOL, `${skip}. Pass existing endpoints with --url`)
-  await startProcessesFromBundle()
-  await using stack = new AsyncDisposableStack()
-  const hasGeth = needs('geth').skip === undefined
-  if (!hasGeth)
-    console.log(
-      'using anvil as the reference, which is occasionally wrong while it mines. `npm run setup:peers` installs geth',
-    )
-  const rig = hasGeth
-    ? await openGethRig({ blockTimeMs: 250 }, stack)
-    : stack.adopt(await openRig({ blockTimeMs: 250 }), (one) => one.close())
-  const group = stack.use(await startGatewayGroup([rig.cluster], { store: flags.control }))
-  const clients = new Clients({
-    ...common,
-    ...(hasGeth && { account: CHANGING_ACCOUNT }),
-    urls: group.urls,
-    reference: rig.reference.http,
-  })
-  await sleep(runMs / 2)
-  await (await group.coordinator()).kill('SIGKILL')
-  console.log('killed the coordinator: requests to its address will now fail')
-  const wanted = (clients.checker.head()?.number ?? 0) + BLOCKS_AFTER_KILL
-  await sleep(runMs / 2)
-  await waitFor(
-    'new blocks after the kill',
-    60_000,
-    () => (clients.checker.head()?.number ?? 0) >= wanted || undefined,
-  )
-  return withInjections(await clients.stop(), injectViolations(kept))
 }
 
 async function checkCycles(cycles: number): Promise<Verdict> {

@@ -29,11 +29,11 @@ test('a tool exits with code 2 and names the flag if it is unknown or invalid', 
     ['bench archive --blocks x', /--blocks: expected a number, got x/],
     ['bench sources --rounds 9', /--rounds: the test bed has blocks for at most 5/],
     ['bench workload --only x', /--only: expected values from heads, mix, .*, got x/],
-    ['chaos kill --times', /'--times <value>' argument missing/],
+    ['chaos upgrade --from', /'--from <value>' argument missing/],
     ['chaos all --times 3', /Unknown option '--times'/],
     ['bench catch-up --feed x', /--feed: expected one of embedded, kafka, got x/],
     ['bench served --feed x', /--feed: expected values from embedded, kafka, got x/],
-    ['chaos masters --brokers 2', /--brokers: expected one of 1, 3, got 2/],
+    ['chaos availability --stack 2', /--stack: expected one of built-in, kafka, got 2/],
     ['differential --requests many', /--requests: expected a number, got many/],
     ['conformance', /--suite DIR is required/],
   ] as const) {
@@ -44,6 +44,9 @@ test('a tool exits with code 2 and names the flag if it is unknown or invalid', 
 })
 
 test('--help lists the flags of a tool', () => {
-  const { status, stdout } = run('chaos', 'kill', '--help')
-  assert.deepEqual([status, stdout], [0, 'usage: npm run test:chaos kill -- [--quick] [--times …]\n'])
+  const { status, stdout } = run('chaos', 'upgrade', '--help')
+  assert.deepEqual(
+    [status, stdout],
+    [0, 'usage: npm run test:chaos upgrade -- [--quick] [--json] [--from …] [--clients …]\n'],
+  )
 })

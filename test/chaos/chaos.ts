@@ -18,7 +18,7 @@ export interface ChaosScenario {
 }
 
 export interface ChaosOptions {
-  /** True for a short run of at most a minute. */
+  /** True for a short run. */
   readonly quick: boolean
   /** Values of the scenario's own flags. */
   readonly flags: Readonly<Record<string, string>>
@@ -32,6 +32,8 @@ export interface ChaosReport {
   /** Failed checks. The scenario passes if there are none. */
   readonly violations: readonly string[]
   readonly counts: Readonly<Record<string, number | string>>
+  /** The leading fields of the final line of JSON. */
+  readonly totals?: Readonly<Record<string, number>>
   /** Features that this machine lacks, by name. */
   readonly missing?: readonly string[]
 }

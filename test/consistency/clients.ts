@@ -30,6 +30,8 @@ export interface ClientsOptions {
   readonly isSticky?: boolean
   /** Further error codes that mean a failed request, such as those of a proxy without a backend. */
   readonly failureCodes?: readonly number[]
+  /** Wraps each client's transport, for example to add a timeout. */
+  readonly wrap?: (transport: ClientTransport) => ClientTransport
   readonly record?: ((entry: Entry) => void) | undefined
 }
 
@@ -39,8 +41,6 @@ export class Clients {
   readonly checker = new HistoryChecker()
   /** The reason for the latest failed request. */
   failure = ''
-  /** The WebSockets that a draining server has closed. One request may cross each close frame. */
-  drainedSockets = 0
   readonly #options: ClientsOptions
   readonly #audited = new Set<string>()
   readonly #tasks: Promise<unknown>
@@ -53,18 +53,15 @@ export class Clients {
     const clients = Array.from({ length: options.clients }, (_, i) => {
       const events = {
         subscribing: () => this.#take({ kind: 'subscribing', client: i }),
-        drained: () => void this.drainedSockets++,
         notified: (header: unknown) =>
           this.#take({ kind: 'notified', client: i, block: blockIn(header) as Block }),
       }
       const hasSocket = usesWebSocket(i) && webSocketUrls.length > 0
       const own = (all: readonly string[]) => (options.isSticky ? [all[i % all.length] as string] : all)
-      return this.#run(
-        i,
-        hasSocket
-          ? overWebSocket(own(webSocketUrls), i, events)
-          : overHttp(own(urls), i, options.connections),
-      )
+      const transport = hasSocket
+        ? overWebSocket(own(webSocketUrls), i, events)
+        : overHttp(own(urls), i, options.connections)
+      return this.#run(i, options.wrap?.(transport) ?? transport)
     })
     this.#tasks = Promise.all([...clients, this.#keepAuditing()])
   }

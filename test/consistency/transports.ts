@@ -6,14 +6,14 @@ import { Agent, request } from 'node:http'
 import { scaled } from '#test/support/wait.ts'
 
 const RESPONSE_TIMEOUT_MS = scaled(40_000)
-/** RFC 6455 §7.4.1 */
-const GOING_AWAY = 1001
 
 export interface ClientTransport {
   /**
    * Sends one request at a time. Resolves to undefined if the connection fails or no JSON arrives in time.
    */
   send(body: string): Promise<unknown>
+  /** The HTTP status of the last request, if it had a response. */
+  status?(): number | undefined
   close(): void
 }
 
@@ -27,11 +27,15 @@ export function overHttp(
   const targets = urls.map((url) => new URL(url))
   const options = { agent, method: 'POST', headers: { 'content-type': 'application/json' } }
   let turn = first
+  let status: number | undefined
   return {
+    status: () => status,
     send: (body) =>
       new Promise((resolve) => {
+        status = undefined
         const sent = request(targets[turn++ % targets.length] as URL, options, (response) => {
           let text = ''
+          status = response.statusCode
           response.setEncoding('utf8').on('data', (part: string) => (text += part))
           response.on('close', () => resolve(parsed(text)))
         })
@@ -48,11 +52,7 @@ export function overHttp(
 export function overWebSocket(
   urls: readonly string[],
   first: number,
-  {
-    subscribing,
-    notified,
-    drained,
-  }: { subscribing(): void; notified(header: unknown): void; drained?(): void },
+  { subscribing, notified }: { subscribing(): void; notified(header: unknown): void },
 ): ClientTransport {
   let turn = first
   let socket: WebSocket | undefined
@@ -70,10 +70,8 @@ export function overWebSocket(
       if (message?.params) notified(message.params.result)
       else if (message?.id !== 'heads') settle(message)
     }
-    made.onclose = ({ code }) => {
-      if (socket !== made) return
-      if (code === GOING_AWAY) drained?.()
-      close()
+    made.onclose = () => {
+      if (socket === made) close()
     }
     return made
   }

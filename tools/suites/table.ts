@@ -8,7 +8,7 @@ import type { Suite } from './run.ts'
 const FULL_SIZE_FACTOR = 2
 /** For a file without a recorded cost, such as one that runs only with `--full`. */
 const UNRECORDED_SECONDS = 120
-const CHAOS_MINUTES: Readonly<Record<string, number>> = { hosts: 35, soak: 125 }
+const CHAOS_MINUTES: Readonly<Record<string, number>> = { availability: 40, hosts: 35, soak: 125 }
 
 /** Lists all suites, in the order of their first run. Each test file of the long tier is one, named by its path. */
 export function allSuites(): Suite[] {
@@ -25,7 +25,6 @@ export function allSuites(): Suite[] {
         (FULL_SIZE_FACTOR * (costs.get(file)?.seconds ?? UNRECORDED_SECONDS)) / 60,
       ),
     ),
-    suite('consistency', 'consistency.ts'),
     suite('cycles', 'consistency.ts --cycles 10000'),
     suite('differential', 'differential.ts --requests 100000'),
     suite('differential-from-genesis', 'differential.ts --from-genesis --requests 100000'),

@@ -8,6 +8,7 @@ import { CHANGING_ACCOUNT } from '#test/e2e/cluster/geth-rig.ts'
 import { type BlockProducer, type BuiltBlock, type Hex, toHex } from '#test/e2e/geth/devnet.ts'
 import { Network } from '#test/e2e/geth/network.ts'
 import { contract, fund, Wallet } from '#test/e2e/geth/wallet.ts'
+import { rpcCall } from '#test/support/json-rpc.ts'
 import type { Host } from './host.ts'
 
 export const BLOCK_MS = 2_000
@@ -16,6 +17,8 @@ export const CLIENT_WS_PORT = 8546
 export const HOLDERS = 1_000
 export const TOKEN: Hex = `0x${'70'.repeat(20)}`
 const REORG_EVERY = 8
+/** How long a block waits for a node's transactions. */
+const POOL_MS = 500
 /** Older blocks are forgotten, so that a long run needs no more memory than a short one. */
 const BLOCKS_KEPT = 8_192
 /** Enough senders that a transaction's request has timed out before its sender's next turn. */
@@ -35,6 +38,7 @@ export interface ChainOptions {
   /** If false, the timestamps start in the past and are 12 s apart, so that blocks may come faster than one a second. */
   readonly isRealTime: boolean
   readonly clientGeth?: string
+  readonly blockTimeMs?: number
 }
 
 const USUAL: ChainOptions = { finalizedBehind: 8, reorgDepths: [1], isRealTime: true }
@@ -73,7 +77,7 @@ export class Chain {
         ...['--ws', '--ws.addr', '0.0.0.0', '--ws.port', String(CLIENT_WS_PORT)],
         ...['--ws.api', 'eth,net,web3,debug,txpool'],
       ],
-      blockTimeMs: BLOCK_MS,
+      blockTimeMs: options.blockTimeMs ?? BLOCK_MS,
       genesis: options.isRealTime ? { fields: { timestamp: toHex(nowSeconds()) } } : undefined,
       scenario: {
         alloc: {
@@ -142,8 +146,12 @@ export class Chain {
     type Pool = Record<'pending' | 'queued', Record<string, Record<string, { hash: Hex }>>>
     const gathered = new Set<Hex>()
     for (const { node } of this.network.clients) {
-      // The node may be restarting.
-      const ask = (method: string, ...params: unknown[]) => node.rpc(method, ...params).catch(() => null)
+      // The node may be restarting or paused.
+      const ask = (method: string, ...params: unknown[]) =>
+        rpcCall(node.http, method, params, AbortSignal.timeout(POOL_MS)).then(
+          ({ result }) => result ?? null,
+          () => null,
+        )
       const { pending = {}, queued = {} } = ((await ask('txpool_content')) ?? {}) as Partial<Pool>
       const accounts = [...Object.values(pending), ...Object.values(queued)]
       for (const { hash } of accounts.flatMap((account) => Object.values(account))) {

@@ -8,8 +8,6 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DEV_ACCOUNTS, devGenesis } from '#cli/dev/genesis.ts'
-import { parseKafkaAddress, topicOf } from '#feed/kafka/address.ts'
-import { DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
 import type { DrivenClient } from '#test/e2e/geth/driven-client.ts'
 import { Network } from '#test/e2e/geth/network.ts'
 import { createScenario } from '#test/e2e/geth/scenario.ts'
@@ -17,7 +15,7 @@ import { Anvil } from '#test/support/anvil.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import type { DroverProcess } from '#test/support/drover-process.ts'
 import { rpcCall } from '#test/support/json-rpc.ts'
-import { type KafkaBroker, leadingBroker, makeBrokers } from '#test/support/kafka-broker.ts'
+import { type KafkaBroker, makeBrokers } from '#test/support/kafka-broker.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { newestProducer, withFeed } from './published.ts'
 
@@ -185,11 +183,6 @@ export async function leaderOf({ cluster, network }: KafkaRig): Promise<{
   const [master, client] = [cluster.masters[index], network.clients[index]]
   if (name === undefined || !master || !client) throw new Error('no master has published yet')
   return { name, master, client }
-}
-
-/** Returns the broker that leads the partition and handles all appends and reads. */
-export function leadingBrokerOf({ brokers, cluster }: KafkaRig): Promise<KafkaBroker> {
-  return leadingBroker(brokers, topicOf(parseKafkaAddress(cluster.feedAddress), DEVNET_CHAIN_ID))
 }
 
 async function closeOnError<R>(ends: (() => unknown)[], open: () => Promise<R>): Promise<R> {

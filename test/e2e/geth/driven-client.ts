@@ -85,10 +85,9 @@ export class DrivenClient {
    *
    * @param options.wipe restart with an empty data directory
    */
-  async kill(options: { readonly wipe: boolean; readonly downMs?: number }): Promise<void> {
+  async kill(options: { readonly wipe: boolean }): Promise<void> {
     await this.#restartAfter(async () => {
       await this.node.stop('SIGKILL')
-      await sleep(options.downMs ?? 0)
       if (options.wipe) await this.#wipe()
     })
   }

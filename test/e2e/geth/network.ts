@@ -16,9 +16,10 @@ export class Network implements BlockProducer {
   readonly clients: readonly DrivenClient[]
   /** `performance.now()` at which each block was built. */
   readonly builtAtMs = new Map<Hex, number>()
+  /** A change takes effect after the next block. */
+  blockTimeMs: number
   readonly #scenario: Scenario
   readonly #blocks = new Map<Hex, BuiltBlock>()
-  readonly #blockTimeMs: number
   #tip: Tip | undefined
   #running = false
   /** Blocks are built one at a time. */
@@ -29,7 +30,7 @@ export class Network implements BlockProducer {
   constructor(net: Devnet, nodes: readonly GethNode[], scenario: Scenario, blockTimeMs: number) {
     this.net = net
     this.#scenario = scenario
-    this.#blockTimeMs = blockTimeMs
+    this.blockTimeMs = blockTimeMs
     this.clients = nodes.map((node) => new DrivenClient(node, net, this.#blocks))
   }
 
@@ -150,7 +151,7 @@ export class Network implements BlockProducer {
   async #grow(): Promise<void> {
     for (let due = performance.now(); this.#running; ) {
       await this.block()
-      due = Math.max(due + this.#blockTimeMs, performance.now())
+      due = Math.max(due + this.blockTimeMs, performance.now())
       await sleep(Math.max(0, due - performance.now()))
     }
   }

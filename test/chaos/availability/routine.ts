@@ -1,0 +1,72 @@
+/** An operator's routine work, as the pages in docs/operations describe it. */
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { makeLaterRelease } from '#test/e2e/cluster/later-release.ts'
+import { identityOf, makeAuthority } from '#test/support/certificates.ts'
+import { RISE_MS, type Scene, waitUntilInService } from './actions.ts'
+import { type Cluster, rolesOn, until } from './cluster.ts'
+import { type Machine, MACHINES } from './judge.ts'
+
+/** Restarts a machine with the next release, and at the healing with this one. */
+export async function upgrade({ cluster, onHeal }: Scene, machine: Machine): Promise<void> {
+  const later = join(cluster.network.host('services').dir, 'release')
+  if (!existsSync(later)) await makeLaterRelease(later, 1)
+  const restart = async (release?: string): Promise<void> => {
+    await cluster.stop(machine)
+    cluster.run(machine, release)
+    await waitUntilInService(cluster, machine)
+  }
+  onHeal(() => restart())
+  await restart(later)
+}
+
+/** Misspells a key of the cluster file. The reload must fail, and a bare SIGHUP must do no harm either. */
+export async function reloadBadFile({ cluster, onHeal }: Scene): Promise<void> {
+  onHeal(() => {
+    cluster.writeFile()
+    return Promise.all(MACHINES.map((name) => cluster.reload(name)))
+  })
+  cluster.writeFile({ ...cluster.file, gatewya: {} })
+  const { code } = await cluster.command('node1', 'run', '--check')
+  assert.notEqual(code, 0, 'drover run --check accepted a misspelt key')
+  for (const name of MACHINES) assert.equal(await cluster.reload(name), 'rejected')
+}
+
+/** Replaces the secret and the certificates in three rounds: accept the new ones, present them, and drop the old ones. */
+export async function rotateCredentials({ cluster }: Scene): Promise<void> {
+  const paths = cluster.credentials
+  const old = { ...identityOf(paths), secret: readFileSync(paths.secret, 'utf8').trim() }
+  const authority = makeAuthority(cluster.dir, `ca-${cluster.chain.height}`)
+  const { cert, key, ca } = identityOf(authority.issue('member'))
+  const secret = randomBytes(32).toString('hex')
+  for (const round of [
+    { secret: `${old.secret}\n${secret}\n`, ca: `${old.ca}${ca}` },
+    { secret: `${secret}\n${old.secret}\n`, cert, key },
+    { secret: `${secret}\n`, ca },
+  ]) {
+    for (const [name, text] of Object.entries(round)) writeFileSync(paths[name as keyof typeof paths], text)
+    await reloadInTurn(cluster, MACHINES)
+  }
+}
+
+/** Starts the next generation of the feed. An embedded feed also moves to another machine. */
+export async function replaceFeed({ cluster }: Scene): Promise<void> {
+  const { generation = 1, ...feed } = cluster.file['feed'] as { generation?: number }
+  if (cluster.broker === undefined) cluster.feedMachine = cluster.feedMachine === 'node1' ? 'node2' : 'node1'
+  const { feedMachine, broker } = cluster
+  cluster.file['feed'] = { ...(broker ? feed : { embedded: feedMachine }), generation: generation + 1 }
+  cluster.writeFile()
+  await reloadInTurn(cluster, new Set([feedMachine, ...MACHINES]))
+}
+
+async function reloadInTurn(cluster: Cluster, machines: Iterable<Machine>): Promise<void> {
+  for (const name of machines) {
+    assert.equal(await cluster.reload(name), 'reloaded')
+    for (const role of rolesOn(name))
+      await until(`the ${role} on ${name} to be ready`, () => cluster.responds(name, role, '/ready'))
+    await sleep(RISE_MS)
+  }
+}
