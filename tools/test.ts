@@ -184,6 +184,7 @@ function spawnTestProcess(files: readonly string[]) {
         NODE_COMPILE_CACHE: compileCacheDir(),
         DROVER_MIN_FREE_DISK: '0', // tests must pass on a nearly full disk, and on the small ones that they mount
         DROVER_SKIP_SELF_CHECK: '*', // many tests count the calls that reach a node
+        DROVER_FOLLOW_NODE: 'never', // a node that covered for the replicas would hide their faults
         ...process.env,
         ...(full && { TEST_DROVER_SIZE: 'full' }),
         ...(rig !== undefined && { DROVER_TEST_RIG: rig }),

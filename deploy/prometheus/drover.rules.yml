@@ -344,6 +344,24 @@ groups:
           summary: "{{ $labels.instance }}: the served head is stalled although a newer head exists"
           description: Compare the releases and options of the replicas; see the gateway log for the reason.
           runbook: docs/operations/runbooks.md#drovergatewayheadstalled
+      - alert: DroverGatewayFollowingNode
+        expr: drover_gateway_condition{code="gateway/following-node"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the head follows the execution client, because the feed or the replicas have stalled"
+          description: Check the feed, the masters and the replicas; until then the execution client serves the new blocks, which are unproven.
+          runbook: docs/operations/runbooks.md#drovergatewayfollowingnode
+      - alert: DroverGatewayHeadHeld
+        expr: drover_gateway_condition{code="gateway/head-held"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the head is stalled, and does not follow the execution client because of the load or of --follow-node"
+          description: Repair the feed, the masters or the replicas, or set --follow-node always if the execution client can carry the load.
+          runbook: docs/operations/runbooks.md#drovergatewayheadheld
       - alert: DroverGatewayDuplicateId
         expr: drover_gateway_condition{code="gateway/duplicate-id"} == 1
         for: 5m

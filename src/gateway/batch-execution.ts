@@ -38,6 +38,7 @@ import { withEndpointLimits } from '#rpc/node-load/endpoint-limits.ts'
 import { denialOf } from './forward/policy.ts'
 import { isListed } from './forward/prefer-node.ts'
 import { nonceRequestOf } from './transactions/next-nonce.ts'
+import { isNodeHead } from '#chain/block/decided-head.ts'
 
 /** How often a body is repeated so that a replica can fetch the state of a call that the client has failed. */
 const REFETCHES_MAX = 3
@@ -171,7 +172,13 @@ export class BatchExecution {
       return { head: routed.head, ...(verifiedNumber !== undefined && { verifiedNumber }) }
     }
     const head = routed?.kind === 'standIn' ? routed.head : await this.#head
-    return head === undefined ? {} : { head }
+    if (head === undefined) return {}
+    const { earlier, standIn } = this.#deps.sources
+    const common = await earlier?.commonBlock(head)
+    return {
+      head,
+      ...(isNodeHead(head) && { verifiedNumber: Math.min(common?.number ?? 0, standIn.verifiedNumber ?? 0) }),
+    }
   }
 
   async #fromReplica(call: Call): Promise<Settled> {

@@ -237,7 +237,7 @@ test("a response that reveals no block is not held, and costs no read of the cli
 
 test('a held response becomes a retryable error before its deadline', async () => {
   await using stage = await rig()
-  const { status, json, ms } = await stage.post(PENDING_NONCE)
+  const { status, json, ms } = await stage.post(rpc('eth_getBalance', [ADDRESS, 'pending']))
   assert.deepEqual([status, json.error.code], [503, -32005])
   assert.match(json.error.message, /ahead of the served head .*not served; the head is block 105/)
   assert(ms > 3_000 && ms < 5_000, `${ms} ms`)

@@ -26,6 +26,7 @@ import { InternalReader } from './forward/internal-reads.ts'
 import { deniedBy, isAheadOf, type NodeHead } from './forward/node-head.ts'
 import type { RouteResult } from './routing/router.ts'
 import { transactionHash } from './transactions/raw-transaction.ts'
+import { nonceRequestOf } from './transactions/next-nonce.ts'
 
 const WAITS_FOR_INCLUSION = /^eth_send\w*Sync$/
 
@@ -138,7 +139,7 @@ class Section {
     const served = () => sources.head.served() ?? at
     const tooEarlyAt = ({ head }: HeadContext) =>
       denials.filter(({ what }) => what !== 'hash' && what > head.number && what <= newest)
-    if (denied.includes('hash')) await orAborted(nodeHead.waitForLookup(block, limits), hold.stopping)
+    if (denied.includes('hash')) await orAborted(nodeHead.waitUnlessStalled(block, limits), hold.stopping)
     while (tooEarlyAt(served()).length > 0 && !hold.isOver()) {
       await hold.untilMoved(served())
       // A reorg to a shorter branch may have removed the block.
@@ -176,7 +177,7 @@ class Section {
     let lastEffect = this.#lastEffect()
     let isComplete = true
     for (const [i, call] of this.#calls.entries()) {
-      if (this.#clientHeadOf(call) === undefined) continue
+      if (this.#clientHeadOf(call) === undefined || (await this.#releaseNonce(call))) continue
       // A second read must not see the effect of a later call, and a second effect must not happen.
       const mayRepeat = hasSideEffect(call) ? !this.#tookEffect(call) : i > lastEffect
       const askAgain = () => (mayRepeat ? execution.settle(call) : undefined)
@@ -194,6 +195,18 @@ class Section {
       if (this.#tookEffect(call)) lastEffect = Math.max(lastEffect, i)
     }
     return isComplete
+  }
+
+  /** Releases a pending nonce if the head is stalled below its block, so that wallets can still send (P3). */
+  async #releaseNonce(call: Call): Promise<boolean> {
+    const { nodeHead, limits, hold } = this.#context
+    const { clientHead, ...response } = this.#responses.get(call) as Settled
+    if (nodeHead === undefined || clientHead === undefined || nonceRequestOf(call) === undefined) return false
+    const isServed = await orAborted(nodeHead.waitUnlessStalled(clientHead, limits), hold.stopping)
+    if (isServed !== false) return false
+    limits.caller.explain?.(`did not wait for block ${clientHead.number}, because the head is stalled`)
+    this.#responses.set(call, { ...response, atMs: undefined })
+    return true
   }
 
   /** Returns true if a response has revealed a block after the section's head, and the side effects let the reads follow. */

@@ -6,13 +6,14 @@ import type { Meter } from '#io/meter.ts'
 import type { Caller } from '#link/requests.ts'
 import { CODE } from '#rpc/errors.ts'
 import { FORWARD_REASONS, type ForwardReason } from '#rpc/forward-reasons.ts'
-import { isSend, METHODS } from '#rpc/method-table.ts'
+import { isSend, type Method, methodOf, METHODS } from '#rpc/method-table.ts'
 import { errorCodeIn } from '#rpc/response-error.ts'
 import { COARSE_LATENCY_BUCKETS } from '#telemetry/metrics/latency-buckets.ts'
 import { type ReadKind, type ReadsSummary, RecentReads } from '#gateway/status/recent-reads.ts'
 import type { Settled } from './forward/calls.ts'
 import { SOURCES } from './forward/origin.ts'
 import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
+import { NodeLoad } from './status/node-load.ts'
 
 /** Callers can send any name, and execution clients any code. */
 const OTHER = 'other'
@@ -24,6 +25,7 @@ const UNSERVED: readonly unknown[] = [CODE.limit, CODE.timeout, CODE.internal]
 /** The labels of one method, source and reason. Reusing the objects keeps the series lookup cheap. */
 interface CallKind extends ReadKind {
   readonly isRead: boolean
+  readonly costClass: Method['costClass']
   readonly labels: Pick<ReadKind, 'method' | 'source'>
   readonly forwardLabels: { readonly method: string; readonly reason: ForwardReason } | undefined
 }
@@ -31,23 +33,30 @@ interface CallKind extends ReadKind {
 interface RecordedRequest extends Pick<Caller, 'usage'> {
   readonly startMs: number
   readonly endMs: number
+  /** The number of its calls. */
+  readonly count?: number
 }
 
 export class CallMetrics {
   readonly #metrics: ReturnType<typeof declareMetrics>
   readonly #kinds = new Map<string, CallKind[]>([...METHOD_LABELS].map((method) => [method, []]))
   readonly #reads = new RecentReads()
+  readonly #load: NodeLoad
 
-  constructor(meter: Meter) {
+  constructor(meter: Meter, load = new NodeLoad()) {
+    this.#load = load
     this.#metrics = declareMetrics(meter)
   }
 
   /** Records one call of a request that arrived at `startMs` and ended at `endMs`. */
-  record(method: string, outcome: Settled, { startMs, endMs, usage }: RecordedRequest): void {
+  record(method: string, outcome: Settled, { startMs, endMs, usage, count = 1 }: RecordedRequest): void {
     const { calls, duration, errors, forwarded } = this.#metrics
     const kind = this.#kindOf(method, outcome)
     calls.add(1, kind.labels)
-    duration.observe(((outcome.atMs ?? endMs) - startMs) / 1_000, kind.labels)
+    const tookMs = (outcome.atMs ?? endMs) - startMs
+    duration.observe(tookMs / 1_000, kind.labels)
+    if (kind.source !== 'gateway')
+      this.#load.add(kind.costClass, kind.source === 'replica' ? tookMs / count : 0)
     if (kind.forwardLabels !== undefined) forwarded.add(1, kind.forwardLabels)
     const code = outcome.json === undefined ? undefined : errorCodeIn(outcome.json)
     if (code !== undefined)
@@ -72,6 +81,7 @@ export class CallMetrics {
       source,
       reason,
       isRead: !isSend(method),
+      costClass: methodOf(method)?.costClass ?? 'light',
       labels: { method, source },
       forwardLabels: reason && { method, reason },
     }

@@ -3,7 +3,7 @@
  *
  * No reorg reaches the finalized block of the last lease, so every head that the group serves from then on agrees
  * about the blocks up to it. A call qualifies if it names each of its blocks by number, or by the hash of the block or
- * of one of its transactions. It is read at the local head (`group/local-head.ts`), which the response does not reveal.
+ * of one of its transactions. It is read at the local head (`head/local-head.ts`), which the response does not reveal.
  *
  * Invariant: a call that is served here has no tag, and its response never says that something is absent. All other
  * calls of the body wait for a lease as usual.

@@ -9,7 +9,7 @@
  * Each layer below is built from those before it, and each component gets its collaborators by name. Events flow the
  * other way, and `connect` lists who receives them.
  */
-import type { DecidedHead } from '#chain/block/decided-head.ts'
+import { type DecidedHead, isNodeHead } from '#chain/block/decided-head.ts'
 import type { HeadMove } from '#chain/block/head-move.ts'
 import type { GroupStore } from '#gateway/group/store.ts'
 import type { FeedInput } from '#gateway/head/feed-view.ts'
@@ -98,6 +98,9 @@ import type { SendOptions } from './transactions/send.ts'
 import { createPrng } from '#lib/prng.ts'
 import type { MethodLists } from './forward/prefer-node.ts'
 import { SelfCheck } from './self-check/self-check.ts'
+import { EarlierHead } from './forward/earlier-head.ts'
+import { nodeReports } from './routing/nodes-view.ts'
+import { NodeLoad } from './status/node-load.ts'
 
 /** Response buffers of 32 KiB kept for reuse (16 MiB). */
 const POOLED_CHUNKS_MAX = 512
@@ -172,7 +175,7 @@ export interface Gateway {
   readonly shareLimits: (limits: GroupLimits) => void
   /** Subscribes a WebSocket at `/status` to status updates. */
   readonly pushStatus: StatusPush['add']
-  /** True while a replica holds the served head. */
+  /** True while a replica holds the served head, or that head follows a node. */
   isReady(): boolean
   /** Makes `/ready` fail from now on. Requests are still served. */
   failReadiness(): void
@@ -192,6 +195,7 @@ export interface GatewaySettings
       | 'masters'
       | 'trustedProxies'
       | 'lenientParams'
+      | 'followNode'
       | 'messageBytesMax'
     >,
     ForwardLists,
@@ -202,6 +206,8 @@ export interface GatewaySettings
   /** The lag beyond which `/ready` fails. */
   readonly maxLag?: MaxLag | undefined
   readonly lenientParams?: boolean
+  /** Default: `auto`. */
+  readonly followNode?: string | undefined
   readonly trustedProxies?: readonly string[]
   /** The cluster's secret; undefined if all members are on this machine. */
   readonly secret: string | undefined
@@ -217,7 +223,7 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
   const cluster = createCluster(context)
   const routing = createRouting(context, cluster)
   const services = startServices(context, cluster, routing)
-  const traffic = createTraffic(options, deps)
+  const traffic = createTraffic(options, deps, cluster.load)
   const layers = { cluster, routing, services, traffic }
   const ownStatus = (): GatewayStatus => statusOf(context, layers)
   const status = (): GatewayStatus => withTotals(ownStatus(), deps.worker?.totals())
@@ -227,7 +233,9 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
   return {
     ...createHandlers(context, layers, status),
     joined: cluster.group?.listening,
-    isReady: () => cluster.head.isReady(),
+    isReady: () =>
+      cluster.head.isReady() ||
+      (isNodeHead(cluster.head.served()) && services.health.describe().service === 'through the node'),
     failReadiness: () => services.health.drain(),
     answerWaiting: () => monitoring.shutdown.answerAll(),
     status,
@@ -290,7 +298,12 @@ function createCluster({ options, deps, monitoring: { metrics, conditions }, sco
   const silentLoad = new SilentLoad(clock)
   const [newHeads, feedMoves] = [new Listeners<DecidedHead>(), new Listeners<HeadMove>()]
   const nonce = random.bytes(NONCE_BYTES).reduce((sum, byte) => sum * 256 + byte, 0)
+  const usesGossip = deps.unlisted !== undefined
+  const load = new NodeLoad()
   const headDeps: HeadDeps = {
+    followNode: (options.followNode ?? 'auto') as HeadDeps['followNode'],
+    nodes: (feed) => nodeReports({ links, clock, usesGossip }, feed),
+    load: () => load.sample(clock.nowMs()),
     clock,
     log,
     metrics,
@@ -310,9 +323,9 @@ function createCluster({ options, deps, monitoring: { metrics, conditions }, sco
       scope,
     )
   const head: Head = group ?? createHead(nonce, headDeps)
-  const coverage = new Coverage({ links, clock, conditions, usesGossip: deps.unlisted !== undefined })
+  const coverage = new Coverage({ links, clock, conditions, usesGossip })
   const settings = new EndpointSettings()
-  return { links, masters, standIn, silentLoad, head, group, newHeads, feedMoves, coverage, settings }
+  return { links, masters, standIn, silentLoad, head, group, newHeads, feedMoves, coverage, settings, load }
 }
 
 /** Creates the route loop and the sources of reads: replicas, nodes and upstreams. */
@@ -330,7 +343,7 @@ function createRouting({ options, deps, monitoring }: Context, cluster: Layers['
   const coalesce = options.cacheBytes ? coalesceForwards(responses, clock) : undefined
   const loop = new RouteLoop({ clock, watchNodes: masters.watch })
   const forwarder = new Forwarder({ masters, upstreams, coverage, loop, clock, coalesce })
-  const readsAt = (head: HeadView) => {
+  const readsAt = (head: HeadView, earlier?: EarlierHead) => {
     const router = new Router({
       head,
       links,
@@ -347,6 +360,7 @@ function createRouting({ options, deps, monitoring }: Context, cluster: Layers['
       loop,
       forwarder,
       standIn,
+      earlier,
       masters,
       coverage,
       settings,
@@ -359,8 +373,16 @@ function createRouting({ options, deps, monitoring }: Context, cluster: Layers['
     const openHold = createHolds({ head, loop, read, clock, metrics, stopping: shutdown.signal })
     return { router, sources, reader, read, openHold }
   }
-  const local = cluster.group && readsAt(cluster.group.local)
-  return { forwarder, responses, relays: endpoints('relay'), served: readsAt(cluster.head), local }
+  const local = readsAt(cluster.head.local)
+  const earlier = new EarlierHead({ local: cluster.head.local, router: local.router, forwarder, clock })
+  return {
+    forwarder,
+    responses,
+    relays: endpoints('relay'),
+    served: readsAt(cluster.head, earlier),
+    local,
+    earlier,
+  }
 }
 
 /** Starts what a gateway offers besides reads: transactions, subscriptions, filters and health checks. */
@@ -431,6 +453,7 @@ function connect({ deps, monitoring, scope }: Context, { cluster, routing, servi
   cluster.feedMoves.add((move) => events.addMove(move))
   cluster.newHeads.add((decided) => {
     masters.refresh(decided.head.number)
+    routing.earlier.wasBehind ||= isNodeHead(decided)
     times.headMoved(decided.head)
     monitoring.statusChanges.notify()
     events.served(decided)
@@ -447,7 +470,8 @@ function connect({ deps, monitoring, scope }: Context, { cluster, routing, servi
       if (status.kind === 'status') publicCondition.update(link.address, status.conditions)
       else pending.linked(link)
       const input = headInputOf(link, status)
-      if (input !== undefined) head.take(input, feedOf(link.member))
+      if (input === undefined) head.refresh()
+      else head.take(input, feedOf(link.member))
     },
     onMove: (move, { member }) => head.takeMove(move, feedOf(member)),
     onPending: (link, transactions) => pending.receive(link, transactions),
@@ -486,11 +510,11 @@ function headInputOf({ address, group, member, roundTrip }: Link, status: Status
 }
 
 /** Creates admission control, and the counters of requests. */
-function createTraffic(options: GatewaySettings, { clock, random, meter }: GatewayDeps) {
+function createTraffic(options: GatewaySettings, { clock, random, meter }: GatewayDeps, load: NodeLoad) {
   const limits = { inFlightMax: options.requestsInFlightMax, queuedMax: options.requestsQueuedMax }
   return {
     admission: new Admission(limits, clock),
-    calls: new CallMetrics(meter),
+    calls: new CallMetrics(meter, load),
     rate: createRate(clock),
     failures: createRate(clock),
     topics: new UsageSampler(random),
@@ -555,11 +579,18 @@ function createDispatch(context: Context, layers: Layers): Dispatcher {
     new ResponseCache(responses, { router: served.router, head }),
     new NodeHead({ masters, head, clock }),
   )
-  if (local === undefined) return leased
+  if (layers.cluster.group === undefined) return leased
   return withFinalizedReads({
     head,
-    // A dev node can change or revert any block.
-    finalized: () => (devNodeOverride.isActive() ? undefined : head.served()?.finalized),
+    finalized() {
+      const [leased, own] = [head.served()?.finalized, head.local.served()?.finalized]
+      // A dev node can change or revert any block, and replicas may be behind a node head.
+      return devNodeOverride.isActive()
+        ? undefined
+        : own && leased && own.number < leased.number
+          ? own
+          : leased
+    },
     batchCallsMax: () => settings.now().batchRequestLimit,
     leased,
     local: dispatcherOf(local),

@@ -17,6 +17,8 @@ export const FAILED_ATTEMPT_LABELS = {
 export const GATEWAY_CONDITIONS = [
   'gateway/head-stalled',
   'gateway/head-behind',
+  'gateway/following-node',
+  'gateway/head-held',
   'gateway/duplicate-id',
   'gateway/no-lease',
   'gateway/voters-gone',

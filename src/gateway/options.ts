@@ -2,6 +2,7 @@
 import { memoryOptions } from '#io/memory-guard.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { gateOptions } from '#rpc/gate.ts'
+import { FOLLOW_POLICIES } from './head/machine/follow-node.ts'
 
 export const gatewayOptions = {
   id: {
@@ -62,6 +63,14 @@ export const gatewayOptions = {
     value: 'address,...',
     group: 'Cluster',
     help: 'Internal addresses of the masters, for transactions, pending state and old history',
+  },
+  followNode: {
+    flag: 'follow-node',
+    type: 'choice',
+    choices: FOLLOW_POLICIES,
+    default: 'auto',
+    group: 'Cluster',
+    help: "Whether the head follows the execution client while the feed or the replicas are stalled. With auto, it leaves working replicas only if the load fits within half of a master's --max-forwarded-calls",
   },
   requestsInFlightMax: {
     flag: 'max-in-flight',

@@ -167,7 +167,7 @@ function createDispatch(timeMaxMs: number, deps: RpcHandlerDeps): Dispatch {
     const endMs = clock.nowMs()
     metrics.requestDuration.observe((endMs - startMs) / 1_000)
     const outcomes = typeof result === 'object' ? result.outcomes : undefined
-    const recorded = { startMs, endMs, usage: caller.usage }
+    const recorded = { startMs, endMs, usage: caller.usage, count: input.count }
     for (let i = 0; i < (outcomes ?? input.methods).length; i++)
       deps.calls.record(input.methods[i] ?? '', outcomeAt(result, i), recorded)
     if (admission !== 'admitted') metrics.requests.add(1, OVERLOADED)

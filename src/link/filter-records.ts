@@ -1,8 +1,9 @@
 /**
- * Messages between gateways and replicas about polled filters (`eth_newFilter` and its siblings).
+ * Messages between gateways and members about polled filters (`eth_newFilter` and its siblings).
  *
- * A filter's id never changes, so its read position is kept in a small record. Replicas store these records,
- * because a gateway may stop between two polls. The records are sent as JSON in requests without a head.
+ * A filter's id never changes, so its read position is kept in a small record. Replicas store these records, or
+ * masters while no replica responds, because a gateway may stop between two polls.
+ * The records are sent as JSON in requests without a head.
  */
 import type { LimitTable } from '#lib/limit.ts'
 import type { ServedPosition } from '#rpc/subscriptions/machine/served-move.ts'
@@ -31,6 +32,12 @@ export type FilterStatus = FilterRecord | 'ended' | null
 
 /** Filter limits that gateways and replicas share. */
 export const filterLimits = {
+  filterRecordsBytesMax: {
+    value: 32 * 1024 * 1024,
+    unit: 'bytes',
+    what: "filter records that a replica's RPC thread or a master stores for gateways; one caller may use 80 %",
+    over: 'the gateway tries another member; without one, a new filter is rejected with -32005',
+  },
   filterTimeoutMs: {
     value: 10 * 60_000, // geth removes a filter after 5 to 10 minutes
     unit: 'ms',

@@ -390,7 +390,7 @@ export class BlockProver {
     )
     const reportStop = (): void => {
       this.#logRejection(header, failures)
-      onStop(report)
+      onStop(isRejected ? { ...report, isDisproved: true } : report)
     }
     if (isRejected) reportStop()
     if (mayBeGap && (await this.#chain.retention?.gapIfPruned(header, refusal)) === 'gap') return 'gap'

@@ -36,7 +36,8 @@ import {
 import { FeedLink } from './feed/feed-link.ts'
 import { controlFlushes } from './client-care/flush-control.ts'
 import { joinFeed } from './publish/join.ts'
-import { sendHeartbeats, buildHeartbeat, followHeads, pollClient } from './loops.ts'
+import { joinFromCheckpoint } from './publish/join-from-checkpoint.ts'
+import { sendHeartbeats, buildHeartbeat, followHeads, passOnFinality, pollClient } from './loops.ts'
 import { retryOnDiskFull, retryRestore } from './execute/disk-full-retry.ts'
 import { Maintenance, type MaintenanceFeed } from './maintenance/maintenance.ts'
 import { peerClients } from './client-care/peering.ts'
@@ -177,7 +178,12 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   if (!session.isDevNode) await followSettings(session, scope)
   const { readBack, work, onRecord } = createFeedReader(session, given)
   const { folder } = deps
-  const from = folder && resumeFromCheckpoint({ ...deps, folder, readBack })
+  const blockTime = createBlockTime()
+  const safeReports = new SafeReports(() => readBack.heads()?.safe)
+  scope.spawn('poll', (until) => pollClient(session, safeReports, blockTime, until))
+  const accept: ChainSource['accept'] = (found) => retryForever(session, () => chain.accept(found), signal)
+  const early = joinFromCheckpoint(session, { statusSource, accept }, scope)
+  const from = folder && resumeFromCheckpoint({ ...deps, folder, readBack, onOpen: early.onFeedOpen })
   const openLog = (): Promise<RecordLog> =>
     retryRestore(() => deps.openLog(chain.chainId), { ...deps, conditions: session.conditions }, signal)
   const link = await FeedLink.open(
@@ -198,10 +204,9 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
       )
       return { ...feed, settings: { ...feed.settings, ...traceFormatField(chain.profile.now().traceFormat) } }
     },
-    accept: (found) => retryForever(session, () => chain.accept(found), signal),
+    accept,
   }
   const identity = await joinFeed(options, { link, readBack, chain: retried, random: deps.random }, signal)
-  const blockTime = createBlockTime()
   const publisher = new Publisher({
     ...deps,
     link,
@@ -354,8 +359,8 @@ function startBackgroundTasks(
 ): void {
   const { link, readBack, publisher, blockTime, maintenance, walker } = feed
   const frames = frameReaderOf(link)
-  const safeReports = new SafeReports(() => readBack.heads()?.safe)
-  scope.spawn('poll', (until) => pollClient(session, { publisher, safeReports }, blockTime, until))
+  session.provenNumber = () => walker.head().number
+  scope.spawn('pass on finality', (until) => passOnFinality(session, publisher, until))
   scope.spawn('watch forks', (until) => watchForks(session, until))
   scope.spawn('peer clients', (until) => peerClients(session, () => readBack.clients(), until))
   scope.spawn('engine catch-up', (until) => runEngineCatchUp(session, { readBack, frames, blockTime }, until))

@@ -55,7 +55,7 @@ for (const failure of ['hangs', 'refuses every call', 'syncs anew'])
       signal,
     )
     const safeReports = new SafeReports(() => undefined)
-    void pollClient(session, { publisher: { setFinality() {} } as never, safeReports }, blockTime, signal)
+    void pollClient(session, safeReports, blockTime, signal)
     const phases = []
     for (now of ['is well', failure, 'is well']) {
       await clock.advance(45_000)

@@ -14,7 +14,8 @@ import type { Heartbeat } from '#feed/records/records.ts'
 import type { BlockTime } from './block-time.ts'
 import { isTimeout } from './client/calls.ts'
 import type { ExecutionClient } from './client/client.ts'
-import { fetchHead, fetchRef } from './client/fetch.ts'
+import { type ClientHead, fetchHead, fetchRef } from './client/fetch.ts'
+import { recentBlocks } from './client/recent-blocks.ts'
 import { retryingClient } from './client/retrying-client.ts'
 import { FOLLOW_FAILURE_TIMEOUT_MS } from './limits.ts'
 import type { SafeReports } from './session/safe-reports.ts'
@@ -24,6 +25,7 @@ import { isBeyondRevertDepth } from './source/dev-node.ts'
 import type { Walker } from './client/chain-walker.ts'
 import { reportStopped } from './session/stopped.ts'
 import { traceFormatField } from '#chain/trace-format.ts'
+import { createNotify } from './notify.ts'
 
 /** Lower bound of the interval between heartbeats, however short the block time. */
 const HEARTBEAT_INTERVAL_MIN_MS = 50
@@ -220,37 +222,45 @@ export function buildHeartbeat(session: Session): Heartbeat {
   }
 }
 
-/** Polls the client's latest, safe and finalized blocks until the signal is aborted. */
+/**
+ * Polls the client's latest, safe and finalized blocks until the signal is aborted. It waits for neither the feed nor
+ * the executor, because gateways follow these polls while those are stalled.
+ */
 export async function pollClient(
   session: Session,
-  { publisher, safeReports }: { readonly publisher: Publisher; readonly safeReports: SafeReports },
+  safeReports: SafeReports,
   blockTime: BlockTime,
   signal: AbortSignal,
 ): Promise<void> {
-  const { client, clock, executor, log } = session.deps
-  let finalityAt: { readonly head: BlockRef | undefined; readonly poll: number } | undefined
+  const { client, clock, log } = session.deps
+  let last:
+    | { readonly head: BlockRef | undefined; readonly poll: number; readonly reader: unknown }
+    | undefined
+  let finality: Finality = { safe: undefined, finalized: undefined }
   for (let poll = 0; !signal.aborted; poll++) {
     try {
-      const known = session.clientHead
+      const [known, reader] = [session.clientHead, session.onFinality]
       // A consensus client moves finality together with the head. It rarely does so in a separate call.
       const isDue =
-        finalityAt === undefined || finalityAt.head !== known || poll >= finalityAt.poll + FINALITY_POLLS
-      const tags = isDue ? ['latest', 'safe', 'finalized'] : ['latest']
+        last === undefined ||
+        last.head !== known ||
+        last.reader !== reader ||
+        poll >= last.poll + FINALITY_POLLS
+      const tags = isDue ? ['safe', 'finalized'] : []
       const connection = client.connection?.().id
-      const [head, safe, finalized] = await Promise.all(tags.map((tag) => fetchRef(client, tag)))
-      if (isDue) finalityAt = { head: known, poll }
+      const [head, safe, finalized] = await Promise.all([
+        fetchHead(client),
+        ...tags.map((tag) => fetchRef(client, tag)),
+      ])
+      if (isDue) last = { head: known, poll, reader }
       if (known === session.clientHead) session.polledNumber = head?.number
-      if (
-        head === undefined ||
-        session.processedHead === undefined ||
-        !sameBlock(head, session.processedHead)
-      )
-        session.headChanged.notify()
+      if (head === undefined || head.hash !== session.processedHead?.hash) session.headChanged.notify()
       if (isDue && (!session.isDevNode || isBeyondRevertDepth(finalized, head))) {
-        publisher.setFinality(safeReports.filter(safe, client.connection?.().id), finalized)
+        finality = { safe, finalized }
+        reader?.(safeReports.filter(safe, client.connection?.().id), finalized)
         await session.finality?.observe({ head, finalized, connection })
-        if (finalized !== undefined) await executor.request('finalize', { number: finalized.number })
       }
+      await reportChain(session, head, { ...finality, blockTimeMs: Math.round(blockTime.ms() ?? 0) })
     } catch (error) {
       if (signal.aborted || !isTransientClientError(error)) throw error
       log.debug('cannot poll execution client', { reason: messageOf(error) })
@@ -263,4 +273,34 @@ export async function pollClient(
     const halfHeartbeatMs = Math.max(POLL_INTERVAL_MIN_MS, session.options.heartbeatMs / 2)
     await clock.sleep(Math.min(halfHeartbeatMs, pauseMs(session, blockTime, POLL_INTERVAL_MIN_MS)), signal)
   }
+}
+
+type Finality = Record<'safe' | 'finalized', BlockRef | undefined>
+
+async function reportChain(
+  session: Session,
+  head: ClientHead | undefined,
+  rest: Finality & { readonly blockTimeMs: number },
+): Promise<void> {
+  if (head === undefined || session.isDevNode) return
+  const before = session.polledChain?.blocks
+  session.polledChain = { ...rest, blocks: await recentBlocks(session.deps.client, head, before) }
+  if (head.hash !== before?.[0].hash) session.statusChanged()
+}
+
+/** Passes the safe and finalized blocks of each poll to the publisher and the executor, until the signal is aborted. */
+export async function passOnFinality(
+  session: Session,
+  publisher: Publisher,
+  signal: AbortSignal,
+): Promise<void> {
+  const polled = createNotify()
+  let number: number | undefined
+  session.onFinality = (safe, finalized) => {
+    publisher.setFinality(safe, finalized)
+    number = finalized?.number
+    polled.notify()
+  }
+  for (; !signal.aborted; await polled.wait(signal))
+    if (number !== undefined) await session.deps.executor.request('finalize', { number })
 }

@@ -221,6 +221,23 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'warn',
   },
+  'gateway/following-node': {
+    message: 'the head follows the execution client, because the feed or the replicas have stalled',
+    resolved: 'replicas serve the head again',
+    remedy:
+      'check the feed, the masters and the replicas; until then the execution client serves the new blocks, which are unproven',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'gateway/head-held': {
+    message:
+      'the head is stalled, and does not follow the execution client because of the load or of --follow-node',
+    resolved: 'the head is no longer held',
+    remedy:
+      'repair the feed, the masters or the replicas, or set --follow-node always if the execution client can carry the load',
+    ready: 'ready',
+    level: 'warn',
+  },
   'gateway/duplicate-id': {
     message: 'two members have the same id',
     resolved: 'all members have different ids again',

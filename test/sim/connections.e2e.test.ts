@@ -65,7 +65,7 @@ async function startCluster(t: TestContext) {
   const consensus = new Consensus({ ...chain, fork: undefined }, builder, world)
   const cluster = createCluster(
     {
-      ...{ gateways: 3, masters: 1, replicas: 1, streams: 2, isProduction: true },
+      ...{ gateways: 3, masters: 1, replicas: 1, streams: 2, isProduction: true, followNode: 'never' },
       ...{ heartbeatMs: 1_000, partBytesMax: 900_000, horizonBlocks: 9, localStores: [] },
       ...{ dishonesty: undefined, tries: undefined, offers: undefined },
       ...{ isAttached: false, dropsBlocks: false, requestTimeMaxMs: 30_000 },

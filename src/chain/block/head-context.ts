@@ -1,13 +1,8 @@
 /** The head that an RPC request is bound to, which determines what its block tags resolve to. */
-import type { BlockRef } from './block-ref.ts'
+import type { DecidedHead } from './decided-head.ts'
 
-/** The `latest`, `safe` and `finalized` blocks, as fork choice decided them at feed position `position`. */
-export interface HeadContext {
-  readonly position: number
-  readonly head: BlockRef
-  readonly safe: BlockRef
-  readonly finalized: BlockRef
-}
+/** The `latest`, `safe` and `finalized` blocks of a request. */
+export type HeadContext = DecidedHead
 
 /**
  * Requests that were read together from one connection. They all share the head that the first of them is

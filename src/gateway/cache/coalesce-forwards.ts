@@ -8,13 +8,15 @@ import type { CallLimits, Reply } from '#gateway/routing/route-loop.ts'
 import { hasTrait } from '#rpc/method-table.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Responses } from './responses.ts'
+import { compareHeads, headId } from '#chain/block/decided-head.ts'
+import type { HeadContext } from '#chain/block/head-context.ts'
 
 /** The same limit as for a replica's response. */
 const RESPONSE_CHARACTERS_MAX = 1024 * 1024
 
 /** Returns the function that makes the identical calls to one source share their responses. */
 export function coalesceForwards(responses: Responses, clock: Clock): (source: string, ask: Ask) => Ask {
-  let position = -1
+  let newest: HeadContext | undefined
   const flights = new Map<string, SingleFlight<Reply<ForwardResponse>>>()
   const coalesce =
     (source: string, ask: Ask): Ask =>
@@ -24,9 +26,13 @@ export function coalesceForwards(responses: Responses, clock: Clock): (source: s
       if ((at ?? held) === undefined || call.reportHeadFrom !== undefined || hasTrait(method, 'readsPool'))
         return ask(call, limits)
       const key = JSON.stringify([method, params, at, call.isTrusted, call.mayStream])
-      if (call.isCacheable && head !== undefined && head.position > position) {
+      if (
+        call.isCacheable &&
+        head !== undefined &&
+        (newest === undefined || compareHeads(head, newest) > 0)
+      ) {
         responses.clear()
-        position = head.position
+        newest = head
       }
       const cached = call.isCacheable ? responses.get(key) : undefined
       if (cached !== undefined && !('rest' in cached)) {
@@ -58,7 +64,7 @@ export function coalesceForwards(responses: Responses, clock: Clock): (source: s
 
 /** A failure is shared too, or each caller would repeat it at a source that is already in trouble. */
 function asJoined(
-  { kind, value, position }: Reply<ForwardResponse>,
+  { kind, value, left }: Reply<ForwardResponse>,
   { head }: ForwardRequest,
   { caller }: CallLimits,
 ): Reply<ForwardResponse> {
@@ -66,7 +72,7 @@ function asJoined(
   return {
     kind,
     value: value?.isOwn ? value : value && { ...value, isShared: true },
-    position: position === undefined ? undefined : head?.position,
+    left: left === undefined ? undefined : headId(head),
   }
 }
 

@@ -117,9 +117,6 @@ type Step = BlockChange & { readonly end: ServedPosition | undefined }
  * before this gateway started. A response never ends at or below the path's starting height, because the next
  * one would go back along the old branch.
  */
-function within(
-  { position, head }: ServedPosition,
-  { block, isRemoved }: BlockChange,
-): ServedPosition | undefined {
-  return isRemoved || block.number <= head.number ? undefined : { position, head: block }
+function within(start: ServedPosition, { block, isRemoved }: BlockChange): ServedPosition | undefined {
+  return isRemoved || block.number <= start.head.number ? undefined : { ...start, head: block }
 }

@@ -4,11 +4,11 @@
  * A filter survives its gateway, because replicas store its record, including the cursor for the next poll.
  * The record is stored before a response is sent, and its cursor advances only after the response was written
  * to the caller's connection. So after a failure a change may be delivered twice, but none is lost. The
- * gateway's own copy of a filter is only a cache, except while no replica responds: polls then use that copy,
+ * gateway's own copy of a filter is only a cache, except while no member responds: polls then use that copy,
  * and the first one after the outage stores it.
  */
 import type { FilterRecord } from '#link/filter-records.ts'
-import type { ServedPosition } from '#rpc/subscriptions/machine/served-move.ts'
+import { type ServedPosition, servedPositionOf } from '#rpc/subscriptions/machine/served-move.ts'
 import type { Caller } from '#link/requests.ts'
 import type { Clock } from '#io/clock.ts'
 import { minimalFilter, logFilter } from '#rpc/decode/filter.ts'
@@ -80,7 +80,7 @@ export class Filters {
       await pending.whenStarted()
       const at = await bound()
       if (at === undefined) throw retryFailure('no_replica')
-      const from = { position: at.position, head: at.head }
+      const from = servedPositionOf(at)
       const filter = { ...wanted, reads: 0, cursor: this.#cursorNow(from, this.#deps.clock.nowMs()) }
       const id = newId()
       if (typeof (await this.#keep(id, filter, caller)) !== 'object') throw retryFailure('filter_store')

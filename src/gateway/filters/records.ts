@@ -1,7 +1,7 @@
 /**
  * Stores filter records on replicas (link/filter-records.ts). Each record is kept on two replicas, chosen by
  * rendezvous hashing of the filter id, so all gateways that see the same replicas choose the same two. A
- * gateway that has not cached a filter queries all replicas.
+ * gateway that has not cached a filter queries all replicas. While no replica responds, the masters take their place.
  */
 import { utf8 } from '#lib/bytes.ts'
 import type { FilterRequest, FilterRecord, FilterStatus } from '#link/filter-records.ts'
@@ -13,6 +13,7 @@ import { gatewayLimits } from '#gateway/limits.ts'
 import type { StatusTimestamps } from '#gateway/status/status-timestamps.ts'
 import { responseText } from '#link/codec/response.ts'
 import { isResponsive, isStalled } from '#gateway/routing/members.ts'
+import type { MemberRole } from '#link/directory.ts'
 
 const COPIES = 2
 /** A replica has this long to acknowledge a filter record, plus the network's timeout. Then another one is tried. */
@@ -53,9 +54,11 @@ export function createFilterRecords({
   readonly links: Pick<Links, 'all' | 'members'>
   readonly clock: Clock
 }): FilterRecords {
-  const responsive = (): Link[] => links.all('replica').filter((link) => isResponsive(link, clock))
-  /** Returns the responsive replicas, or all replicas if none is responsive. */
-  const alive = (): Link[] => (responsive().length > 0 ? responsive() : links.all('replica'))
+  const responsive = (role: MemberRole = 'replica'): Link[] =>
+    links.all(role).filter((link) => isResponsive(link, clock))
+  /** Returns the responsive replicas, or else the responsive masters, or else all replicas. */
+  const alive = (): Link[] =>
+    [responsive(), responsive('master')].find(({ length }) => length > 0) ?? links.all('replica')
   const hasStalled = (): boolean => links.all('replica').some((link) => isStalled(link, clock))
   /**
    * Retries while the result is `unknown`: a gateway that has just started is not yet connected to all
@@ -93,7 +96,7 @@ export function createFilterRecords({
     times.isResponsive(group) ||
     1_000 * (times.stateSeconds(group) ?? times.upSeconds()) <= gatewayLimits.filterTimeoutMs.value
   const queryAll = async (request: FilterRequest, caller: Caller): Promise<FilterStatus | 'unknown'> => {
-    const streams = alive()
+    const streams = [...new Set([...alive(), ...responsive('master')])]
     const replies = await Promise.all(streams.map((link) => query(link, request, caller)))
     const reply = newestOf(replies)
     if (reply !== null) return reply
@@ -102,7 +105,9 @@ export function createFilterRecords({
       const own = streams.filter((link, i) => link.group === group && replies[i] !== undefined)
       return own.length === 0 || own.length < (own[0]?.member.streams ?? 1)
     })
-    return silent.length < Math.min(COPIES, holders.length) ? null : 'unknown'
+    const isRuledOut =
+      holders.length === 0 ? replies.includes(null) : silent.length < Math.min(COPIES, holders.length)
+    return isRuledOut ? null : 'unknown'
   }
   const keep: FilterRecords['keep'] = async (id, record, caller) => {
     const rest = holdersOf(id, alive())

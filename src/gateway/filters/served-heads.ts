@@ -3,7 +3,8 @@
  * caller had polled continuously. So a log that was added and removed between two polls is reported twice.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { ServedPosition } from '#rpc/subscriptions/machine/served-move.ts'
+import { type ServedPosition, servedPositionOf } from '#rpc/subscriptions/machine/served-move.ts'
+import { compareHeads } from '#chain/block/decided-head.ts'
 
 /** Recent served heads kept for filters. A filter that is further behind gets only the net change. */
 const KEPT_MAX = 4_096
@@ -16,8 +17,7 @@ export interface ServedHeads {
 
 export function createServedHeads(): ServedHeads {
   let heads: ServedPosition[] = []
-  const behind = ({ position }: ServedPosition): number =>
-    heads.findLastIndex((one) => one.position <= position) + 1
+  const behind = (at: ServedPosition): number => heads.findLastIndex((one) => compareHeads(one, at) <= 0) + 1
   /**
    * Finds the first head after a cursor. The cursor may come from another gateway group, which counts its own
    * feed switches and may serve another feed, so its position may be meaningless here.
@@ -31,8 +31,8 @@ export function createServedHeads(): ServedHeads {
     return fits ? at : heads.findLastIndex(({ head }) => head.number <= number) + 1
   }
   return {
-    served({ position, head }) {
-      heads.push({ position, head })
+    served(head) {
+      heads.push(servedPositionOf(head))
       if (heads.length > 2 * KEPT_MAX) heads = heads.slice(-KEPT_MAX) // trim rarely, because it copies the array
     },
     after: (from, until) => heads.slice(firstAfter(from), behind(until)),

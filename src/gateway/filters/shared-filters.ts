@@ -8,7 +8,7 @@ import { LRUCache } from 'lru-cache'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { Clock } from '#io/clock.ts'
 import { type RpcError, RpcFailure } from '#rpc/errors.ts'
-import type { ServedPosition } from '#rpc/subscriptions/machine/served-move.ts'
+import { type ServedPosition, servedPositionOf } from '#rpc/subscriptions/machine/served-move.ts'
 import { CACHED_FILTERS_MAX, type CachedFilter } from './filter-cache.ts'
 import { filterIdOf } from './filter-methods.ts'
 import type { FilterLimits, Filters, FilterService, Poll } from './filters.ts'
@@ -81,7 +81,7 @@ export class SharedFilters implements FilterService {
       return this.#own.changes(params, limits, earlier)
     }
     const bound = await limits.bound()
-    const at = bound && { position: bound.position, head: bound.head }
+    const at = bound && servedPositionOf(bound)
     const reply = await this.#askOwner(params, { kind: 'changes', at, end: earlier?.end }, limits)
     if (reply === undefined) return this.#own.changes(params, limits, earlier)
     const { json, end } = reply.result as Omit<Poll, 'sent'>

@@ -58,6 +58,8 @@ import { checkCall, checkLimits, type StandIn, withoutResponse } from './stand-i
 import { atServedHead, type SearchedRange } from './transaction-lookup.ts'
 import type { ForwardLists } from '#rpc/pass-through/table.ts'
 import { allowsUnbounded } from './policy.ts'
+import { headId, isNodeHead } from '#chain/block/decided-head.ts'
+import { type EarlierHead, holdsAtLaterHeads } from './earlier-head.ts'
 
 /** For these reasons, a replica's error only says that the call needs an execution client. */
 const CLIENT_ONLY: readonly ForwardReason[] = ['old_block', 'client_only', 'pending', 'unknown_transaction']
@@ -79,6 +81,8 @@ export interface CallRouteDeps {
   readonly loop: RouteLoop
   readonly forwarder: Forwarder
   readonly standIn: StandIn
+  /** Undefined for reads at the local head. */
+  readonly earlier?: EarlierHead | undefined
   readonly masters: Pick<MasterSelector, 'alive'>
   readonly coverage: Coverage
   readonly settings: () => GatewayEnforced
@@ -125,7 +129,7 @@ export class CallRoute {
   #isBeyondReplicas = false
   /** Set if the response is too large for a batch at a replica. */
   #goesAlone = false
-  /** The answer from `referTogether`. */
+  /** The answer from `referTogether`, or from an earlier head. */
   #referred: Served | undefined
 
   constructor(call: Call, context: CallContext, deps: CallRouteDeps) {
@@ -225,6 +229,7 @@ export class CallRoute {
 
   /** Tries the replicas. Returns undefined when it is the turn of the nodes, and the call is valid. */
   async fromReplicas(): Promise<Served | undefined> {
+    if (isNodeHead(this.head) && this.lack === undefined) this.#referred ??= await this.#fromEarlierHead()
     if (this.#referred !== undefined) return this.#referred
     const end = this.#replicaSources().length === 0 ? undefined : await this.#run(() => [LATER_TIERS])
     if (end !== undefined && end.kind !== 'respond') return this.#conclude(end)
@@ -280,6 +285,19 @@ export class CallRoute {
     if (served.errorKind === 'tooLarge' || served.errorKind === 'timeout') return undefined
     const searched = { ...this.searched, preconfirmations: this.#context.preconfirmations }
     return atServedHead(call.method, withinLogLimits(pinned, served, settings().logsMax), searched)
+  }
+
+  async #fromEarlierHead(): Promise<Served | undefined> {
+    const { limits, budget, mayStream } = this.#context
+    if (budget.isSpent()) return undefined
+    const { items: [item] = [], free } = (await this.#deps.earlier?.read(this.call, this.head, limits)) ?? {}
+    if (item !== undefined && holdsAtLaterHeads(this.call, item))
+      return mayStream ? item : (await budget.collect(textOf(item)).finally(free)).value
+    // The blocks that this replica has not searched are recent, so a node has them.
+    this.#isBeyondReplicas ||=
+      item !== undefined && item.kind !== 'retry' && hasTrait(this.call.method, 'lookup')
+    free?.()
+    return undefined
   }
 
   #run(others: () => readonly Server<Served>[], searchMs?: number): Promise<End<Served>> {
@@ -347,7 +365,7 @@ export class CallRoute {
     const replies = routes.map(async (route, i): Promise<Reply<Served>> => {
       const item = items.length === routes.length ? items[i] : undefined
       if (item?.kind === 'retry' && (item.cause === 'left' || item.block !== undefined))
-        return { kind: 'left', position: this.head.position }
+        return { kind: 'left', left: headId(this.head) }
       if (item === undefined || item.kind === 'silent' || item.kind === 'retry') return { kind: 'refused' }
       if (item.kind === 'streamed' && route.#goesAlone && isPassedOn)
         return { kind: 'answer', value: budget.admit(item.stream) ? item : TOO_LARGE }

@@ -43,6 +43,7 @@ import type { ResponseBudget } from './response-budget.ts'
 import { isAbsent } from './transaction-lookup.ts'
 import type { Upstream } from './upstreams.ts'
 import { isHeavy } from '#rpc/node-load/workload.ts'
+import { headId } from '#chain/block/decided-head.ts'
 
 const UNKNOWN_BLOCK: ForwardResponse = {
   kind: 'error',
@@ -215,7 +216,7 @@ export class Forwarder {
     // No reorg goes below the finalized block. Such a client is syncing, which takes longer than a request.
     const left = (error: RpcError): Reply<ForwardResponse> => ({
       kind: head === undefined || number < head.finalized.number ? 'refused' : 'left',
-      position: head?.position,
+      left: headId(head),
       value: gatewayError(error),
     })
     if (response === undefined) return kind === 'left' ? left(retryError('client_on_other_chain')) : { kind }

@@ -31,6 +31,7 @@ import {
   type RouteLoop,
 } from '#gateway/routing/route-loop.ts'
 import type { Settled } from './calls.ts'
+import { headId } from '#chain/block/decided-head.ts'
 
 /** How long a body waits for a new head before it is repeated anyway. */
 const NEW_HEAD_WAIT_MS = 1_000
@@ -108,7 +109,7 @@ export class Hold implements HoldBudget {
       const isServed = await isOnChain(value.clientHead as BlockRef, served)
       this.#lacksReplica = isServed === undefined
       // If the client insists on another branch, it is the served chain that has yet to follow a reorg.
-      if (!isServed) return { kind: 'left', position: value === first ? undefined : served.position }
+      if (!isServed) return { kind: 'left', left: value === first ? undefined : headId(served) }
       this.releasedAt = served
       return { kind: 'answer', value }
     }
@@ -124,7 +125,7 @@ export class Hold implements HoldBudget {
   async untilMoved(from: HeadContext): Promise<void> {
     const { head, clock } = this.#deps
     const { signal, explain } = this.#limits.caller
-    const hasMoved = () => head.served()?.position !== from.position || undefined
+    const hasMoved = () => headId(head.served()) !== headId(from) || undefined
     explain?.(`the execution client has left block ${from.head.number}: waited for a new head`)
     await orAborted(
       head.wait(hasMoved, Math.min(this.enter(), clock.nowMs() + NEW_HEAD_WAIT_MS), signal),

@@ -1,6 +1,6 @@
 /**
  * The reads that the gateway itself makes for subscriptions, filters, sessions and transactions. They are about the
- * replicas' own blocks, so a node serves them only while no replica can.
+ * replicas' own blocks, so a node serves them only while no replica can, or in a retry after the head has followed it.
  */
 import type { ReplicaResponse } from '#gateway/routing/replica-sources.ts'
 import type { Routed, RouteOptions } from '#gateway/routing/router.ts'
@@ -13,6 +13,7 @@ import { type Call, mapInChunks, readCalls, success } from './calls.ts'
 import { isForwarded, toForwardResponse } from './master-request.ts'
 import { ResponseBudget } from './response-budget.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
+import { headId } from '#chain/block/decided-head.ts'
 
 /** A response in which a `forward` item means that no replica has the data. */
 type Read = Pick<ReplicaResponse, 'response' | 'head'> & { readonly from?: Link }
@@ -42,7 +43,7 @@ export class InternalReader {
     const items = await this.complete(calls.items as Call[], { routed, items: own?.items ?? [] }, options)
     const isStale = items.some((item) => item.kind === 'retry' && item.cause === 'left')
     const { signal, client, isShared } = options.caller // without the burst, which is bound to the old head
-    if (isStale && head.served()?.position !== routed.head.position)
+    if (isStale && headId(head.served()) !== headId(routed.head))
       return this.read(body, { ...options, caller: { signal, client, isShared } })
     return { ...routed, response: { ...own, batch: calls.batch, items } }
   }
@@ -64,7 +65,7 @@ export class InternalReader {
       )
       const served =
         (await route.fromReplicas()) ??
-        route.lack ??
+        (limits.avoided && this.#deps.earlier?.wasBehind ? undefined : route.lack) ??
         ((await limits.isAbsent?.(route)) ? toForwardResponse({ result: null }) : await route.fromAnyone())
       if (!isForwarded(served)) return served
       const json = success(call, served).json as string | ByteStream

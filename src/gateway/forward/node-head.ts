@@ -7,7 +7,7 @@
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { HeadView } from '#gateway/head/head.ts'
+import type { Head } from '#gateway/head/head.ts'
 import { clientOf } from '#gateway/routing/members.ts'
 import type { CallLimits } from '#gateway/routing/route-loop.ts'
 import type { Clock, Timer } from '#io/clock.ts'
@@ -23,11 +23,10 @@ import type { ResponseText } from '#rpc/response.ts'
 import type { Call } from './calls.ts'
 import { encodeCall, requestMaster } from './master-request.ts'
 import { type MasterSelector, slowAfterMs } from './master-selector.ts'
+import { SETTLE_MS } from '#gateway/head/machine/follow-node.ts'
 
 /** A block that is further than this above the last status of every node is denied without a check. */
 const AHEAD_BLOCKS_MAX = 1_024
-/** How long a lookup by hash waits for the nodes' head, which may well not have that hash. */
-const LOOKUP_WAIT_MS = 2_000
 /** Once one master has responded, the others have this long. It exceeds their pause between two reads. */
 const GRACE_MS = 40
 const REQUEST = encodeCall(CLIENT_HEAD, [])
@@ -66,14 +65,14 @@ export function isAheadOf(head: BlockRef | undefined, { number, hash }: BlockRef
 
 interface Deps {
   readonly masters: Pick<MasterSelector, 'ordered'>
-  readonly head: Pick<HeadView, 'served' | 'wait'>
+  readonly head: Pick<Head, 'served' | 'wait' | 'lagMs'>
   readonly clock: Clock
 }
 
 export class NodeHead {
   readonly #deps: Deps
   readonly #read = shareFreshRead(() => this.#requestHighest())
-  /** The last block for which a lookup has waited in vain. */
+  /** The last block for which a call has waited in vain. */
   #missed: BlockRef | undefined
 
   constructor(deps: Deps) {
@@ -86,19 +85,19 @@ export class NodeHead {
     return denied.some((one) => one === 'hash' || one <= known + AHEAD_BLOCKS_MAX) ? this.#read() : undefined
   }
 
-  /** Waits for a limited time until a block is served. While the head is stalled, only the first lookups wait. */
-  async waitForLookup(block: BlockRef, { untilMs, caller }: CallLimits): Promise<void> {
+  /** Waits until the head moves to a block's height. Returns false once a working pipeline would have got there. */
+  async waitUnlessStalled(block: BlockRef, { untilMs, caller }: CallLimits): Promise<boolean> {
     const { head, clock } = this.#deps
-    const isAhead = (one: BlockRef): boolean => isAheadOf(head.served()?.head, one)
-    if (this.#missed !== undefined && isAhead(this.#missed) && this.#missed.number <= block.number) return
+    const from = head.served()?.head
+    const isReached = (now = head.served()?.head) =>
+      !isAheadOf(now, block) || (now?.number === block.number && now.hash !== from?.hash) || undefined
+    if (this.#missed !== undefined && isAheadOf(from, this.#missed) && this.#missed.number <= block.number)
+      return isReached() === true
     // The other half of the request's time is for the read itself.
-    const waitMs = Math.min(LOOKUP_WAIT_MS, (untilMs - clock.nowMs()) / 2)
-    const isServed = await head.wait(
-      () => !isAhead(block) || undefined,
-      clock.nowMs() + waitMs,
-      caller.signal,
-    )
+    const waitMs = Math.min(SETTLE_MS - head.lagMs(), (untilMs - clock.nowMs()) / 2)
+    const isServed = await head.wait(isReached, clock.nowMs() + waitMs, caller.signal)
     if (!caller.signal.aborted) this.#missed = isServed ? undefined : block
+    return isServed === true
   }
 
   async #requestHighest(): Promise<BlockRef | undefined> {

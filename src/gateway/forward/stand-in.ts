@@ -97,6 +97,8 @@ export class StandIn {
   /** The first block that a replica has had, and the most blocks below its head for which one has had state. */
   #oldestBlock = Infinity
   #stateBlocks = 0
+  /** The verified head that a ready replica has reported last. */
+  verifiedNumber: number | undefined
   #left: { readonly hash: string; readonly sinceMs: number } | undefined
 
   constructor(masters: Pick<MasterSelector, 'ordered'>, clock: Clock) {
@@ -107,6 +109,7 @@ export class StandIn {
   /** Remembers what a replica stores, which still matters once it is gone. */
   onStatus({ member }: Link, status: Status): void {
     if (status.kind !== 'status') return
+    if (status.phase === 'ready') this.verifiedNumber = status.verifiedNumber
     if (member.holds !== 'state')
       this.#oldestBlock = Math.min(this.#oldestBlock, status.backfilledFrom ?? status.chainFrom)
     if (member.holds !== 'index' && status.phase === 'ready')
@@ -130,12 +133,12 @@ export class StandIn {
   watch(head: HeadContext, send: Send): Send {
     return async (request) => {
       const reply = await send(request)
-      const { kind, value, position } = reply
+      const { kind, value, left } = reply
       const hasHead =
         value?.kind === 'result' && !value.isHistory && (request.at ?? request.held) !== undefined
       const leftMs = this.leftForMs(head)
       if (hasHead && leftMs !== undefined) this.#left = undefined
-      if (position !== undefined && leftMs === undefined)
+      if (left !== undefined && leftMs === undefined)
         this.#left = { hash: head.head.hash, sinceMs: this.#clock.nowMs() }
       const isOver = kind === 'left' && (leftMs ?? 0) >= gatewayLimits.outageWaitMaxMs.value
       return isOver ? { kind: 'refused', value } : reply

@@ -23,6 +23,10 @@ export interface FromGateway {
    * it resigns.
    */
   readonly ready: number | undefined
+  /** The sender's part of `ReplicasView.load`. */
+  readonly load?: number
+  /** True if the sender could long have followed a node. A coordinator that reaches no such node resigns. */
+  readonly isHeld?: boolean
   /** The feeds that the sender could serve. An operator's feed switch waits for all gateways. */
   readonly feeds: readonly ServableFeed[]
 }
@@ -61,6 +65,7 @@ const block = v.strictObject({ number: integer(), hash: matching('a block hash',
 const head = v.strictObject({
   feed: boundedString(1, 512),
   position: integer(),
+  step: v.optional(integer(1)),
   head: block,
   safe: block,
   finalized: block,
@@ -86,6 +91,8 @@ export const headRecordShape = v.strictObject({
 const fromGateway = v.strictObject({
   from: peer,
   ready: v.optional(integer()),
+  load: v.optional(v.pipe(v.number(), v.finite(), v.minValue(0))),
+  isHeld: v.optional(v.boolean()),
   feeds: v.array(v.strictObject({ feed: boundedString(1, 512), head: integer() })),
   message: strictVariants<FromGateway['message']['kind']>({
     request: { round, nonce: integer(1) },

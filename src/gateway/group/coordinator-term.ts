@@ -9,12 +9,13 @@ import {
   type CoordinatorInput,
   createCoordinator,
   type Handover,
+  lastKnown,
   nextAfter,
   stepCoordinator,
 } from '#gateway/head/leases/coordinator.ts'
-import { sameHead } from '#chain/block/decided-head.ts'
+import { isNodeHead, sameHead } from '#chain/block/decided-head.ts'
 import { authorityUntilMs, confirmVoters, promisersOf } from '#gateway/head/leases/authority.ts'
-import { type GroupHead, latest, switchesOf } from '#gateway/head/leases/messages.ts'
+import { compareRounds, type GroupHead, latest, switchesOf } from '#gateway/head/leases/messages.ts'
 import { GroupUsage, type UsageReport } from '#gateway/rate-limit/group-limits.ts'
 import type { FromGateway, HeadRecord } from './codec.ts'
 import { Followers, type FollowersDeps, type FollowersSettings } from './followers.ts'
@@ -36,6 +37,9 @@ export class CoordinatorTerm {
   readonly #switcher: FeedSwitcher
   readonly #usage: GroupUsage
   readonly #ceiling: GroupHead | undefined
+  readonly #loads = new Map<string, number>()
+  /** True if another gateway reaches a node that the head should follow, and this one does not. */
+  #lacksNode = false
   #votersStep = 0
   /** A head index that another gateway could serve but this one cannot, and since when. */
   #missed: { readonly index: number; readonly sinceMs: number } | undefined
@@ -87,6 +91,11 @@ export class CoordinatorTerm {
     if (message.kind !== 'leave' && message.round.term > this.state.round.term) this.#isOutranked = true
     this.step({ kind: 'message', from, message })
     this.#switcher.recordFeeds(from, feeds)
+    this.#loads.set(from, sent.load ?? 0)
+    const { follow } = this.#deps.feeds
+    const isCurrent = message.kind === 'request' && compareRounds(message.round, this.state.round) === 0
+    if (sent.isHeld && isCurrent && this.state.phase.kind === 'open')
+      this.#lacksNode = !follow.hasVeto() && !follow.hasLater(this.state.phase.served)
   }
 
   /**
@@ -134,19 +143,22 @@ export class CoordinatorTerm {
 
   /** Proposes the newest head to the state machine. Call it whenever a feed may have a new head. */
   propose(): void {
-    const { feeds } = this.#deps
-    const { phase, ledger, ready, end } = this.state
-    const own = feeds.ready(ledger.floor.feed, switchesOf(ledger.floor))
-    // Replicas can stay behind the end of the feed for long, for example while they hold back a lower head.
-    // The floor is above the ceiling if the previous term began a feed switch.
-    const ceiling =
-      phase.kind === 'takeover' ? this.#ceiling && latest(this.#ceiling, ledger.floor) : undefined
-    const hasCeiling = ceiling !== undefined && feeds.holders(ceiling).length > 0
-    const head = hasCeiling ? nextAfter(ceiling, own) : own
+    const { phase, ready, end } = this.state
+    const bound = phase.kind === 'takeover' ? this.#upperBound() : undefined
+    const head = phase.kind === 'takeover' ? (bound ?? this.#own()) : this.#next(phase.served)
     if (head === undefined || this.#switcher.isPausingHead()) return
-    const isEnd = hasCeiling || feeds.hasReachedEnd(head.feed)
+    const isEnd = bound !== undefined
     const proposed = isEnd ? end : ready
     if (proposed === undefined || !sameHead(head, proposed)) this.step({ kind: 'ready', head, isEnd })
+  }
+
+  /** Returns the load of the whole group. */
+  load(): number {
+    let sum = 0
+    for (const [id, load] of this.#loads)
+      if (this.state.gateways.has(id)) sum += load
+      else this.#loads.delete(id)
+    return sum
   }
 
   /**
@@ -165,7 +177,12 @@ export class CoordinatorTerm {
   isFit(): boolean {
     if (this.#missed !== undefined && this.#missed.index <= this.#ownIndex()) this.#missed = undefined
     const behindMs = this.#deps.clock.nowMs() - (this.#missed?.sinceMs ?? Infinity)
-    return !this.#isOutranked && !this.#switcher.lacksFeed && behindMs < this.followers.times.recoveryMs
+    return (
+      !this.#isOutranked &&
+      !this.#switcher.lacksFeed &&
+      !this.#lacksNode &&
+      behindMs < this.followers.times.recoveryMs
+    )
   }
 
   end(): void {
@@ -186,8 +203,37 @@ export class CoordinatorTerm {
     this.step({ kind: 'authority', untilMs: authorityUntilMs(authority), voters })
   }
 
+  #next(served: GroupHead): GroupHead {
+    const base = latest(served, this.state.ledger.floor)
+    const next = this.#deps.feeds.next(base, this.load())
+    return isNodeHead(next) && !isNodeHead(base) && this.#switcher.isFailingOver() ? base : next
+  }
+
+  /** T3: returns a head that no earlier term can have passed, if one is known. */
+  #upperBound(): GroupHead | undefined {
+    const { feeds, clock } = this.#deps
+    const { ledger, inheritedUntilMs } = this.state
+    // Replicas can stay behind the end of the feed for long, for example while they hold back a lower head.
+    // The floor is above the ceiling if the previous term began a feed switch.
+    const ceiling = this.#ceiling && latest(this.#ceiling, ledger.floor)
+    const isServable = ceiling && (feeds.holders(ceiling).length > 0 || feeds.follow.isPossible())
+    if (ceiling && (isServable || isNodeHead(ceiling))) return nextAfter(ceiling, this.#own())
+    // A master's status may have reached the previous coordinator first.
+    if (clock.nowMs() < inheritedUntilMs - this.followers.times.heartbeatMs) return undefined
+    const known = lastKnown(this.state)
+    return feeds.first(known.feed, known)
+  }
+
+  #own(): GroupHead | undefined {
+    const { floor } = this.state.ledger
+    return this.#deps.feeds.ready(floor.feed, switchesOf(floor))
+  }
+
   #ownIndex(): number {
     const { phase, ready } = this.state
-    return Math.max(phase.kind === 'takeover' ? -1 : phase.served.position, ready?.position ?? -1)
+    return Math.max(
+      phase.kind === 'takeover' ? -1 : phase.served.position,
+      (this.#own() ?? ready)?.position ?? -1,
+    )
   }
 }

@@ -16,6 +16,7 @@ import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { ServableFeed } from './codec.ts'
 import { type Feeds, parseFeedName } from './feeds.ts'
 import type { GroupSettings } from './options.ts'
+import { isNodeHead } from '#chain/block/decided-head.ts'
 
 /**
  * A feed that is always slightly late never reaches a moving head, so the head pauses for a feed within this
@@ -72,6 +73,13 @@ export class FeedSwitcher {
     this.#state = state
     this.#settings = settings
     this.#deps = deps
+  }
+
+  /** Returns true if another feed is about to take over, which is better than following a node. */
+  isFailingOver(): boolean {
+    const { failoverMs, leaseDurationMs } = this.#settings
+    const dueMs = (this.#behind?.number ? this.#behind.sinceMs : -Infinity) + failoverMs
+    return Math.abs(this.#deps.clock.nowMs() - dueMs) < 2 * leaseDurationMs
   }
 
   isPausingHead(): boolean {
@@ -160,7 +168,8 @@ export class FeedSwitcher {
     // A feed that has lost a part of the chain may still advance, and briefly be ahead of the others.
     const ahead = [...better.map((to) => to.head.number), ...elsewhere.map(({ head }) => head)]
     const isWhole = mine.has(served.feed)
-    if (failoverMs === 0 || (isWhole && ahead.length === 0)) this.#behind = undefined
+    // Every feed is behind a node head for a moment after each block.
+    if (failoverMs === 0 || (isWhole && ahead.length === 0 && !isNodeHead(served))) this.#behind = undefined
     else if (this.#behind === undefined || (isWhole && own.head.number >= this.#behind.number))
       this.#behind = { number: Math.max(0, ...ahead), sinceMs: clock.nowMs() }
     if (this.#behind === undefined || clock.nowMs() < this.#behind.sinceMs + failoverMs) return

@@ -8,6 +8,7 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createGatewayMetrics, GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
 import { block, headAt } from '#gateway/testing/stub-replica.ts'
 import { Feeds } from './feeds.ts'
+import { WITHOUT_NODES } from '#gateway/testing/without-nodes.ts'
 
 test('Feeds raises the head-held condition only for a dispute in the served feed', async () => {
   const clock = createVirtualClock()
@@ -20,6 +21,7 @@ test('Feeds raises the head-held condition only for a dispute in the served feed
       metrics: createGatewayMetrics(createMeterRegistry()),
       random: createPrng(1),
       conditions,
+      ...WITHOUT_NODES,
       requestFeedEnd: (_, nonce) => nonces.push(nonce),
       giveUp() {},
     },

@@ -5,17 +5,13 @@ import type { HeadMove } from '#chain/block/head-move.ts'
 import { covers, type NeededPart, unionOf } from '#chain/part.ts'
 import type { Random } from '#io/random.ts'
 import type { DecidedHead } from '#chain/block/decided-head.ts'
-import { feedPositionOf, type GroupHead, indexOf } from '#gateway/head/leases/messages.ts'
+import { feedPositionOf, type GroupHead, indexOf, switchesOf } from '#gateway/head/leases/messages.ts'
 import { countHoldingReplicas, hasReachedEnd, servedHead } from '#gateway/head/machine/served-head.ts'
 import { type Entry, holdersOf, partOf } from '#gateway/head/machine/streams.ts'
-import {
-  createFeedView,
-  type FeedInput,
-  type FeedView,
-  type FeedViewDeps,
-  reportStall,
-} from '#gateway/head/feed-view.ts'
+import { createFeedView, type FeedInput, type FeedView, reportStall } from '#gateway/head/feed-view.ts'
 import type { ServableFeed } from './codec.ts'
+import type { HeadDeps } from '#gateway/head/head.ts'
+import { FollowNode, type ReplicasView } from '#gateway/head/machine/follow-node.ts'
 
 /** Recent heads kept per standby feed, so that subscribers can be notified after a failover. */
 const STANDBY_HEADS_MAX = 256
@@ -34,9 +30,12 @@ export function parseFeedName(feed: string): { readonly cluster: string; readonl
   return { cluster: feed.slice(0, slash), generation: Number.parseInt(feed.slice(slash + 1), 10) }
 }
 
-type Deps = FeedViewDeps & { readonly random: Random }
+type Deps = Omit<HeadDeps, 'moved'> & { readonly random: Random }
+
+const NO_REPLICAS = { head: undefined, hold: () => false, isDisputed: false }
 
 export class Feeds {
+  readonly follow: FollowNode
   readonly #feeds = new Map<string, { readonly view: FeedView; readonly moves: HeadMove[] }>()
   readonly #deps: Deps
   readonly #changed: () => void
@@ -45,6 +44,7 @@ export class Feeds {
   constructor(deps: Deps, changed: () => void) {
     this.#deps = deps
     this.#changed = changed
+    this.follow = new FollowNode(deps.followNode)
   }
 
   take(input: FeedInput, feed: string): void {
@@ -78,14 +78,34 @@ export class Feeds {
     return head && { ...head, feed, position: indexOf(switches, head.position) }
   }
 
+  /** Returns the head to serve after `served`, from its feed or from a node. */
+  next(served: GroupHead, load: number): GroupHead {
+    const next = this.follow.next(withinFeed(served), this.replicas(served.feed, load))
+    return { ...next, feed: served.feed, position: indexOf(switchesOf(served), next.position) }
+  }
+
+  /** Returns a head that is not older than any that was served from this feed before. See `FollowNode.first`. */
+  first(feed: string, known: GroupHead | undefined): GroupHead | undefined {
+    const head = this.follow.first(
+      known && withinFeed(known),
+      this.replicas(feed, 0),
+      this.hasReachedEnd(feed),
+    )
+    return head && { ...head, feed, position: indexOf(known ? switchesOf(known) : 0, head.position) }
+  }
+
+  replicas(feed: string, load: number): ReplicasView {
+    return this.#feeds.get(feed)?.view.replicas(load) ?? { ...NO_REPLICAS, load }
+  }
+
   holders(head: GroupHead): readonly Entry[] {
     const state = this.#feeds.get(head.feed)?.view.state
-    const decided: DecidedHead = { ...head, position: feedPositionOf(head) }
-    return state === undefined ? [] : holdersOf(state, decided)
+    return state === undefined ? [] : holdersOf(state, withinFeed(head))
   }
 
   /** Requests the end of each feed again. From now on, `hasReachedEnd` refers to the new responses. */
   readEndsAgain(): void {
+    this.follow.forgetBound()
     for (const { view } of this.#feeds.values()) view.take({ kind: 'readEnd', nonce: this.#nonce() })
   }
 
@@ -149,4 +169,8 @@ export class Feeds {
   #nonce(): number {
     return Math.floor(this.#deps.random.unit() * 2 ** 32)
   }
+}
+
+function withinFeed(head: GroupHead): DecidedHead {
+  return { ...head, position: feedPositionOf(head) }
 }

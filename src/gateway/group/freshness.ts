@@ -12,6 +12,7 @@ import { feedPositionOf } from '#gateway/head/leases/messages.ts'
 import type { Head } from '#gateway/head/head.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { highestAtClients } from '#gateway/routing/members.ts'
+import { isNodeHead } from '#chain/block/decided-head.ts'
 
 const SESSION = /^(?:new|(\d{1,15})-(\d{1,15})-(\S{1,800}))$/
 const LAG = /^(\d{1,9})(s?)$/
@@ -100,17 +101,18 @@ export class FreshnessChecker {
 
   /** Returns the `X-Session` header for a response at this head. */
   sessionAt(at: HeadContext): string {
-    return `${at.head.number}-${feedPositionOf(at)}-${encodeURI(this.#deps.feedOf(at))}`
+    return `${at.head.number}-${feedPositionOf(at)}-${isNodeHead(at) ? 'node' : encodeURI(this.#deps.feedOf(at))}`
   }
 
   /**
    * Returns whether a head is at or after the session's head. Within one feed, positions also order the
-   * branches of a reorg; two feeds have only block numbers in common. A lost feed may be recreated under the
+   * branches of a reorg; two feeds, or a feed and a node, have only block numbers in common.
+   * A lost feed may be recreated under the
    * same name with lower positions, so positions are ignored below the finalized block.
    */
   #continues(at: HeadContext, session: Pin['session']): boolean {
     if (session === undefined || at.finalized.number > session.number) return true
-    const isSameFeed = encodeURI(this.#deps.feedOf(at)) === session.feed
+    const isSameFeed = !isNodeHead(at) && encodeURI(this.#deps.feedOf(at)) === session.feed
     return ((isSameFeed && feedPositionOf(at) - session.position) || at.head.number - session.number) >= 0
   }
 

@@ -11,7 +11,7 @@ import { toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { GroupStore } from './store.ts'
 import type { Scope } from '#lib/scope.ts'
-import type { DecidedHead } from '#chain/block/decided-head.ts'
+import { type DecidedHead, isNodeHead } from '#chain/block/decided-head.ts'
 import { nameOf } from '#gateway/head/leases/authority.ts'
 import { nextAfter } from '#gateway/head/leases/coordinator.ts'
 import { objectionByNumbers } from '#gateway/head/leases/succession.ts'
@@ -35,7 +35,7 @@ import { CoordinatorRoute } from './coordinator-route.ts'
 import { CoordinatorTerm } from './coordinator-term.ts'
 import { type ConnectionEvents, GroupConnections, type GroupConnectionsDeps } from './connections.ts'
 import type { GroupSettings } from './options.ts'
-import { createLocalHead, type LocalHead } from './local-head.ts'
+import { createLocalHead } from '#gateway/head/local-head.ts'
 import { ReadLease } from './read-lease.ts'
 import { shortenId } from './short-id.ts'
 import type { FeedSwitcherDeps } from './feed-switcher.ts'
@@ -84,7 +84,7 @@ export class GatewayGroup implements Head {
   readonly watch: WaitQueue['watch']
   /** Resolves once the other gateways can connect. If they cannot, the scope fails instead. */
   readonly listening: Promise<void>
-  readonly local: LocalHead
+  readonly local: ReturnType<typeof createLocalHead<GroupHead>>
   readonly #settings: GroupSettings
   readonly #deps: GatewayGroupDeps
   readonly #waits: WaitQueue
@@ -121,8 +121,12 @@ export class GatewayGroup implements Head {
     this.wait = this.#waits.wait
     this.watch = this.#waits.watch
     this.#current = new CurrentHead(deps)
-    const feeds = (this.#feeds = new Feeds(deps, () => this.#refresh()))
-    this.local = createLocalHead({ ...deps, feeds, leased: () => this.#lease.head(), own: () => this.#own() })
+    const feeds = (this.#feeds = new Feeds(deps, () => this.refresh()))
+    this.local = createLocalHead(
+      () => this.#localHead(),
+      (head) => feeds.holders(head),
+      deps.clock,
+    )
     const connections = (this.#connections = new GroupConnections(
       settings,
       { ...deps, ...this.#connectionEvents() },
@@ -176,6 +180,21 @@ export class GatewayGroup implements Head {
 
   take(input: FeedInput, feed = ''): void {
     this.#feeds.take(input, feed)
+  }
+
+  refresh(): void {
+    const { head } = this.#current
+    this.#feeds.follow.observe(
+      this.#deps.nodes((head ?? this.#election?.record?.floor ?? this.#own())?.feed),
+      head,
+    )
+    this.#election?.lead?.propose()
+    if (this.#updateHead()) this.#waits.wake()
+    this.local.changed()
+  }
+
+  lagMs(): number {
+    return this.#feeds.follow.lagMs()
   }
 
   takeMove(move: HeadMove, feed: string): void {
@@ -288,7 +307,11 @@ export class GatewayGroup implements Head {
   #send(message: FromGateway['message']): void {
     const from = this.#election?.self
     if (from === undefined) return
-    this.#route.send({ from, message, ready: this.#proposal()?.position, feeds: this.#feeds.servable() })
+    const { follow } = this.#feeds
+    const leased = this.#lease.head()
+    const isHeld = leased !== undefined && follow.isPossible() && follow.isOverdue(leased)
+    const [ready, feeds, load] = [this.#proposal()?.position, this.#feeds.servable(), this.#deps.load()]
+    this.#route.send({ from, message, ready, feeds, load, isHeld })
   }
 
   #connectionEvents(): ConnectionEvents {
@@ -331,7 +354,10 @@ export class GatewayGroup implements Head {
   }
 
   #tick(): void {
-    if (this.#fitMs === Infinity && this.#feeds.summaries().some(({ head }) => head !== null))
+    if (
+      this.#fitMs === Infinity &&
+      (this.#feeds.summaries().some(({ head }) => head !== null) || this.#first())
+    )
       this.#fitMs = this.#deps.clock.nowMs()
     if (this.#fitMs < Infinity) this.#withoutLeaseMs += this.#route.times.tickMs
     this.#route.tick(this.#election?.record)
@@ -339,12 +365,15 @@ export class GatewayGroup implements Head {
     this.#election?.lead?.tick()
     this.#updateCutOff()
     this.#updateConditions()
-    this.#refresh()
+    this.refresh()
     const { head } = this.#current
     this.#feeds.reportStall(head?.feed)
+    const load = this.#election?.lead?.load() ?? this.#deps.load()
+    this.#current.reportSource(this.#feeds.follow, this.#feeds.replicas(head?.feed ?? '', load))
     const unheldMs = this.#deps.clock.nowMs() - Math.max(this.#heldMs, this.#fitMs)
     const isMissing =
       head !== undefined &&
+      !isNodeHead(head) &&
       unheldMs > this.#route.times.recoveryMs &&
       this.#feeds.summaries().some(({ replicas }) => replicas > 0)
     this.#deps.conditions.set('gateway/feed-missing', isMissing, {
@@ -397,7 +426,7 @@ export class GatewayGroup implements Head {
       return `only ${describe(record?.voters)} may coordinate the group, and none of them responds: if they are gone for good, run drover switch --force`
     if (coordinator === undefined && isStoreDown) return 'the control store does not respond'
     if (coordinator === undefined)
-      return 'the group has no coordinator, and this gateway has no replica that is ready'
+      return 'the group has no coordinator, and this gateway has neither a replica nor a node that is ready'
     const who = `the coordinator ${describe([coordinator])}`
     if (missing !== '') return `${who} has lost contact with ${missing}${andStore}`
     if (lead === undefined && !this.#route.isReached())
@@ -407,10 +436,20 @@ export class GatewayGroup implements Head {
     return `${who} is waiting for its replicas to reach the end of the feed`
   }
 
-  #refresh(): void {
-    this.#election?.lead?.propose()
-    if (this.#updateHead()) this.#waits.wake()
-    this.local.changed()
+  /** The local head follows the replicas, because they soon prune the state of the last leased head. */
+  #localHead(): GroupHead | undefined {
+    const [last, own] = [this.#lease.head(), this.#own()]
+    if (last === undefined || own === undefined) return last
+    return isNodeHead(last) || (isLater(own, last) && own.finalized.number >= last.finalized.number)
+      ? own
+      : last
+  }
+
+  /** Returns the head with which this gateway could start the group, or undefined while it is not fit to. */
+  #first(): GroupHead | undefined {
+    const floor = this.#election?.record?.floor
+    const feed = (floor ?? this.#own() ?? this.#deps.nodes()).feed
+    return feed === undefined ? undefined : this.#feeds.first(feed, floor)
   }
 
   /** Updates the served head and its holders, and returns whether either has changed. */
@@ -463,7 +502,9 @@ export class GatewayGroup implements Head {
     const own = this.#own()
     const isBest = own !== undefined && own.feed === (floor ?? this.#feeds.summaries()[0])?.feed
     const hasWaited = this.#deps.clock.nowMs() >= this.#fitMs + this.#settings.leaseDurationMs
-    return isBest || hasWaited || this.#lease.head() !== undefined ? (floor ?? own) : undefined
+    const leased = this.#lease.head()
+    if (leased !== undefined) return floor ?? nextAfter(leased, own)
+    return isBest || hasWaited ? (floor ?? this.#first()) : undefined
   }
 
   /**
@@ -475,7 +516,9 @@ export class GatewayGroup implements Head {
     const nowMs = this.#deps.clock.nowMs()
     const [own, served] = [this.#own(), this.#current.head]
     if (this.#isCutOff || own === undefined || nowMs >= untilMs + recoveryMs) return 0
-    return served === undefined || this.#lease.isRequesting() || isLater(own, served) ? tickMs : 0
+    return served === undefined || this.#lease.isRequesting() || isLater(nextAfter(served, own), served)
+      ? tickMs
+      : 0
   }
 
   #learn(move: HeadMove, served: GroupHead): void {
@@ -492,6 +535,7 @@ function describe(gateways: readonly Peer[] = []): string {
  * has compared them.
  */
 function hasReached(head: GroupHead, own: GroupHead): boolean {
+  if (isNodeHead(head) || isNodeHead(own)) return objectionByNumbers(own, head) === undefined
   if (head.feed === own.feed)
     return !isLater({ ...own, position: feedPositionOf(own) }, { ...head, position: feedPositionOf(head) })
   return objectionByNumbers(own, head) === undefined

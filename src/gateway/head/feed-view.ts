@@ -14,9 +14,12 @@ import {
   type StallReason,
   holders,
   type ServedHead,
+  servedHead,
   step,
 } from '#gateway/head/machine/served-head.ts'
 import type { GatewayConditions, GatewayMetrics } from '#gateway/metrics.ts'
+import type { ReplicasView } from './machine/follow-node.ts'
+import { holdersOf } from './machine/streams.ts'
 
 /** How long no replica must have had the served head before an execution client serves its reads. */
 export const STAND_IN_DELAY_MS = 400
@@ -26,6 +29,8 @@ export interface FeedView {
   readonly state: ServedHead
   /** Returns why the head is stalled, or undefined if it is not. */
   held(): Stall | undefined
+  /** Returns what the replicas offer, for a choice between them and the nodes. */
+  replicas(load: number): ReplicasView
   take(input: FeedInput): void
   close(): void
 }
@@ -106,6 +111,12 @@ export function createFeedView(nonce: number, deps: FeedViewDeps, changed: () =>
     state,
     take,
     held: () => held,
+    replicas: (load) => ({
+      head: servedHead(state),
+      hold: (head) => holdersOf(state, head).length > 0,
+      isDisputed: held?.reason === STALL_MESSAGES.disputed,
+      load,
+    }),
     close: () => [timer, standInTimer].forEach((each) => each?.cancel()),
   }
 }

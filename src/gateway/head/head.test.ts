@@ -8,6 +8,7 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createHead, type Head } from './head.ts'
 import { createGatewayMetrics, GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
 import { block, headAt } from '#gateway/testing/stub-replica.ts'
+import { WITHOUT_NODES } from '#gateway/testing/without-nodes.ts'
 
 function rig(clock: Clock, log: Logger = silent) {
   const givenUp: string[] = []
@@ -18,6 +19,7 @@ function rig(clock: Clock, log: Logger = silent) {
     log,
     metrics,
     conditions: createConditions(GATEWAY_CONDITIONS, { log, gauge: metrics.condition }),
+    ...WITHOUT_NODES,
     requestFeedEnd: () => {},
     giveUp: (address) => givenUp.push(address),
     moved: () => {},

@@ -1,18 +1,21 @@
 /**
  * The served head, and the binding of requests to it. A standalone gateway serves the head that its view of
- * the feed proposes. The gateways of a group serve the head that their coordinator leases to them (`group/`).
+ * the feed proposes, or else a node's (`machine/follow-node.ts`).
+ * The gateways of a group serve the head that their coordinator leases to them (`group/`).
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Burst } from '#chain/block/head-context.ts'
 import type { HeadMove } from '#chain/block/head-move.ts'
 import type { Logger } from '#io/logger.ts'
-import { type DecidedHead, sameHead } from '#chain/block/decided-head.ts'
+import { type DecidedHead, isNodeHead, sameHead } from '#chain/block/decided-head.ts'
 import { servedHead } from '#gateway/head/machine/served-head.ts'
 import { type Entry, groupsOf, holdersOf } from '#gateway/head/machine/streams.ts'
 import { createFeedView, reportStall, type FeedInput, type FeedViewDeps } from './feed-view.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { Outages } from './outages.ts'
 import { createWaitQueue, type WaitQueue } from './waits.ts'
+import { createLocalHead } from './local-head.ts'
+import { FollowNode, type FollowPolicy, type NodesView, type ReplicasView } from './machine/follow-node.ts'
 
 /** What requests need of a head. */
 export interface HeadView {
@@ -44,7 +47,13 @@ export interface HeadView {
 }
 
 export interface Head extends HeadView {
+  /** See local-head.ts. */
+  readonly local: HeadView
   isReady(): boolean
+  /** Returns for how long a node has had a block that is not served. */
+  lagMs(): number
+  /** Looks at the masters' reports again. */
+  refresh(): void
   /**
    * Handles a status or another input.
    *
@@ -55,7 +64,15 @@ export interface Head extends HeadView {
   close(): void
 }
 
+/** `read` is about this feed. */
+export type NodeReports = NodesView & { readonly feed: string | undefined }
+
 export interface HeadDeps extends FeedViewDeps {
+  readonly followNode: FollowPolicy
+  /** Returns the masters' reports, given the served feed. */
+  readonly nodes: (feed?: string) => NodeReports
+  /** Returns this gateway's part of `ReplicasView.load`. */
+  readonly load: () => number
   readonly moved: (head: DecidedHead) => void
   /** Called with each head move of the served feed. */
   readonly learn?: (move: HeadMove) => void
@@ -65,17 +82,31 @@ export interface HeadDeps extends FeedViewDeps {
 export function createHead(nonce: number, deps: HeadDeps): Head {
   const waits = createWaitQueue(deps.clock)
   const current = new CurrentHead(deps)
-  const view = createFeedView(nonce, deps, () => {
+  const follow = new FollowNode(deps.followNode)
+  const refresh = (): void => {
     reportStall(deps, view.held())
-    const head = servedHead(view.state)
+    follow.observe(deps.nodes(), current.head)
+    const replicas = view.replicas(deps.load())
+    const head = current.head ? follow.next(current.head, replicas) : follow.first(undefined, replicas, true)
     if (head !== undefined && current.set(head, holdersOf(view.state, head))) waits.wake()
-  })
+    current.reportSource(follow, replicas)
+    local.changed()
+  }
+  const view = createFeedView(nonce, deps, refresh)
+  const local = createLocalHead(
+    () => servedHead(view.state),
+    (head) => holdersOf(view.state, head),
+    deps.clock,
+  )
   return {
     bind: (_arrivedMs, minBlock, burst) => bindTo(current.head, minBlock, burst),
     served: () => current.head,
     holders: () => current.holders,
     outages: current.outages,
     isReady: () => current.holders.length > 0,
+    local,
+    lagMs: () => follow.lagMs(),
+    refresh,
     take: view.take,
     takeMove: (move) => deps.learn?.(move),
     wait: waits.wait,
@@ -126,6 +157,22 @@ export class CurrentHead<H extends DecidedHead = DecidedHead> {
     countMove(metrics, log, before?.head, head.head)
     moved(head)
     return true
+  }
+
+  /** Updates the conditions that say whether the head follows the node, or could and does not. */
+  reportSource(follow: FollowNode, { load, isDisputed }: ReplicasView): void {
+    const { conditions, followNode } = this.#deps
+    const { head, holders } = this
+    const isHeld =
+      head !== undefined && !isDisputed && follow.isOverdue(head) && !conditions.has('gateway/no-lease')
+    conditions.set('gateway/following-node', isNodeHead(head) && holders.length === 0, {
+      block: head?.head.number,
+    })
+    conditions.set(
+      'gateway/head-held',
+      isHeld,
+      isHeld ? { followNode, load: Math.ceil(load), loadMax: follow.loadMax() } : {},
+    )
   }
 }
 

@@ -22,7 +22,7 @@ export type GatewayEnforced = Pick<
   RpcSettings,
   (typeof LIMITS)[number] | 'minPriorityFee' | 'isGasCapLowered'
 > & {
-  /** Undefined until a replica has reported it. It changes once no replica has it any more. */
+  /** Undefined until a member has reported it. It changes once no replica has it any more. */
   readonly traceFormat: TraceFormat | undefined
 }
 
@@ -34,6 +34,8 @@ export class EndpointSettings {
   readonly now = (): GatewayEnforced => this.#settings
 
   onStatus({ address }: Link, status: Status): void {
+    if (status.kind === 'masterStatus' && status.traceFormat && this.#settings.traceFormat === undefined)
+      this.#settings = { ...this.#settings, traceFormat: status.traceFormat }
     if (status.kind !== 'status' || status.phase !== 'ready') return
     const { settings = '' } = status
     if (this.#reported.get(address) === settings) return

@@ -67,7 +67,7 @@ function run({ sources: first, isRepeatable = true, heals = false, view }: Case)
         source: to,
         sentMs: nowMs,
         endedMs: nowMs,
-        outcome: { kind, reveals, position: bound },
+        outcome: { kind, reveals, left: bound },
       })
     } else return { end: step, nowMs, served, sources, attempts, asked }
   }

@@ -18,6 +18,7 @@
  */
 import { BUSY_BACKOFF } from '#link/limits.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
+import { headId } from '#chain/block/decided-head.ts'
 
 /** In the order of preference. A node is a master's execution client. */
 const TIERS = ['replica', 'node', 'upstream'] as const
@@ -61,8 +62,8 @@ export interface Outcome {
     | 'lost'
   /** The number of the source's own head, if an answer depends on it. */
   readonly reveals?: number | undefined
-  /** The feed position of the head that the source has left. */
-  readonly position?: number | undefined
+  /** The `headId` of the head that the source has left. */
+  readonly left?: number | undefined
 }
 
 export interface Attempt {
@@ -187,7 +188,7 @@ function planAmongCandidates<S extends Source>(request: Request, view: View<S>):
   const isWorking = ({ last, source }: Candidate) =>
     last?.outcome.kind === 'inFlight' && source.state !== 'silent'
   const isOutdated = ({ last }: Candidate) =>
-    last?.outcome.kind === 'left' && last.outcome.position !== view.served?.position
+    last?.outcome.kind === 'left' && last.outcome.left !== headId(view.served)
   if (candidates.some(isOutdated) && !candidates.some(isWorking)) return { kind: 'rebind' }
   // 8
   const waits = candidates.map((one) => waitOf(one, dueMs(one)))

@@ -16,6 +16,7 @@ import type { Source } from './plan.ts'
 import type { Requirements } from './requirements.ts'
 import type { CallLimits, Reply } from './route-loop.ts'
 import type { SilentLoad } from './silent-load.ts'
+import { headId } from '#chain/block/decided-head.ts'
 
 /** A replica that lags by more blocks than this is not waited for. */
 const NEAR_BLOCKS = 2
@@ -130,7 +131,7 @@ export class ReplicaSources {
     if (outcome.kind === 'silent') this.#noteSilence(holder.link, sentMs)
     const second = hedge && (await this.#finish(hedge.attempt))
     if (second?.kind === 'answer') return second
-    if (outcome.kind === 'notHeld') return { kind: 'left', position: head.position }
+    if (outcome.kind === 'notHeld') return { kind: 'left', left: headId(head) }
     if (outcome.kind === 'lost') return { kind: 'lost' }
     return { kind: outcome.kind === 'rejected' && outcome.reason === 'failed' ? 'refused' : 'deferred' }
   }

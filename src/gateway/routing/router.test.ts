@@ -24,6 +24,7 @@ import { BLOCK_READS } from './requirements.ts'
 import { Router, type RouteResult } from './router.ts'
 import { SilentLoad } from './silent-load.ts'
 import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
+import { WITHOUT_NODES } from '#gateway/testing/without-nodes.ts'
 
 const CALL = utf8('{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":[]}')
 const forEver = new AbortController().signal
@@ -59,6 +60,7 @@ async function rig(
     log: silent,
     metrics,
     conditions: createConditions(GATEWAY_CONDITIONS, { log: silent, gauge: metrics.condition }),
+    ...WITHOUT_NODES,
     requestFeedEnd: (address, nonce) => links.get(address)?.requestFeedEnd(nonce),
     giveUp: (address) => links.get(address)?.abortRequests(),
     moved: () => {},

@@ -27,6 +27,7 @@ import {
   type Sent,
   type Server,
 } from './route-loop.ts'
+import { headId } from '#chain/block/decided-head.ts'
 
 /** The shortest wait for a head. */
 export const WAIT_MS = gatewayLimits.headWaitMaxMs.value
@@ -180,7 +181,7 @@ export class Router {
       if (at === undefined) return this.#withoutHead(binding.minBlock, arrivedMs)
       // A replica that is no longer a holder spoke only for itself.
       const isTooEarly =
-        at.position === binding.tooEarly && head.holders().includes(binding.unfinished?.from.address ?? '')
+        headId(at) === binding.tooEarly && head.holders().includes(binding.unfinished?.from.address ?? '')
       if (!isTooEarly) return { sources: sourcesAt(at), stalled: replicas.stalled() }
       return { sources: [], awaited: { what: 'unknownBlock', sinceMs: arrivedMs } as const }
     }
@@ -236,7 +237,7 @@ export class Router {
 class Binding {
   minBlock: number
   burst: Caller['burst']
-  /** The position of a head at which a call needed a later one. */
+  /** The `headId` of a head at which a call needed a later one. */
   tooEarly: number | undefined
   /** The last response with `retry` items. Its other items are still good if no better head comes. */
   unfinished: ReplicaResponse | undefined
@@ -253,11 +254,11 @@ class Binding {
     // Another attempt needs a later head than the one that the burst is bound to.
     if (kind === 'left' || retries.length > 0) this.burst = undefined
     if (value === undefined || retries.length === 0) return reply
-    const { position } = value.head
+    const left = headId(value.head)
     this.unfinished = value
     this.minBlock = Math.max(this.minBlock, ...retries.map(({ block = 0 }) => block))
-    if (retries.every(({ cause }) => cause === 'early')) this.tooEarly = position
-    return { kind: 'left', position }
+    if (retries.every(({ cause }) => cause === 'early')) this.tooEarly = left
+    return { kind: 'left', left }
   }
 }
 

@@ -16,6 +16,7 @@ import { CLIENT_HEAD, type ClientStatus, writeMasterResponse } from '#link/codec
 import { PROVE_ABSENCE, RECORD_TRANSACTION } from '#link/codec/sent-transactions.ts'
 import type { ResponseItem, RetryItem } from '#rpc/response.ts'
 import { block, SECRET } from './stub-replica.ts'
+import { withFilterStore } from '#link/filter-store.ts'
 
 export type StubResponse =
   | { readonly result: unknown }
@@ -81,7 +82,7 @@ export async function startStubMaster(
       ...deps,
       random: createPrng(address),
       log: silent,
-      async forward(lent, work) {
+      forward: withFilterStore(deps.clock, async (lent, work) => {
         if (master.forward !== undefined) return master.forward(lent, work)
         const { method, params } = JSON.parse(fromUtf8(lent)) as { method: string; params: unknown[] }
         // The stub has neither a chain nor a record of sent transactions. A real master answers these calls itself.
@@ -97,7 +98,7 @@ export async function startStubMaster(
         const item: ResponseItem =
           'retry' in response ? { kind: 'retry', cause: response.retry, json } : { kind: 'responded', json }
         return { batch: false, items: [item] }
-      },
+      }),
       status: () => ({
         kind: 'masterStatus',
         phase: 'ready',

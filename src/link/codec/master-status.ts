@@ -7,6 +7,8 @@ import { fromHex, type Hex } from '#lib/bytes.ts'
 import type { ErrorKind } from '#rpc/dialect/error-table.ts'
 import { type LinkReader, type LinkWriter, malformed } from './bytes.ts'
 import { type LinkHead, readHead, readPassedHeads, writeHead, writePassedHeads } from './head.ts'
+import { type ClientChain, readClientChain, writeClientChain } from './client-chain.ts'
+import { TRACE_FORMATS, type TraceFormat } from '#chain/trace-format.ts'
 
 /** Asks a master for its execution client's current head, which becomes the block of the response. */
 export const CLIENT_HEAD = 'drover_clientHead'
@@ -33,6 +35,8 @@ export interface MasterStatus {
   readonly dispute?: DisputeReport | undefined
   readonly stopped?: StopReport | undefined
   readonly rules?: UntrustedRules | undefined
+  /** The feed's format of trace_*, for a gateway that has not heard from a replica. */
+  readonly traceFormat?: TraceFormat | undefined
 }
 
 /** Describes, for operators, a block that a master can neither execute nor prove in another way. */
@@ -40,6 +44,8 @@ export interface StopReport {
   readonly block: number
   /** The reason and the remedy for each source. */
   readonly text: string
+  /** Set if the block is invalid under trusted rules. Gateways learn of it as `ClientChain.veto`. */
+  readonly isDisproved?: true
 }
 
 /** Describes, for operators, why a master has no trusted rules for its client's head. */
@@ -64,6 +70,8 @@ export interface ClientStatus {
   /** Number of blocks by which the client lags the highest head decided on the feed. */
   readonly behind: number
   readonly profile?: ClientSummary | undefined
+  /** Undefined for a dev node, which may revert any block, and so is never followed. */
+  readonly chain?: ClientChain | undefined
 }
 
 /** The kinds of data that `eth_capabilities` reports on. */
@@ -98,11 +106,13 @@ export type ClientState = (typeof CLIENT_STATES)[number]
 const PHASES = ['ready', 'draining'] as const
 
 export function writeMasterStatus(out: LinkWriter, status: MasterStatus): Uint8Array {
-  const { head, client, dispute, stopped, rules } = status
+  const { head, client, dispute, stopped, rules, traceFormat } = status
   out.u8(PHASES.indexOf(status.phase)).u64(status.applied).u32(status.inFlight)
   out.u8(CLIENT_STATES.indexOf(client.state)).u64(client.number).u64(client.behind)
   out.u8(client.profile === undefined ? 0 : 1)
   if (client.profile !== undefined) writeClientSummary(out, client.profile)
+  out.u8(client.chain === undefined ? 0 : 1)
+  if (client.chain !== undefined) writeClientChain(out, client.chain)
   out.u8(head === undefined ? 0 : 1)
   if (head !== undefined) writeHead(out, head)
   writePassedHeads(out, status.passed)
@@ -113,6 +123,8 @@ export function writeMasterStatus(out: LinkWriter, status: MasterStatus): Uint8A
   if (stopped !== undefined) out.u64(stopped.block).text(stopped.text)
   out.u8(rules === undefined ? 0 : 1)
   if (rules !== undefined) out.text(rules.reason).text(rules.remedy).optionalU64(rules.matched)
+  out.u8(traceFormat === undefined ? 0 : 1)
+  if (traceFormat !== undefined) out.u8(TRACE_FORMATS.indexOf(traceFormat))
   return out.done()
 }
 
@@ -127,6 +139,7 @@ export function readMasterStatus(reader: LinkReader): MasterStatus {
       number: reader.u64(),
       behind: reader.u64(),
       ...(reader.flag() && { profile: readClientSummary(reader) }),
+      ...(reader.flag() && { chain: readClientChain(reader) }),
     },
     head: reader.flag() ? readHead(reader) : undefined,
     passed: readPassedHeads(reader),
@@ -135,6 +148,7 @@ export function readMasterStatus(reader: LinkReader): MasterStatus {
     ...(reader.flag() && { dispute: { block: reader.u64(), text: reader.text() } }),
     ...(reader.flag() && { stopped: { block: reader.u64(), text: reader.text() } }),
     ...(reader.flag() && { rules: readUntrustedRules(reader) }),
+    ...(reader.flag() && { traceFormat: reader.oneOf(TRACE_FORMATS) }),
   }
 }
 

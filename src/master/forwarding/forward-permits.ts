@@ -1,6 +1,7 @@
 /**
  * The concurrency cap on the calls that a master forwards to its execution client, for all gateways and replicas
- * together. An eighth of it is reserved for transactions and another for proofs, so that slow reads delay neither.
+ * together. An eighth of it is reserved for transactions, and another for proofs, nonces and receipts, so that other
+ * reads delay neither wallets nor replicas.
  * The rest is open to every call. Callers take turns, and one caller cannot hold all open permits with slow
  * calls. Its light reads take their own turns, so that they do not wait behind those. The bulk calls of backfill use
  * a quarter of the cap at most, and only permits that nobody is waiting for. Heavy calls share half of it by weight.
@@ -13,13 +14,13 @@ import { isSend, methodOf } from '#rpc/method-table.ts'
 const RESERVED_SHARE = 1 / 8
 const BULK_SHARE = 1 / 4
 const HEAVY_SHARE = 1 / 2
-const PROOFS = /^(eth_getProof|debug_executionWitness)$/
+const URGENT_READS = /^(eth_get(Proof|TransactionCount|TransactionReceipt)|debug_executionWitness)$/
 
 /** Hands out the permits for forwarded calls. The links bound how many calls can wait. */
 export class ForwardPermits {
   readonly #open: Semaphore
   readonly #transactions: Semaphore
-  readonly #proofs: Semaphore
+  readonly #urgentReads: Semaphore
   readonly #bulk: Semaphore
   readonly #heavy: Semaphore
 
@@ -28,7 +29,7 @@ export class ForwardPermits {
     const reserved = Math.ceil(RESERVED_SHARE * callsMax)
     this.#open = new Semaphore(callsMax - 2 * reserved, { fairShare: true })
     this.#transactions = new Semaphore(reserved)
-    this.#proofs = new Semaphore(reserved)
+    this.#urgentReads = new Semaphore(reserved)
     this.#bulk = new Semaphore(Math.ceil(BULK_SHARE * callsMax))
     this.#heavy = new Semaphore(Math.ceil(HEAVY_SHARE * callsMax), { fairShare: true })
   }
@@ -77,7 +78,7 @@ export class ForwardPermits {
 
   #poolsFor(method: string): readonly Semaphore[] {
     if (isSend(method)) return [this.#transactions, this.#open]
-    return PROOFS.test(method) ? [this.#proofs, this.#open] : [this.#open]
+    return URGENT_READS.test(method) ? [this.#urgentReads, this.#open] : [this.#open]
   }
 }
 

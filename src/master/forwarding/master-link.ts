@@ -1,7 +1,7 @@
 /**
  * The master's end of the link to gateways. It reports the status of the master and its execution client, and
- * forwards calls to the client. It starts listening only after the master has joined its feed, because the
- * handshake includes the cluster id.
+ * forwards calls to the client. It starts listening only after the master has joined its feed or read its checkpoint,
+ * because the handshake includes the cluster id.
  */
 import { toJsonInteger } from '#lib/json-integer.ts'
 import type { ListenAt } from '#net/listen.ts'
@@ -28,6 +28,7 @@ import { HistoryCache } from './history-cache.ts'
 import type { MasterStatusSource } from './status-tracker.ts'
 import type { WatchedClient } from './watched-client.ts'
 import type { Spools } from '#io/storage/spools.ts'
+import { withFilterStore } from '#link/filter-store.ts'
 
 export interface MasterLinkOptions {
   readonly id: string
@@ -69,7 +70,14 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
         applied: now.applied,
         head: now.decided.at(-1),
         passed: now.decided.slice(0, -1),
-        client: { state: clientState(), number: now.clientNumber, behind: now.behind, profile: now.summary },
+        client: {
+          state: clientState(),
+          number: now.clientNumber,
+          behind: now.behind,
+          profile: now.summary,
+          chain: now.clientChain && { ...now.clientChain, callsMax: options.forwardedCallsMax },
+        },
+        traceFormat: now.traceFormat,
         leader: now.leader,
         conditions: now.conditions,
         dispute: now.dispute,
@@ -100,18 +108,21 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
       },
       {
         ...deps,
-        forward: createForwarder({
-          ...deps,
-          connectionId: () => client.connection?.().id,
-          gasCap: () => statusSource.now()?.settings?.now().gasCap,
-          callsMax: options.forwardedCallsMax,
-          clientState,
-          profile: () => statusSource.now()?.profile,
-          isProfileStale: () => statusSource.now()?.isProfileStale === true,
-          chain: () => statusSource.now()?.chain,
-          history: new HistoryCache({ ...deps, client: statusSource.now }),
-          onTransactionRejected: (message) => statusSource.now()?.settings?.onRejection(message),
-        }),
+        forward: withFilterStore(
+          deps.clock,
+          createForwarder({
+            ...deps,
+            connectionId: () => client.connection?.().id,
+            gasCap: () => statusSource.now()?.settings?.now().gasCap,
+            callsMax: options.forwardedCallsMax,
+            clientState,
+            profile: () => statusSource.now()?.profile,
+            isProfileStale: () => statusSource.now()?.isProfileStale === true,
+            chain: () => statusSource.now()?.chain,
+            history: new HistoryCache({ ...deps, client: statusSource.now }),
+            onTransactionRejected: (message) => statusSource.now()?.settings?.onRejection(message),
+          }),
+        ),
         state: serveClientEnode(client, deps.log),
         status,
         onChange: statusSource.onChange,

@@ -12,6 +12,8 @@ import type { Finality } from '#master/session/shared-finality.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import type { ChainView } from './sent-transactions.ts'
 import { isOtherClient } from '#master/profile/remedies.ts'
+import { type ClientChain, hasBlock } from '#link/codec/client-chain.ts'
+import type { TraceFormat } from '#chain/trace-format.ts'
 
 export interface MasterStatusSource {
   /** Resolves once this master has joined its feed. */
@@ -50,10 +52,13 @@ export interface MasterStatusSnapshot {
   readonly finality?: Finality | undefined
   readonly settings?: Session['settings'] | undefined
   readonly summary?: ClientSummary | undefined
+  readonly clientChain?: Omit<ClientChain, 'callsMax'> | undefined
+  readonly traceFormat?: TraceFormat | undefined
 }
 
 export interface StatusTracker extends MasterStatusSource {
-  join(identity: StoreIdentity, readBack: ReadBack): void
+  /** @param position the last position that `readBack` covers, if it has read no record itself */
+  join(identity: StoreIdentity, readBack: ReadBack, position?: number): void
   changed(): void
 }
 
@@ -61,9 +66,11 @@ export function createStatusTracker(session: () => Session): StatusTracker {
   const joined = Promise.withResolvers<StoreIdentity>()
   const listeners = new Set<() => void>()
   let readBack: ReadBack | undefined
+  let restoredAt = -1
   return {
     joined: joined.promise,
-    join(identity, its) {
+    join(identity, its, position = restoredAt) {
+      restoredAt = position
       readBack = its
       joined.resolve(identity)
     },
@@ -94,7 +101,9 @@ export function createStatusTracker(session: () => Session): StatusTracker {
         finality: finalityOf(session()),
         settings: session().settings,
         summary: summarizeClient(session(), clientNumber),
-        applied: (readBack.last()?.position ?? -1) + 1,
+        clientChain: clientChainOf(session(), readBack),
+        traceFormat: readBack.generation()?.body.settings.traceFormat ?? 'reth',
+        applied: (readBack.last()?.position ?? restoredAt) + 1,
         decided: readBack.decided(),
         clientNumber,
         chain: heads && { ...heads, startBlockNumber: readBack.startBlockNumber(), clientNumber },
@@ -102,6 +111,27 @@ export function createStatusTracker(session: () => Session): StatusTracker {
         isMaintained: maintaining || readBack.leases.open().some(({ client }) => client === options.clientId),
       }
     },
+  }
+}
+
+function clientChainOf(session: Session, readBack: ReadBack): MasterStatusSnapshot['clientChain'] {
+  const { polledChain, options, stopped, finality, conditions } = session
+  const [heads, trust] = [readBack.heads(), readBack.trust()]
+  if (polledChain === undefined || heads === undefined) return undefined
+  const isDisproved = stopped?.isDisproved || finality?.hasConflict || conditions.has('master/reorg-too-deep')
+  const { safe = heads.safe, finalized = heads.finalized } = polledChain
+  return {
+    ...polledChain,
+    // The safe block may be from before a reorg.
+    safe:
+      hasBlock(polledChain, safe) === false || safe.number > polledChain.blocks[0].number ? finalized : safe,
+    finalized: finalized.number > heads.finalized.number ? finalized : heads.finalized,
+    clientId: options.clientId,
+    provenNumber: stopped?.isDisproved
+      ? stopped.block - 1
+      : Math.max(session.provenNumber?.() ?? 0, heads.head.number),
+    veto: trust.dispute() !== undefined ? 'disputed' : isDisproved ? 'disproved' : 'none',
+    quorum: trust.agree(),
   }
 }
 

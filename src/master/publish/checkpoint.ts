@@ -62,8 +62,14 @@ interface Deps {
  * Returns a start position chooser that restores the saved checkpoint if it matches the feed, and otherwise
  * starts at 0.
  */
-export function resumeFromCheckpoint({ folder, readBack, log }: Deps): ChooseStartPosition {
+export function resumeFromCheckpoint({
+  folder,
+  readBack,
+  log,
+  onOpen,
+}: Deps & { readonly onOpen?: (identity: string) => Promise<void> }): ChooseStartPosition {
   return async (feed: RecordLog, identity: string) => {
+    await onOpen?.(identity)
     const bytes = await folder.readAll(CHECKPOINT_FILE)
     if (bytes === undefined) return 0
     const found = decodeCheckpoint(bytes)

@@ -24,6 +24,7 @@ import type { DisputeReport, StopReport, UntrustedRules } from '#link/codec/mast
 import type { RulesTracker } from '#master/source/chain-config.ts'
 import type { SettingsTracker } from '#master/profile/settings-tracker.ts'
 import type { SharedFinality } from './shared-finality.ts'
+import type { ClientChain } from '#link/codec/client-chain.ts'
 
 export interface FollowerOptions {
   readonly id: string
@@ -101,6 +102,13 @@ export interface Session {
   clientHead?: BlockRef
   /** The client's head number from a poll after `clientHead`, which lags while a long branch is processed. */
   polledNumber?: number | undefined
+  /** The client's chain at the last poll. */
+  polledChain?: Pick<ClientChain, 'blocks' | 'blockTimeMs'> &
+    Record<'safe' | 'finalized', BlockRef | undefined>
+  /** Returns the number of the last block that this master has proven, once it follows the client. */
+  provenNumber?: () => number
+  /** Receives the client's safe and finalized blocks, once this master follows the client. It must not block. */
+  onFinality?: (safe: BlockRef | undefined, finalized: BlockRef | undefined) => void
   /** When `clientHead` was received, in Unix milliseconds. */
   clientHeadAtMs?: number
   /** The enode at which other clients reach this one, once it is known. */

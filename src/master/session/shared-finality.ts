@@ -23,6 +23,8 @@ export interface FinalityPoll {
 }
 
 export class SharedFinality {
+  /** True if the client has another block at the height of the feed's finalized block. */
+  hasConflict = false
   readonly #client: ExecutionClient
   readonly #ofFeed: () => BlockRef | undefined
   #polled: FinalityPoll | undefined
@@ -58,12 +60,11 @@ export class SharedFinality {
     const ofFeed = this.#ofFeed()
     // A client that lags behind the feed can still have the blocks that it had.
     const wanted = ofFeed !== undefined && ofFeed.number <= (head?.number ?? 0) ? ofFeed : this.#confirmed
-    const isOnChain =
-      finalized !== undefined &&
-      wanted !== undefined &&
-      wanted.number > 0 &&
-      (sameBlock(wanted, finalized) || isSame(await fetchRef(this.#client, wanted.number), wanted))
-    if (isOnChain) this.#confirmed = wanted
+    const isChecked = finalized !== undefined && wanted !== undefined && wanted.number > 0
+    const own =
+      isChecked && (sameBlock(wanted, finalized) ? wanted : await fetchRef(this.#client, wanted.number))
+    this.hasConflict = typeof own === 'object' && !isSame(wanted, own)
+    if (own && !this.hasConflict) this.#confirmed = wanted
     else this.#reset()
     this.#polled = poll
   }

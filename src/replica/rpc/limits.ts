@@ -140,12 +140,6 @@ export const replicaRpcLimits = {
     what: "EVM memory of a caller's own call",
     over: 'the call runs out of gas',
   },
-  filterRecordsBytesMax: {
-    value: 32 * 1024 * 1024,
-    unit: 'bytes',
-    what: 'filter records that one RPC thread stores for gateways; one caller may use 80 %',
-    over: 'the gateway tries another replica; without one, a new filter is rejected with -32005',
-  },
   ...filterLimits,
   ...linkServerLimits,
 } as const satisfies LimitTable

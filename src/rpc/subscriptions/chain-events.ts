@@ -17,7 +17,11 @@ import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { EventResult } from '#rpc/subscriptions/machine/event-queue.ts'
-import type { ServedMove, ServedPosition } from '#rpc/subscriptions/machine/served-move.ts'
+import {
+  type ServedMove,
+  type ServedPosition,
+  servedPositionOf,
+} from '#rpc/subscriptions/machine/served-move.ts'
 import {
   createSubscriptions,
   type SubscriptionEffect,
@@ -26,7 +30,7 @@ import {
   type SubscriptionInput,
 } from '#rpc/subscriptions/machine/subscriptions.ts'
 import { type Backpressure, Broadcast, type BroadcastEvent, type OwnerQueue } from './broadcast.ts'
-import { type Cursor, cursorAt, NO_EVENT } from './resume/cursor.ts'
+import { type Cursor, cursorAt, isAheadOf, NO_EVENT } from './resume/cursor.ts'
 import { subscriptionLimits } from './limits.ts'
 import { createMachine } from './machine.ts'
 import type { EventMetrics } from './metrics.ts'
@@ -240,9 +244,9 @@ class EventSystem implements ChainEvents {
     this.#paths.addMove(move)
   }
 
-  served({ position, head, finalized }: HeadContext): void {
-    this.#finalizedBlock = finalized
-    this.#inbox.push({ position, head })
+  served(head: HeadContext): void {
+    this.#finalizedBlock = head.finalized
+    this.#inbox.push(servedPositionOf(head))
     this.#processInbox()
   }
 
@@ -280,14 +284,14 @@ class EventSystem implements ChainEvents {
     signal: AbortSignal,
   ): Promise<ResumeOutcome> {
     if (!this.#resuming.tryAcquire(consumer.client)) {
-      const isAhead = (this.#last?.position ?? -1) < cursor.to.position
+      const isAhead = this.#last === undefined || isAheadOf(this.#last, cursor)
       if (isAhead || !(await this.#waitToResume(id, consumer, signal))) return 'later'
     }
     const replayed = Promise.withResolvers<void>()
     let live: Consumer['notify'] = (...event) => replayed.promise.then(() => live(...event))
     const registered = this.#register(id, filter, { ...consumer, notify: (result, at) => live(result, at) })
     const now = await orAborted(registered, signal)
-    const isEarly = now === undefined || now.position < cursor.to.position
+    const isEarly = now === undefined || isAheadOf(now, cursor)
     const timeouts = this.#blocks.timeouts()
     const isReplayed =
       !isEarly && (await orAborted(this.#replay(id, { filter, cursor, until: now }, consumer), signal))

@@ -42,7 +42,11 @@ interface Commit {
   readonly finalized: BlockRef
 }
 
-export function createOneHeadChecker({ world, consensus, cluster }: CheckerDeps): Checker {
+/** @param followsNode set if served heads may be missing from the feed, so that follows-node.ts checks their order */
+export function createOneHeadChecker(
+  { world, consensus, cluster }: CheckerDeps,
+  followsNode = false,
+): Checker {
   const observations: Observation[] = []
   const commits: Commit[] = []
   const fail = (what: string): void => world.violate('P3', what)
@@ -82,9 +86,10 @@ export function createOneHeadChecker({ world, consensus, cluster }: CheckerDeps)
       for (const commit of commits) checkCommit(commit, decisions, fail)
       const { readableMs } = cluster.monitor
       checkHolds(commits, decisions, readableMs, fail)
+      checkFinalized(observations, fail)
+      if (followsNode) return
       const positions = checkHistory(observations, decisions, fail)
       checkRevealed(observations, decisions, fail)
-      checkFinalized(observations, fail)
       checkSafe(observations, positions, decisions, readableMs, fail)
     },
   }

@@ -66,10 +66,14 @@ function handleChainMethod(
       })
     case 'eth_subscribe':
       return '"0x1"'
+    case 'eth_getHeaderByHash':
     case 'eth_getBlockByHash':
       return blockText(known(String(params[0])), params[1])
+    case 'eth_getHeaderByNumber':
     case 'eth_getBlockByNumber':
       return blockText(resolveBlock(params[0], view, known), params[1])
+    case 'eth_getBlockReceipts':
+      return JSON.stringify(known(String(params[0]))?.json.receipts ?? null)
     case 'eth_getLogs':
       return logsOf(known((params[0] as { blockHash: string }).blockHash))
     case 'eth_getTransactionReceipt':

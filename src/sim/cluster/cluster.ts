@@ -26,6 +26,7 @@ import type { Tries } from '#sim/scenario/options.ts'
 import { replicaProgram } from './replica.ts'
 import { createCorruption, type Corruption } from './faulty-replica.ts'
 import type { Dishonesty } from '#sim/fault/dishonest-master.ts'
+import type { FollowPolicy } from '#gateway/head/machine/follow-node.ts'
 
 export interface Cluster {
   readonly feed: SimProcess
@@ -95,6 +96,8 @@ export interface ClusterOptions {
   readonly offers: readonly Offer[] | undefined
   /** The gateways' request timeout. */
   readonly requestTimeMaxMs: number
+  /** Most checkers compare each served head with the feed, and so need `never`. */
+  readonly followNode: FollowPolicy
   /** Gives gateways their default limits and timers, and a control store with one member for each. */
   readonly isProduction: boolean
 }
@@ -141,6 +144,7 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
           network,
           requestTimeMaxMs: options.requestTimeMaxMs,
           isProduction,
+          followNode: options.followNode,
           store: isProduction ? control : options.gateways > 1 ? store : undefined,
           onStart: (started) => {
             running[i] = started

@@ -10,6 +10,7 @@ import { noopMeter } from '#sim/world/meter.ts'
 import type { Incarnation, Program } from '#sim/world/incarnation.ts'
 import { GATEWAY_PORT, linkAddress, masterLinkAddress, SECRET } from './addresses.ts'
 import { aborted } from '#lib/abort.ts'
+import type { FollowPolicy } from '#gateway/head/machine/follow-node.ts'
 
 export interface GatewayDeps {
   readonly replicas: readonly string[]
@@ -20,6 +21,7 @@ export interface GatewayDeps {
   /** See `ClusterOptions`. */
   readonly isProduction: boolean
   readonly requestTimeMaxMs: number
+  readonly followNode: FollowPolicy
   readonly onStart: (gateway: Gateway) => void
 }
 
@@ -52,6 +54,7 @@ export function gatewayProgram({
   store,
   requestTimeMaxMs,
   isProduction,
+  followNode,
   onStart,
 }: GatewayDeps): Program {
   return async (incarnation) => {
@@ -60,6 +63,7 @@ export function gatewayProgram({
       {
         id: incarnation.name,
         secret: SECRET,
+        followNode,
         bodyBytesMax: BODY_BYTES_MAX,
         requestTimeMaxMs,
         requestsInFlightMax: IN_FLIGHT_MAX,

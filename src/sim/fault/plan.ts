@@ -28,6 +28,7 @@ interface Deps {
 }
 
 const TICK_MS = 60
+const STALL_MS = 20_000
 const LATENCY_MS = { min: 0.1, max: 1 }
 
 export function createFaultPlan(probabilities: Probabilities, deps: Deps): FaultPlan {
@@ -161,7 +162,7 @@ function processFaults({ world, network, cluster }: Deps, isOver: () => boolean)
 }
 
 /** Faults that hit several processes at once. They begin once the cluster has served a head. */
-function collectiveFaults({ world: { scheduler }, cluster }: Deps): Effects {
+function collectiveFaults({ world: { scheduler }, network, cluster }: Deps): Effects {
   let nextMs = 0
   const during = (ms: number, everyMs: number, begin: () => () => void): void => {
     if (scheduler.nowMs() < nextMs || cluster.runningGateway()?.isReady() !== true) return
@@ -178,7 +179,30 @@ function collectiveFaults({ world: { scheduler }, cluster }: Deps): Effects {
     for (const process of processes) process.kill('is killed')
     return () => processes.forEach((process) => process.start())
   }
+  const cutFromFeed = (processes: readonly SimProcess[]): (() => void) => {
+    for (const { name } of processes) network.cut(name, cluster.feed.name)
+    return () => processes.forEach(({ name }) => network.heal(name, cluster.feed.name))
+  }
+  const stalls = [
+    killAll,
+    () => pauseAll(replicas),
+    () => killAll([cluster.feed]),
+    () => cutFromFeed(masters),
+    () => cutFromFeed(replicas),
+  ]
+  /** Restarts gateways or masters at some time during a stall, or while the replicas catch up. */
+  const restartSome = (random: Prng): void => {
+    const victims = random.pick([[], [], [random.pick(cluster.gateways)], cluster.gateways, masters])
+    scheduler.after(random.between(0, STALL_MS + 500), undefined, () =>
+      scheduler.after(300, undefined, killAll([...victims])),
+    )
+  }
   return {
+    pipelineStall: (random) =>
+      during(STALL_MS, Infinity, () => {
+        restartSome(random)
+        return random.pick(stalls)()
+      }),
     replicaOutage: (random) => during(2_000, 3_500, random.chance(0.5) ? killAll : () => pauseAll(replicas)),
     // Long enough for the clients to prune the state at the end of the feed, unless blocks are slow.
     masterOutage: (random) => during(random.between(2_000, 4_500), 7_000, () => killAll(masters)),

@@ -10,6 +10,7 @@ export const FAULTS = [
   'failingDisk', 'fullStore', 'clockRate', 'clockJump', 'clientRestart', 'clientSlow', 'clientSilent', 'reorg', 'split',
   'gatewayRestart', 'replicaLags', 'killInSwitch', 'sleep', 'wrongReplica', 'stall', 'storeUnreachable',
   'replicaOutage', 'throttle', 'masterOutage', 'localStoreFails', 'clientLosesWitnesses', 'sourcesWithheld', 'clientLies',
+  'pipelineStall',
 ] as const // biome-ignore format: one table
 export type FaultName = (typeof FAULTS)[number]
 
@@ -35,6 +36,7 @@ export const SCENARIOS = [
   'gateways',
   'dropped-blocks',
   'replica-outage',
+  'stalls',
   'throttled',
   'local-proving',
   'unknown-forks',
@@ -79,6 +81,7 @@ const MAX_PROBABILITIES: Probabilities = {
   clientLosesWitnesses: 0.01,
   sourcesWithheld: 0.06,
   clientLies: 0.12,
+  pipelineStall: 0.03,
 }
 
 const SCENARIO_FAULTS: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways'>, readonly FaultName[]>> = {
@@ -112,6 +115,7 @@ const SCENARIO_FAULTS: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways
   ],
   'dropped-blocks': ['reorg'],
   'replica-outage': ['replicaOutage'],
+  stalls: ['pipelineStall', 'reorg'],
   throttled: ['throttle'],
   'local-proving': [
     ...(['masterOutage', 'localStoreFails', 'clientLosesWitnesses', 'reorg', 'split'] as const),
@@ -133,6 +137,7 @@ const NEVER_MIXED: readonly FaultName[] = [
   'replicaOutage',
   'throttle',
   'masterOutage',
+  'pipelineStall',
 ]
 
 export function probabilitiesOf(name: ScenarioName, random: Prng): Probabilities {
@@ -143,6 +148,7 @@ export function probabilitiesOf(name: ScenarioName, random: Prng): Probabilities
     if (name === 'mixed' || name === 'gateways')
       return isOn && !NEVER_MIXED.includes(fault) ? MAX_PROBABILITIES[fault] * intensity : 0
     if (!SCENARIO_FAULTS[name].includes(fault)) return 0
+    if (name === 'stalls' && fault === 'reorg') return (MAX_PROBABILITIES.reorg * intensity) / 2
     // A deadline for the head applies only while the processes stay up, so some seeds must have few faults.
     const isLeftOut = !isOn && fault !== 'reorg'
     return MAX_PROBABILITIES[fault] * (name !== 'unknown-forks' ? 1 : isLeftOut ? 0 : intensity)

@@ -57,6 +57,11 @@ export class SimChain {
     return this.#branches.get(head.hash)?.[number]?.hash
   }
 
+  /** Returns the blocks below a head, oldest first. */
+  ancestorsOf({ head }: DecidedHead): readonly BlockRef[] {
+    return this.#branches.get(head.hash)?.slice(0, -1) ?? []
+  }
+
   #extend(branch: readonly BlockRef[]): readonly BlockRef[] {
     const hash = `0x${this.#branches.size.toString(16).padStart(64, '0')}` as BlockHash
     const longer = [...branch, { number: branch.length, hash }]

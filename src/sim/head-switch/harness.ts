@@ -8,7 +8,7 @@ import { createConditions } from '#telemetry/conditions.ts'
 import type { Transport } from '#io/net/transport.ts'
 import { Fault } from '#lib/fault.ts'
 import { openScope } from '#lib/scope.ts'
-import { sameHead } from '#chain/block/decided-head.ts'
+import { compareHeads, sameHead } from '#chain/block/decided-head.ts'
 import type { GroupHead } from '#gateway/head/leases/messages.ts'
 import { GatewayGroup } from '#gateway/group/gateway-group.ts'
 import type { GroupSettings } from '#gateway/group/options.ts'
@@ -23,6 +23,7 @@ import { SimProcess } from '#sim/world/process.ts'
 import type { World } from '#sim/world/world.ts'
 import { SimChain, type SimFeed } from './chain.ts'
 import { SimStore } from './store.ts'
+import type { Node } from '#gateway/head/machine/follow-node.ts'
 
 export const LEASE_MS = 200
 const STATUS_MS = 250
@@ -34,6 +35,8 @@ export interface HarnessGateway {
   settings: Partial<GroupSettings>
   /** True while the gateway's replicas do not read their feeds. */
   isLagging: boolean
+  /** True while it reaches no master. */
+  lacksNodes?: boolean
   /** Feeds whose replicas the gateway is not connected to. */
   readonly lost: Set<SimFeed>
   /** Names of the gateways whose attempts to connect to this one fail. */
@@ -57,6 +60,10 @@ export class GroupHarness {
   readonly counts = { responses: 0, rejections: 0, headSwitches: 0, feedSwitches: 0 }
   /** The latest head that any gateway has served under a read lease. */
   lastServed: GroupHead | undefined
+  /** The masters' reports. Without any, the head never follows a node. */
+  nodes: readonly Node[] = []
+  /** The load of each gateway. */
+  load = 0
   readonly #world: World
   readonly #operator: Incarnation
   readonly #leaseMs: number
@@ -111,7 +118,12 @@ export class GroupHarness {
     const [incarnation, before] = [process.incarnation(), this.lastServed]
     const onResponse = (head: GroupHead | undefined): void => {
       this.counts[head === undefined ? 'rejections' : 'responses']++
-      if (head && before && !('isOwn' in head) && head.position < before.position)
+      if (
+        head &&
+        before &&
+        !('isOwn' in head) &&
+        (compareHeads(head, before) < 0 || head.head.number < before.head.number)
+      )
         this.#world.violate(
           'P3',
           `${process.name} serves position ${head.position}, after position ${before.position} was served`,
@@ -167,6 +179,19 @@ export class GroupHarness {
         conditions: createConditions(GATEWAY_CONDITIONS, { log: incarnation.log, gauge: metrics.condition }),
         transport: this.#transportOf(incarnation),
         control: this.store.client(incarnation),
+        followNode: 'auto',
+        load: () => this.load,
+        nodes: (feed = this.feeds[0]?.name) => {
+          const { position = 0, head } = this.feeds.find(({ name }) => name === feed)?.head ?? {}
+          const nodes = gateway.lacksNodes ? [] : this.nodes
+          return {
+            feed,
+            nodes,
+            isComplete: true,
+            read: { position, number: head?.number ?? 0 },
+            nowMs: incarnation.clock.nowMs(),
+          }
+        },
         giveUp() {},
         moved: (head) => this.#onHeadChange(gateway, head as GroupHead),
         hashAt: (_, at, number) =>
@@ -236,12 +261,15 @@ export class GroupHarness {
   #onHeadChange(gateway: HarnessGateway, head: GroupHead): void {
     const { trace, violate } = this.#world
     const before = this.lastServed ?? head
-    trace.line(gateway.process.name, `serves block ${head.head.number} of ${head.feed} at ${head.position}`)
-    if ('isOwn' in head || head.position < before.position) return
+    trace.line(
+      gateway.process.name,
+      `serves block ${head.head.number} of ${head.feed} at ${head.position}${head.step ? ', from a node' : ''}`,
+    )
+    if ('isOwn' in head || compareHeads(head, before) < 0) return
     this.lastServed = head
     if (sameHead(head, before)) return
     this.counts[head.feed === before.feed ? 'headSwitches' : 'feedSwitches']++
-    if (head.position === before.position) violate('P3', `two different heads have position ${head.position}`)
+    if (compareHeads(head, before) === 0) violate('P3', `two different heads have position ${head.position}`)
     if (head.head.number < before.head.number)
       violate('P3', `block ${head.head.number} follows block ${before.head.number}`)
     if (this.chain.hashAt(head, before.finalized.number) !== before.finalized.hash)

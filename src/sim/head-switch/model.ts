@@ -8,6 +8,8 @@
  * Time is an integer, and messages are delivered in any order. Crashes, pauses, partitions and message loss
  * need no actions of their own: the affected process or message is simply never chosen.
  *
+ * The feed has block n at position n. The node may be ahead of it, and a coordinator may propose a head of either at any time.
+ *
  * After each action, every gateway serves every request that it is allowed to, for every possible arrival
  * time, and notifies its subscribers of its head. It is a violation to serve a head older than one that was
  * served before the request arrived, or to lease a head above the ceiling of a voter.
@@ -17,6 +19,7 @@ import {
   type Coordinator,
   type CoordinatorInput,
   createCoordinator,
+  lastKnown,
   type Ledger,
   stepCoordinator,
 } from '#gateway/head/leases/coordinator.ts'
@@ -51,6 +54,8 @@ export interface Bounds {
   readonly voterChanges: number
   readonly terms: number
   readonly heads: number
+  /** Lets coordinators propose node heads. */
+  readonly followsNode: boolean
   readonly ticks: number
   readonly leaseTicks: number
   /** Total number of spontaneous lease requests across all gateways. */
@@ -77,14 +82,16 @@ interface Voters {
 }
 
 interface Model {
-  /** The highest position served up to the end of each tick. The last element is the current tick. */
+  /** The highest block served up to the end of each tick. The last element is the current tick. */
   served: number[]
   feedEnd: number
+  /** The node's block, which is never below the end of the feed. */
+  nodeEnd: number
   stored: Ledger
   storedVoters: Voters
   /** A pending write of the last term. */
   writingVoters: Voters | undefined
-  /** The coordinator of each term, with its ceiling or the feed's end at the start of that term. */
+  /** The coordinator of each term, with its ceiling or the node's block at the start of that term. */
   terms: { readonly view: Coordinator; readonly end: number }[]
   holders: Holder[]
   messages: Envelope[]
@@ -108,9 +115,11 @@ export function headSwitchSpec(bounds: Bounds): Spec<Model> {
   }
 }
 
+const GENESIS = { number: 0, hash: '0x' as BlockHash }
+
 function headAt(position: number): GroupHead {
   const block = { number: position, hash: '0x' as BlockHash }
-  return { feed: '', position, head: block, safe: block, finalized: block }
+  return { feed: '', position, head: block, safe: GENESIS, finalized: GENESIS }
 }
 
 const nowOf = (model: Model): number => model.served.length - 1
@@ -122,6 +131,7 @@ function createModel(bounds: Bounds): Model {
   const model: Model = {
     served: [0],
     feedEnd: 0,
+    nodeEnd: 0,
     stored: { members, floor: headAt(0) },
     storedVoters: { ids: [], step: 0 },
     writingVoters: undefined,
@@ -157,17 +167,19 @@ function act(model: Model, { apply }: Action, bounds: Bounds): string | undefine
   if (bounds.isCoarse) coarsen(model, bounds)
   const { served, holders, messages } = model
   messages.length = Math.min(messages.length, bounds.inFlight)
-  served[nowOf(model)] = Math.max(...served, ...holders.map(({ head }) => head?.position ?? 0))
+  served[nowOf(model)] = Math.max(...served, ...holders.map(({ head }) => head?.head.number ?? 0))
   for (const [gateway, holder] of holders.entries())
     for (const [tick, before] of served.entries()) {
-      const index = bind(holder, tick * GATEWAY_CLOCK_RATE)?.position ?? before
+      const index = bind(holder, tick * GATEWAY_CLOCK_RATE)?.head.number ?? before
       if (index < before)
-        return `gateway ${gateway} serves a request from tick ${tick} at position ${index}, after position ${before} was served`
+        return `gateway ${gateway} serves a request from tick ${tick} at block ${index}, after block ${before} was served`
     }
   const phase = model.terms.at(-1)?.view.phase
-  const leased = phase === undefined || phase.kind === 'takeover' ? 0 : phase.served.position
-  const passed = holders.findIndex((_, gateway) => (ceilingAt(model, gateway)?.position ?? leased) < leased)
-  return passed < 0 ? undefined : `position ${leased} is leased, above the ceiling of gateway ${passed}`
+  const leased = phase === undefined || phase.kind === 'takeover' ? 0 : phase.served.head.number
+  const passed = holders.findIndex(
+    (_, gateway) => (ceilingAt(model, gateway)?.head.number ?? leased) < leased,
+  )
+  return passed < 0 ? undefined : `block ${leased} is leased, above the ceiling of gateway ${passed}`
 }
 
 /** Returns the ceiling with which a gateway would start the next term. */
@@ -260,8 +272,10 @@ function addCoordinatorActions(model: Model, at: InTerm, add: Add): void {
   for (let index = known + 1; index <= Math.min(model.feedEnd + 1, bounds.heads); index++)
     add(actor, `sees head ${index}`, (next) => {
       next.feedEnd = Math.max(next.feedEnd, index)
+      next.nodeEnd = Math.max(next.nodeEnd, index)
       stepTerm(next, at, { kind: 'ready', head: headAt(index), isEnd: index >= end })
     })
+  if (bounds.followsNode) addNodeActions(model, at, add)
   if (view.phase.kind === 'closing' && model.reopenings < bounds.reopenings)
     add(actor, 'times out', (next) => {
       next.reopenings++
@@ -278,6 +292,19 @@ function addCoordinatorActions(model: Model, at: InTerm, add: Add): void {
     add('store', 'confirms the write', (next) => stepTerm(next, at, { kind: 'recorded' }))
   else if (writing !== undefined)
     add('store', `writes the members ${writing.members.join()}`, (next) => (next.stored = writing))
+}
+
+/** A node head continues from the position of the last head that the coordinator knows of. */
+function addNodeActions(model: Model, at: InTerm, add: Add): void {
+  const { view, end } = model.terms[at.term - 1] as Model['terms'][number]
+  const known = lastKnown(view)
+  const from = Math.max(known.head.number, view.ready?.head.number ?? 0) + 1
+  for (let number = from; number <= Math.min(model.nodeEnd + 1, at.bounds.heads); number++)
+    add(`coordinator ${at.term}`, `sees node head ${number}`, (next) => {
+      next.nodeEnd = Math.max(next.nodeEnd, number)
+      const head = { ...headAt(number), position: known.position, step: number }
+      stepTerm(next, at, { kind: 'ready', head, isEnd: number >= end })
+    })
 }
 
 function addVoterActions(model: Model, at: InTerm, add: Add): void {
@@ -332,7 +359,7 @@ function elect(
     bounds.leaseTicks,
     { endedMs: endedMsOf(model), held, nowMs: nowOf(model) },
   )
-  model.terms.push({ view, end: ceiling?.position ?? model.feedEnd })
+  model.terms.push({ view, end: ceiling?.head.number ?? model.nodeEnd })
   model.storedVoters = { ids: bounds.voters.map(String), step: 0 }
   model.writingVoters = undefined
   giveAuthority(model, { bounds, term }, model.storedVoters.ids)

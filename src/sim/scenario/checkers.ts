@@ -32,6 +32,7 @@ import { noCompression } from '#sim/storage/no-compression.ts'
 import { type Exchange, type Query, RETRYABLE_CODES } from '#sim/user/exchange.ts'
 import { openStore } from '#store/open-store.ts'
 import { WARM_UP_MS } from './zones.ts'
+import { createFollowsNodeChecker } from '#sim/checker/follows-node.ts'
 
 export interface Checkers {
   onExchange(exchange: Exchange): void
@@ -63,7 +64,8 @@ export function createCheckers(
   const subscribed = cluster.isProduction ? cluster.gateways : cluster.gateways.slice(0, 1)
   const checkers: readonly Checker[] = [
     createAtomicChecker(deps),
-    createOneHeadChecker(deps),
+    createOneHeadChecker(deps, scenario === 'stalls'),
+    ...(scenario === 'stalls' ? [createFollowsNodeChecker(deps)] : []),
     exact,
     fetchedState,
     createProvenChecker(deps),

@@ -116,6 +116,7 @@ const FAULTS_MS_MIN: Partial<Record<ScenarioName, number>> = {
   'faulty-replicas': 6_000,
   'dropped-blocks': 6_000,
   'replica-outage': 6_000,
+  stalls: 32_000,
   throttled: 6_000,
   'local-proving': 8_000,
   'unknown-forks': 5_000,
@@ -132,6 +133,7 @@ export function faultsMsOf({ scenario, faultsMs }: ScenarioOptions): number {
 /** The scenarios in which no request may fail need a timeout that outlasts their longest wait. */
 const REQUEST_TIMEOUT_MS: Partial<Record<ScenarioName, number>> = {
   'replica-outage': 4_500,
+  stalls: 10_000,
   // Until it has measured the block time, a replica defers a shorter branch for 2 s. A request may be held for a sixth
   // longer, as on mainnet with the default timeout (24 s and 28 s).
   'dropped-blocks': 3_100,
@@ -175,6 +177,8 @@ export function drawSizes(options: ScenarioOptions, random: Prng): Sizes {
     partBytesMax: random.pick([600, 1_100, 900_000]),
   }
   if (scenario === 'zones' || scenario === 'hosts') Object.assign(sizes, ZONES_SIZES)
+  // The clients must keep the state of the served head until it follows them.
+  if (scenario === 'stalls') sizes.blockMs = 1_200
   const paced = isMaintenance ? { ...sizes, blockMs: random.pick(MAINTENANCE_BLOCK_MS) } : sizes
   return blockMs === undefined ? paced : { ...paced, blockMs }
 }

@@ -168,6 +168,7 @@ function createSimulation(options: ScenarioOptions, world: World) {
   const network = createNetwork(world)
   const hasHosts = options.scenario === 'hosts'
   const hasZones = options.scenario === 'zones' || hasHosts
+  const hasStalls = options.scenario === 'stalls'
   const isDeep = options.scenario === 'deep-reorgs'
   const consensus = new Consensus(
     {
@@ -195,7 +196,13 @@ function createSimulation(options: ScenarioOptions, world: World) {
       dropsBlocks: options.scenario === 'dropped-blocks',
       requestTimeMaxMs: requestTimeoutMsOf(options),
       dishonesty,
-      gateways: options.scenario === 'gateways' || hasZones ? 3 : 1,
+      gateways:
+        options.scenario === 'gateways' || hasZones
+          ? 3
+          : hasStalls
+            ? world.random.child('gateways').pick([1, 3])
+            : 1,
+      followNode: hasStalls ? 'auto' : 'never',
       isProduction: hasZones,
     },
     { world, network, consensus, builder },
@@ -205,8 +212,17 @@ function createSimulation(options: ScenarioOptions, world: World) {
     forkPlan,
   })
   const faults = createFaultPlan(probabilities, { world, network, cluster, consensus, forkPlan })
-  const thinkMs = { min: 20, max: hasHosts ? 600 : 200 }
-  const users = createUsers(options.users, { world, network, consensus, cluster, checkers, thinkMs })
+  const thinkMs = { min: 20, max: hasHosts || hasStalls ? 600 : 200 }
+  const timeoutMs = hasStalls ? requestTimeoutMsOf(options) : undefined
+  const users = createUsers(options.users, {
+    world,
+    network,
+    consensus,
+    cluster,
+    checkers,
+    thinkMs,
+    timeoutMs,
+  })
   const operators = createOperators(options, { world, network, cluster })
   const callerDeps = { world, network, consensus, cluster, onExchange: checkers.onExchange }
   const zones = options.scenario === 'zones' ? createZones(options, callerDeps) : undefined
@@ -242,7 +258,7 @@ interface ActorDeps {
 function createUsers(
   count: number,
   deps: ActorDeps &
-    Pick<UserDeps, 'thinkMs'> & {
+    Pick<UserDeps, 'thinkMs' | 'timeoutMs'> & {
       readonly consensus: Consensus
       readonly checkers: ReturnType<typeof createCheckers>
     },
@@ -264,6 +280,7 @@ function createUsers(
           nowMs: () => world.scheduler.nowMs(),
           onExchange: checkers.onExchange,
           thinkMs: deps.thinkMs,
+          timeoutMs: deps.timeoutMs,
           requestsCode: isAttached,
           requestsCalls: hasFork,
           // A gateway passes on the proofs of a client that lies.

@@ -27,6 +27,7 @@ export interface UserDeps {
   readonly onExchange: (exchange: Exchange) => void
   /** Range of the think time between a response and the next request, in milliseconds. */
   readonly thinkMs: { readonly min: number; readonly max: number }
+  readonly timeoutMs?: number | undefined
   /** True if every replica can serve eth_getProof or forward it to an execution client. */
   readonly requestsProofs: boolean
   /** True if replicas may not have the contract's code locally. */
@@ -58,6 +59,7 @@ export function userProgram(deps: UserDeps): Program {
       const exchange = await sendBatch(incarnation, deps, queries, {
         minBlock: minBlockOf(random, seen),
         isInBurst,
+        timeoutMs: deps.timeoutMs ?? TIMEOUT_MS,
         gateway: deps.gateways[turn++ % deps.gateways.length] as string,
       })
       remember(exchange, seen, deps)

@@ -24,6 +24,7 @@ export const SLOW_SCENARIOS: readonly ScenarioName[] = [
   'faulty-replicas',
   'dropped-blocks',
   'replica-outage',
+  'stalls',
   'throttled',
   'local-proving',
   'unknown-forks',

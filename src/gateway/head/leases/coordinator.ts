@@ -4,7 +4,7 @@
  * Inputs are always recorded, but nothing is sent or decided without authority. All times are readings of the
  * coordinator's monotonic clock.
  */
-import { sameHead } from '#chain/block/decided-head.ts'
+import { isNodeHead, sameHead } from '#chain/block/decided-head.ts'
 import {
   compareRounds,
   type GroupHead,
@@ -16,6 +16,7 @@ import {
   type ToCoordinator,
   type ToHolder,
 } from './messages.ts'
+import { mayFollowNodeHead } from '#gateway/head/machine/follow-node.ts'
 
 /** Clock drift bound. Safety requires that no clock runs faster than another by more than this factor. */
 export const CLOCK_RATIO_MAX = 1.05
@@ -87,8 +88,8 @@ export type CoordinatorInput =
   /** No later term can start before `untilMs`. `voters` includes those of a pending write. */
   | { readonly kind: 'authority'; readonly untilMs: number; readonly voters: readonly string[] }
   /**
-   * Enough replicas have this head. `isEnd` means that no earlier term has leased a later one: it has reached this
-   * gateway's ceiling, or a feed end that was read in this term.
+   * Enough replicas or nodes have this head. `isEnd` means that no earlier term has leased a later one: it has reached
+   * this gateway's ceiling, or the end of the feed and the nodes' heads as they were read in this term.
    */
   | { readonly kind: 'ready'; readonly head: GroupHead; readonly isEnd: boolean }
   /**
@@ -256,8 +257,12 @@ function takeOver(view: Coordinator, nowMs: number): void {
   else if (ledger.members.every((id) => gateways.get(id)?.report !== undefined)) {
     for (const gateway of gateways.values()) gateway.untilMs = -Infinity
     view.phase = { kind: 'open', served: nextAfter(known, ready) }
-  } else if (nowMs >= view.inheritedUntilMs && end !== undefined && switchesOf(end) === switchesOf(known))
-    view.phase = { kind: 'open', served: nextAfter(known, end) }
+  } else if (nowMs >= view.inheritedUntilMs && end !== undefined && switchesOf(end) === switchesOf(known)) {
+    const served = nextAfter(known, end)
+    // A node head bounds only the block, and may predate a report with a later position.
+    const isBound = !(isNodeHead(end) || isNodeHead(known)) || served.head.number >= end.head.number
+    if (isBound) view.phase = { kind: 'open', served }
+  }
 }
 
 /**
@@ -277,6 +282,7 @@ export function nextAfter(served: GroupHead, proposed: GroupHead | undefined): G
   const mayFollow =
     proposed !== undefined &&
     !isLater(served, proposed) &&
+    (!(isNodeHead(served) || isNodeHead(proposed)) || mayFollowNodeHead(served, proposed)) &&
     proposed.finalized.number >= served.finalized.number
   return mayFollow ? proposed : served
 }
@@ -371,7 +377,10 @@ function nextLedger(view: Coordinator, nowMs: number): Ledger | undefined {
   if (phase.kind === 'takeover') return undefined
   for (const [id, { untilMs, lastMessageMs }] of gateways)
     if (nowMs >= Math.max(untilMs, lastMessageMs + leaseDurationMs)) gateways.delete(id)
-  if (gateways.size === ledger.members.length && ledger.members.every((id) => gateways.has(id)))
-    return undefined
-  return { members: [...gateways.keys()], floor: latest(ledger.floor, phase.served) }
+  const floor = latest(ledger.floor, phase.served)
+  const hasSameMembers =
+    gateways.size === ledger.members.length && ledger.members.every((id) => gateways.has(id))
+  // C9: a successor must know that the end of the feed is no bound.
+  if (hasSameMembers && isNodeHead(floor) === isNodeHead(ledger.floor)) return undefined
+  return { members: [...gateways.keys()], floor }
 }

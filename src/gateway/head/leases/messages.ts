@@ -2,7 +2,7 @@
  * Messages of the read lease protocol between the gateways of a group and their coordinator. No rule relies
  * on ordering or on reliable delivery.
  */
-import type { DecidedHead } from '#chain/block/decided-head.ts'
+import { compareHeads, type DecidedHead } from '#chain/block/decided-head.ts'
 
 /**
  * A head of one of the group's feeds. Its `position` is an index (see `indexOf`), which also orders heads of
@@ -32,9 +32,9 @@ export function feedPositionOf({ position }: DecidedHead): number {
   return position % POSITIONS_PER_FEED
 }
 
-/** Compares by position, then by block number, because a head can be corrected at the same position. */
+/** Compares by position and step, then by block number, because a head can be corrected at the same position. */
 export function isLater(a: DecidedHead, b: DecidedHead): boolean {
-  return (a.position - b.position || a.head.number - b.head.number) > 0
+  return (compareHeads(a, b) || a.head.number - b.head.number) > 0
 }
 
 export function latest(first: GroupHead, ...others: readonly (GroupHead | undefined)[]): GroupHead {

@@ -4,7 +4,7 @@
  */
 import { type NeededPart, type Part, unionOf } from '#chain/part.ts'
 import { type Claims, createClaims, isTrusted, type Role, stepClaims, vouchesFor } from './claims.ts'
-import { type DecidedHead, sameHead } from '#chain/block/decided-head.ts'
+import { type DecidedHead, isNodeHead, sameHead } from '#chain/block/decided-head.ts'
 import { createLiveness, isAlive, type Liveness, STATUS_TIMEOUT_MS, stepLiveness } from './liveness.ts'
 
 /**
@@ -132,6 +132,11 @@ export function partOf(entries: readonly Entry[]): NeededPart {
 
 /** Returns the holders of a head: the streams of live replicas that can serve it and do not contradict it. */
 export function holdersOf({ streams, liveness, claims }: Streams, head: DecidedHead): readonly Entry[] {
+  // No replica has claimed a node head, but one may be at its block.
+  if (isNodeHead(head))
+    return routableStreams({ streams, liveness, claims }).filter(
+      ([, stream]) => stream.head.head.hash === head.head.hash,
+    )
   return [...streams].filter(
     ([id, stream]) =>
       isAlive(liveness, id) &&

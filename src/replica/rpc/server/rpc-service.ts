@@ -44,7 +44,7 @@ import type { ComputeRequest, ComputeReply } from '#replica/rpc/compute/compute-
 import { type Draining, type LinkServer, startLinkServer } from '#link/server.ts'
 import type { LinkServerOptions, LinkServerDeps } from '#link/server-deps.ts'
 import { ApplierClient } from './applier-client.ts'
-import { createFilterStore } from './filter-store.ts'
+import { createFilterStore } from '#link/filter-store.ts'
 import { linkStatus } from './link-status.ts'
 import { createRetryCounter } from '#rpc/retry-metrics.ts'
 

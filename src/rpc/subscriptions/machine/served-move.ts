@@ -4,6 +4,7 @@
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadChange } from '#chain/block/head-move.ts'
+import type { DecidedHead } from '#chain/block/decided-head.ts'
 
 export interface ServedMove {
   readonly from: ServedPosition
@@ -17,9 +18,11 @@ export interface ServedMove {
 }
 
 /** A served head, and the feed position at which it was served. */
-export interface ServedPosition {
-  readonly position: number
-  readonly head: BlockRef
+export type ServedPosition = Pick<DecidedHead, 'position' | 'step' | 'head'>
+
+/** Reduces a head to its position and its block. */
+export function servedPositionOf({ position, step, head }: ServedPosition): ServedPosition {
+  return step === undefined ? { position, head } : { position, step, head }
 }
 
 /** A block that was added to or removed from the served chain. */

@@ -8,6 +8,7 @@ import type { BlockChange, ServedPosition } from '#rpc/subscriptions/machine/ser
 import { invalidArgument } from '#rpc/decode/geth-hex.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { failed, type RpcFailure } from '#rpc/errors.ts'
+import { isNodeHead } from '#chain/block/decided-head.ts'
 
 export interface Cursor extends BlockChange {
   /** The served heads between which the event lies. */
@@ -26,6 +27,12 @@ export const AFTER_ALL_LOGS = 999_999_999
 /** Returns the lowest block number in a cursor, from which resuming it may read. */
 export function oldestBlockOf({ from, to, block }: Cursor): number {
   return Math.min(from.head.number, to.head.number, block.number)
+}
+
+/** Returns true if a cursor is from a later head than the served one. Node heads share a position. */
+export function isAheadOf(served: ServedPosition, { to }: Cursor): boolean {
+  const byPosition = isNodeHead(served) ? 0 : to.position - served.position
+  return (byPosition || to.head.number - served.head.number) > 0
 }
 
 /** The result of a notification that carries only a cursor. */

@@ -1,20 +1,20 @@
 /**
- * In-memory store for the records of polling filters, which gateways share through replicas
- * (link/filter-records.ts). Filters that are not polled expire, least recently polled first.
+ * In-memory store for the records of polling filters, which gateways share through replicas and masters
+ * (filter-records.ts). Filters that are not polled expire, least recently polled first.
  */
-import { fromUtf8 } from '#lib/bytes.ts'
+import { equalBytes, fromUtf8, utf8 } from '#lib/bytes.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import { Semaphore } from '#lib/semaphore.ts'
-import type { FilterRequest, FilterRecord, FilterStatus } from '#link/filter-records.ts'
+import { filterLimits, type FilterRequest, type FilterRecord, type FilterStatus } from './filter-records.ts'
 import type { LinkHandler } from '#link/server-deps.ts'
 import type { Clock } from '#io/clock.ts'
 import { resultText } from '#rpc/errors.ts'
-import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 
-const UNREAD_MS_MAX = replicaRpcLimits.filterTimeoutMs.value
-const BYTES_MAX = replicaRpcLimits.filterRecordsBytesMax.value
+const UNREAD_MS_MAX = filterLimits.filterTimeoutMs.value
+const BYTES_MAX = filterLimits.filterRecordsBytesMax.value
 /** Size of a record without its parameter. */
 const RECORD_BYTES = 500
+const REQUEST_PREFIX = utf8('{"request":')
 
 interface Entry {
   /** Undefined once the filter was uninstalled. */
@@ -79,4 +79,11 @@ export function createFilterStore(clock: Clock): LinkHandler<undefined> {
     const status = request.request === 'keep' ? statusOf(id) : before
     return { batch: false, items: [{ kind: 'responded', json: resultText('1', JSON.stringify(status)) }] }
   }
+}
+
+/** Returns a handler that serves the requests about filters from a new store, and passes on all others. */
+export function withFilterStore(clock: Clock, others: LinkHandler<undefined>): LinkHandler<undefined> {
+  const store = createFilterStore(clock)
+  return (body, context) =>
+    (equalBytes(body.subarray(0, REQUEST_PREFIX.length), REQUEST_PREFIX) ? store : others)(body, context)
 }

@@ -2,12 +2,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { utf8 } from '#lib/bytes.ts'
-import type { FilterRequest, FilterRecord, FilterStatus } from '#link/filter-records.ts'
+import { filterLimits, type FilterRequest, type FilterRecord, type FilterStatus } from './filter-records.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { createFilterStore } from './filter-store.ts'
 
-const UNREAD_MS_MAX = replicaRpcLimits.filterTimeoutMs.value
+const UNREAD_MS_MAX = filterLimits.filterTimeoutMs.value
 
 function filterStore() {
   const clock = createVirtualClock()
@@ -63,7 +62,7 @@ test('a gateway cannot revive a filter that was uninstalled through another gate
 
 test('the filter store enforces its byte limit, and existing filters stay readable', () => {
   const { request } = filterStore()
-  const large = 'x'.repeat(replicaRpcLimits.filterRecordsBytesMax.value / 2)
+  const large = 'x'.repeat(filterLimits.filterRecordsBytesMax.value / 2)
   assert.notEqual(request({ request: 'keep', id: '0xa', record: recordOf(1, 0, large) }), 'overloaded')
   assert.equal(request({ request: 'keep', id: '0xb', record: recordOf(1, 0, large) }), 'overloaded')
   assert.notEqual(request({ request: 'keep', id: '0xa', record: recordOf(2, 0, large) }), 'overloaded')
@@ -73,7 +72,7 @@ test('a flood of new filters blocks neither existing filters nor other callers',
   const { request } = filterStore()
   const ids = Array.from({ length: 200 }, (_, n) => `0xa${n}`)
   for (const id of ids) request({ request: 'keep', id, record: recordOf(1) })
-  let length = replicaRpcLimits.filterRecordsBytesMax.value / 8
+  let length = filterLimits.filterRecordsBytesMax.value / 8
   for (let n = 0; length >= 1; n++) {
     const record = recordOf(1, 0, 'x'.repeat(length))
     if (request({ request: 'keep', id: `0xb${n}`, record }) === 'overloaded') length /= 2
@@ -86,7 +85,7 @@ test('a flood of new filters blocks neither existing filters nor other callers',
 
 test('uninstalling a filter frees its quota', () => {
   const { request } = filterStore()
-  const record = recordOf(1, 0, 'x'.repeat(replicaRpcLimits.filterRecordsBytesMax.value / 2))
+  const record = recordOf(1, 0, 'x'.repeat(filterLimits.filterRecordsBytesMax.value / 2))
   request({ request: 'keep', id: '0xa', record })
   request({ request: 'end', id: '0xa' })
   assert.notEqual(request({ request: 'keep', id: '0xb', record }), 'overloaded')

@@ -1,0 +1,118 @@
+import '#test/support/wasm.ts'
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { fromUtf8 } from '#lib/bytes.ts'
+import { createForwarder } from '#master/forwarding/forwarder.ts'
+import { createMasterMetrics } from '#master/metrics.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { chainAt } from './testing/client-chain.ts'
+import { openHarness, requestOf, rpc } from './testing/harness.ts'
+import type { StubMaster } from './testing/stub-master.ts'
+import { block, headAt } from './testing/stub-replica.ts'
+
+const ADDRESS = `0x${'11'.repeat(20)}`
+const balanceAt = (at: number | string) =>
+  rpc('eth_getBalance', [ADDRESS, typeof at === 'number' ? quantityText(at) : at])
+const NONCE = rpc('eth_getTransactionCount', [ADDRESS, 'pending'])
+
+/** Starts a gateway whose replica stays at block 105, beside a node that `moveNode` advances. */
+async function open(options: Partial<Parameters<typeof openHarness>[0]> = {}) {
+  const replica = {
+    respond: (method: string) => (method === 'eth_getBalance' ? { result: 'replica' } : undefined),
+  }
+  const stage = await openHarness({ replicas: [replica], masters: [() => undefined], ...options })
+  const master = stage.masters[0] as StubMaster
+  let chain = { number: 105, fork: Infinity }
+  const header = (number: number, branch = Number(number >= chain.fork)) => ({
+    number: quantityText(number),
+    hash: block(number, branch).hash,
+    parentHash: block(number - 1, number > chain.fork ? branch : 0).hash,
+  })
+  const request = async (method: string, [first, second]: readonly unknown[]) => {
+    if (method.endsWith('ByNumber'))
+      return { result: header(first === 'latest' ? chain.number : Number(first)) }
+    if (method.endsWith('ByHash')) return { result: header(Number(first) >> 4, Number(first) % 16) }
+    return { result: method === NONCE.method ? '0x7' : second }
+  }
+  const metrics = createMasterMetrics(createMeterRegistry())
+  master.forward = createForwarder({
+    client: { request },
+    callsMax: 8,
+    clientState: () => 'connected',
+    metrics,
+  })
+  const moveNode = (number: number, forMs: number, fork = chain.fork): Promise<void> => {
+    chain = { number, fork }
+    master.client = { ...master.client, number, chain: chainAt(number, { fork, callsMax: 3 }) }
+    master.changed()
+    return stage.clock.advance(forMs)
+  }
+  await moveNode(105, 2_500)
+  const read = async (at: number | string) => (await stage.post(balanceAt(at))).json.result
+  return { ...stage, moveNode, read, has: (code: string) => stage.gateway.status().conditions.includes(code) }
+}
+
+for (const isInGroup of [false, true])
+  test(`the node serves new blocks, and replicas what they have, ${isInGroup ? 'in a group' : 'at one gateway'}`, async () => {
+    await using stage = await open({ isInGroup })
+    await stage.moveNode(110, 5_700)
+    const { json, headers } = await stage.post(balanceAt('latest'))
+    assert.deepEqual(
+      [json.result, headers['x-block-number'], headers['x-verified-number'], headers['x-drover-forwarded']],
+      [{ blockHash: block(110).hash }, '110', '105', '1'],
+    )
+    assert.deepEqual([await stage.read(105), await stage.read(106)], ['replica', '0x6a'])
+    assert.ok(stage.has('gateway/following-node'))
+
+    await stage.moveNode(111, 200, 104)
+    assert.deepEqual(
+      [await stage.read(105), await stage.read(80)],
+      ['0x69', 'replica'],
+      'the replica has another block 105',
+    )
+    assert.equal((await stage.post(balanceAt('latest'))).headers['x-verified-number'], '80')
+
+    stage.replicas[0]?.apply(headAt(9, block(111, 1)))
+    await stage.clock.advance(200)
+    assert.deepEqual([await stage.read('latest'), stage.has('gateway/following-node')], ['replica', false])
+  })
+
+test('a gateway without any replica is ready, and notifies subscribers of every block', async () => {
+  await using stage = await open({ replicas: [] })
+  assert.equal((await stage.gateway.handle(requestOf('', { method: 'GET', target: '/ready' }))).status, 200)
+  const hashes: unknown[] = []
+  const notify = (result: Uint8Array) => void hashes.push(JSON.parse(fromUtf8(result)).hash)
+  stage.gateway.sockets.events.open('1', { kind: 'headers' }, { notify, onLost: assert.fail })
+  await stage.moveNode(107, 500)
+  await stage.moveNode(107, 500, 107)
+  assert.deepEqual(hashes, [block(106).hash, block(107).hash, block(107, 1).hash])
+})
+
+test('gateways without replicas share a filter, which reports each block once', async () => {
+  await using stage = await open({ replicas: [] })
+  const other = await stage.addGateway()
+  await stage.clock.advance(2_500)
+  const poll = rpc('eth_getFilterChanges', [(await stage.post(rpc('eth_newBlockFilter'))).json.result])
+  for (const [i, { post }] of [other, stage, other].entries()) {
+    await stage.moveNode(106 + i, 500)
+    const { json, sent } = await post(poll)
+    sent?.()
+    assert.deepEqual(json.result, [block(106 + i).hash])
+  }
+})
+
+test('under load the head is held, and a pending nonce does not wait for it', async () => {
+  await using stage = await open()
+  for (let i = 0; i < 10; i++) await stage.post(Array.from({ length: 800 }, () => balanceAt('latest')))
+  await stage.moveNode(106, 1_500)
+  const [first, second] = [await stage.post(NONCE), await stage.post(NONCE)]
+  assert.deepEqual([first.json.result, first.ms > 400 && first.ms < 700, second.ms < 50], ['0x7', true, true])
+  await stage.clock.advance(5_500)
+  assert.deepEqual([await stage.read('latest'), stage.has('gateway/head-held')], ['replica', true])
+  await stage.clock.advance(5_000)
+  assert.deepEqual(
+    [await stage.read('latest'), stage.has('gateway/head-held')],
+    [{ blockHash: block(106).hash }, false],
+  )
+})

@@ -1,0 +1,42 @@
+/**
+ * The newest head that this gateway's own replicas have, whether or not it is served. Callers must never learn of it:
+ * it serves only reads whose results are the same at the served head (`finalized-reads.ts`, `forward/earlier-head.ts`).
+ */
+import type { DecidedHead } from '#chain/block/decided-head.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Entry } from './machine/streams.ts'
+import { Outages } from './outages.ts'
+import { createWaitQueue } from './waits.ts'
+
+/** Creates a `HeadView` of the local head. */
+export function createLocalHead<H extends DecidedHead>(
+  served: () => H | undefined,
+  holdersOf: (head: H) => readonly Entry[],
+  clock: Clock,
+) {
+  const waits = createWaitQueue(clock)
+  const outages = new Outages()
+  let holders: readonly string[] = []
+  const streams = (): readonly Entry[] => {
+    const head = served()
+    return head === undefined ? [] : holdersOf(head)
+  }
+  return {
+    served,
+    bind: (_arrivedMs: number, minBlock: number) =>
+      (served()?.head.number ?? -1) >= minBlock ? served() : undefined,
+    holders(): readonly string[] {
+      const now = streams().map(([address]) => address)
+      if (now.join() !== holders.join()) holders = now
+      return holders
+    },
+    outages,
+    wait: waits.wait,
+    watch: waits.watch,
+    /** Wakes the requests that wait. Call it whenever the replicas may have changed. */
+    changed(): void {
+      outages.update(streams(), clock.nowMs())
+      waits.wake()
+    },
+  }
+}

@@ -1,0 +1,320 @@
+/**
+ * Chooses between the head that the replicas have and the head that the nodes have (rules N1 to N7 in README.md). A
+ * *node head* comes from the masters' polls of their execution clients, and nothing has proven it.
+ *
+ * Invariant: every head that is returned may follow the served one (`mayFollowNodeHead`).
+ */
+import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
+import { type DecidedHead, isNodeHead, sameHead } from '#chain/block/decided-head.ts'
+import { type ClientChain, hasBlock } from '#link/codec/client-chain.ts'
+
+export const FOLLOW_POLICIES = ['auto', 'always', 'never'] as const
+export type FollowPolicy = (typeof FOLLOW_POLICIES)[number]
+
+/** N2: how long a node's block may remain unserved before the head follows the node. */
+const STALL = { blockTimes: 3, minMs: 5_000, maxMs: 15_000 }
+/** The time that a working pipeline needs for a block at most, and that running members need to connect. */
+export const SETTLE_MS = 2_000
+/** N3: how long a block waits for the verdict of a master that has proven its parent. */
+const VERDICT_WAIT_MS = 1_000
+/** N2: the part of the cap on forwarded calls that the load may take. */
+const LOAD_SHARE = 1 / 2
+/** N1: the lead that another branch needs while a node stays on the served one, as in fork choice. */
+const BRANCH_LEAD_BLOCKS = 2
+/** Steps grow with the block number, so that they also exceed those of a predecessor whose last head is unknown. */
+const STEPS_PER_BLOCK = 1_024
+
+export interface Node extends ClientChain {
+  /** True if it can serve calls now. Otherwise only its veto counts. */
+  readonly isAvailable: boolean
+}
+
+/** What a gateway knows of the nodes, and of the cluster's load. */
+export interface NodesView {
+  readonly nodes: readonly Node[]
+  /** False while a master has not reported, and may be about to. */
+  readonly isComplete: boolean
+  /** The newest feed position and block number that a master has read. */
+  readonly read: { readonly position: number; readonly number: number }
+  readonly nowMs: number
+}
+
+/** What the replicas offer. */
+export interface ReplicasView {
+  /** The newest head that enough replicas have had. */
+  readonly head: DecidedHead | undefined
+  /** Returns true if a live replica can serve a head. */
+  readonly hold: (head: DecidedHead) => boolean
+  /** True if members claim different heads for one feed position. */
+  readonly isDisputed: boolean
+  /** The number of calls that would be in flight at a node if it served all recent requests. */
+  readonly load: number
+}
+
+type Candidate = Omit<DecidedHead, 'position'> & { readonly nodes: readonly Node[] }
+
+export class FollowNode {
+  readonly #policy: FollowPolicy
+  #view: NodesView = { nodes: [], isComplete: false, read: { position: 0, number: 0 }, nowMs: 0 }
+  #available: readonly Node[] = []
+  /** By client. They outlast their masters, which forget them in a restart. */
+  readonly #vetoes = new Map<string, Node>()
+  /** When each block that the nodes now report was first reported. */
+  #seenMs = new Map<string, number>()
+  #heads = ''
+  /** The last reported chain that had the served head. */
+  #servedChain: Node | undefined
+  /** A node's block that is not served yet, and since when. */
+  #unserved: { readonly block: BlockRef; readonly sinceMs: number } | undefined
+  /** N6: the block that the first head must reach. It is undefined if no node can be followed. */
+  #bound: { readonly block: BlockRef | undefined; readonly sinceMs: number } | undefined
+  #startedMs: number | undefined
+
+  constructor(policy: FollowPolicy) {
+    this.#policy = policy
+  }
+
+  /** Records the masters' reports and the time. Call it before the other methods whenever either has changed. */
+  observe(view: NodesView, served: DecidedHead | undefined): void {
+    const { nodes, nowMs } = view
+    this.#view = view
+    this.#startedMs ??= nowMs
+    this.#available = nodes.filter(({ isAvailable }) => isAvailable)
+    for (const [id, { provenNumber }] of this.#vetoes)
+      if (nodes.some((node) => node.veto === 'none' && node.provenNumber > provenNumber))
+        this.#vetoes.delete(id)
+    for (const node of nodes) if (node.veto !== 'none') this.#vetoes.set(node.clientId, node)
+    const heads = nodes.map(({ blocks }) => blocks[0].hash).join()
+    if (heads !== this.#heads)
+      this.#seenMs = new Map(
+        nodes.flatMap(({ blocks }) => blocks.map((one) => [one.hash, this.#seenAt(one)] as const)),
+      )
+    this.#heads = heads
+    this.#servedChain = (served && nodes.find((node) => hasBlock(node, served.head))) ?? this.#servedChain
+    const newest = this.#bestOf(this.#available, served, 1)?.head
+    const unserved = this.#unserved?.block
+    if (newest === undefined || newest.hash === served?.head.hash) this.#unserved = undefined
+    else if (unserved === undefined || (served && this.#hasPassed(served.head, unserved)))
+      this.#unserved = { block: newest, sinceMs: nowMs }
+  }
+
+  /** Returns for how long a node has had a block that is not served, whether or not it may be followed. */
+  lagMs(): number {
+    return this.#view.nowMs - (this.#unserved?.sinceMs ?? this.#view.nowMs)
+  }
+
+  /** Returns true if the head could have followed a node some time ago, and has not. */
+  isOverdue(served: DecidedHead): boolean {
+    return this.lagMs() >= this.#stallMs() + SETTLE_MS && this.hasLater(served)
+  }
+
+  /** Returns true if a node has a block that may follow `served`. */
+  hasLater(served: DecidedHead): boolean {
+    return (this.#candidate(served) ?? served).head.hash !== served.head.hash
+  }
+
+  hasVeto(): boolean {
+    return this.#vetoes.size > 0
+  }
+
+  /** Returns true if a node can serve reads, and the head may follow it. */
+  isPossible(): boolean {
+    return this.#policy !== 'never' && this.#available.length > 0
+  }
+
+  /** Returns the highest load at which `auto` moves requests from the replicas to a node. */
+  loadMax(): number {
+    return LOAD_SHARE * Math.min(...this.#available.map(({ callsMax }) => callsMax))
+  }
+
+  /** Returns the head to serve after `served`, which may be `served` itself. */
+  next(served: DecidedHead, replicas: ReplicasView): DecidedHead {
+    const own = replicas.head
+    const isFollowing = isNodeHead(served)
+    if (own !== undefined && !sameHead(own, served) && this.#mayReturn(served, own, replicas)) return own
+    if (!isFollowing && this.#unserved === undefined) return served
+    const candidate = this.isPossible() && !replicas.isDisputed ? this.#candidate(served) : undefined
+    if (candidate === undefined || !this.#isDue(served, candidate, replicas)) return served
+    const next = nodeHeadAfter(served, candidate)
+    return sameHead({ ...next, step: served.step }, served) ? served : next
+  }
+
+  /** Makes `first` take the nodes' heads anew. Call it when another gateway may have moved the head. */
+  forgetBound(): void {
+    this.#bound = undefined
+  }
+
+  /**
+   * N6: returns a head that is not older than any head that was served before, or undefined if there is none yet.
+   *
+   * @param known a head that was served before
+   * @param isAtEnd true if the replicas' head has reached the end of the feed
+   */
+  first(known: DecidedHead | undefined, replicas: ReplicasView, isAtEnd: boolean): DecidedHead | undefined {
+    const { nowMs, isComplete, read } = this.#view
+    const own = replicas.head
+    const wasFollowing = known !== undefined && isNodeHead(known)
+    if (this.#policy === 'never' && !wasFollowing) return isAtEnd ? own : undefined
+    const startedMs = this.#startedMs ?? nowMs
+    if (!isComplete && nowMs < startedMs + SETTLE_MS) return undefined
+    const candidate = this.#candidate(known)
+    if (this.#bound?.block === undefined) this.#bound = { block: candidate?.head, sinceMs: nowMs }
+    const { block, sinceMs } = this.#bound
+    const isEnough = own && (block && candidate ? this.#hasPassed(own.head, block) : !wasFollowing)
+    if (isAtEnd && isEnough) return own
+    if (candidate === undefined || !this.isPossible() || replicas.isDisputed) return undefined
+    if (nowMs < (own === undefined ? startedMs : sinceMs) + SETTLE_MS) return undefined
+    if (candidate.head.number < Math.max(read.number, own?.head.number ?? 0)) return undefined
+    const position = Math.max(read.position, own?.position ?? 0, known?.position ?? 0)
+    const before = own && own.finalized.number > (known?.finalized.number ?? -1) ? own : known
+    return nodeHeadAfter({ ...(before ?? candidate), position, step: known?.step }, candidate)
+  }
+
+  /** N5: returns true if the replicas' head may follow the served one. */
+  #mayReturn(served: DecidedHead, own: DecidedHead, { hold }: ReplicasView): boolean {
+    if (own.position < served.position || own.finalized.number < served.finalized.number) return false
+    if (!isNodeHead(served)) return true
+    const safe = Math.min(served.safe.number, Math.max(...this.#available.map((node) => node.safe.number)))
+    return (
+      mayFollowNodeHead(served, own) && own.safe.number >= safe && hold(own) && !this.#isOrphaned(own.head)
+    )
+  }
+
+  #isDue(served: DecidedHead, { head, nodes }: Candidate, replicas: ReplicasView): boolean {
+    const ageOf = (block: BlockRef): number => this.#view.nowMs - this.#seenAt(block)
+    const isLower = head.number < served.head.number
+    const isHeld = replicas.hold(served)
+    if (isHeld || !isNodeHead(served)) {
+      // N2. Replicas hold back a lower head by themselves.
+      if (isHeld && (isLower || (this.#policy === 'auto' && replicas.load > this.loadMax()))) return false
+      const isUnreadable = !isHeld && (isLower || this.#isOrphaned(served.head))
+      return head.hash !== served.head.hash && this.lagMs() >= (isUnreadable ? SETTLE_MS : this.#stallMs())
+    }
+    if (isLower) return this.lagMs() >= SETTLE_MS
+    // N3
+    const isBeingProven = nodes.every(({ provenNumber }) => provenNumber === head.number - 1)
+    if (isBeingProven && head.number === served.head.number + 1 && ageOf(head) < VERDICT_WAIT_MS) return false
+    // N4
+    const own = replicas.head
+    const isClose = own !== undefined && this.#seenMs.has(own.head.hash) && ageOf(own.head) < SETTLE_MS
+    return !(isClose && replicas.hold(own) && this.lagMs() < SETTLE_MS)
+  }
+
+  /** N1: returns the newest block that a quorum of nodes has, and that no master has vetoed. */
+  #candidate(served: DecidedHead | undefined): Candidate | undefined {
+    const vetoes = [...this.#vetoes.values()]
+    const isCleared = (node: Node): boolean =>
+      vetoes.every((other) => other.veto === 'disproved' && forkOf(node, other) <= other.provenNumber + 1)
+    const quorum = Math.max(1, ...this.#view.nodes.map((node) => node.quorum))
+    return this.#bestOf(this.#available.filter(isCleared), served, quorum)
+  }
+
+  #bestOf(all: readonly Node[], served: DecidedHead | undefined, quorum: number): Candidate | undefined {
+    const nodes = served === undefined ? all : all.filter((node) => this.#mayLead(node, served))
+    const candidates = nodes.flatMap(({ blocks: [head] }): Candidate | [] => {
+      const byClient = new Map(
+        nodes.filter((node) => hasBlock(node, head)).map((node) => [node.clientId, node]),
+      )
+      const having = [...byClient.values()]
+      const agreed = (tag: 'safe' | 'finalized'): BlockRef | undefined =>
+        having.map((node) => lower(node[tag], head)).sort((a, b) => b.number - a.number)[quorum - 1]
+      const [safe, finalized] = [agreed('safe'), agreed('finalized')]
+      return safe && finalized ? { head, safe, finalized, nodes: having } : []
+    })
+    const rankOf = ({ head, nodes: [node] }: Candidate): number => {
+      const isReorg = served && node && hasBlock(node, served.head) === false
+      return head.number - (isReorg ? BRANCH_LEAD_BLOCKS - 0.5 : 0)
+    }
+    return candidates.sort((a, b) => rankOf(b) - rankOf(a))[0]
+  }
+
+  /** Returns false for a node that is merely behind the served head, or that contradicts its finalized block. */
+  #mayLead(node: Node, { head, finalized }: DecidedHead): boolean {
+    const [own] = node.blocks
+    const isFinalElsewhere =
+      node.finalized.number === finalized.number && !sameBlock(node.finalized, finalized)
+    if (finalized.number > 0 && (isFinalElsewhere || hasBlock(node, finalized) === false)) return false
+    if (own.number >= head.number) return true
+    // A node that has not had the served head may be stuck on an old branch.
+    const chain = this.#servedChain
+    const hasLeft =
+      chain?.clientId === node.clientId && hasBlock(chain, head) && hasBlock(chain, own) === false
+    return hasLeft === true && own.number > finalized.number
+  }
+
+  /** Returns true if `head` is `block`, or is at least as high and has not been replaced. */
+  #hasPassed(head: BlockRef, block: BlockRef): boolean {
+    return sameBlock(head, block) || (head.number >= block.number && !this.#isOrphaned(head))
+  }
+
+  /** Returns true if no node has a block, and one has left its branch. */
+  #isOrphaned(block: BlockRef): boolean {
+    const chain = this.#servedChain
+    const hasLeft = (node: Node): boolean =>
+      chain !== undefined && hasBlock(chain, block) === true && forkOf(node, chain) <= block.number
+    const verdicts = this.#available.map(
+      (node) => hasBlock(node, block) ?? (hasLeft(node) ? false : undefined),
+    )
+    return verdicts.includes(false) && !verdicts.includes(true)
+  }
+
+  #stallMs(): number {
+    const blockTimeMs = Math.max(0, ...this.#available.map((node) => node.blockTimeMs))
+    return Math.min(Math.max(STALL.blockTimes * blockTimeMs, STALL.minMs), STALL.maxMs)
+  }
+
+  #seenAt({ hash }: BlockRef): number {
+    return this.#seenMs.get(hash) ?? this.#view.nowMs
+  }
+}
+
+/**
+ * N7: returns true if `next` may follow `served`, when either is a node head. Feed positions then say nothing about
+ * the blocks, so only the direct successor, which was chosen with `served` in view, may have a lower one.
+ */
+export function mayFollowNodeHead(served: DecidedHead, next: DecidedHead): boolean {
+  const isSamePosition = next.position === served.position
+  if (isSamePosition && next.step === stepAfter(served, next.head)) return true
+  const isLater = isSamePosition ? (next.step ?? 0) > (served.step ?? 0) : next.position > served.position
+  const isAsHigh = isNodeHead(next)
+    ? next.head.number === served.head.number
+    : sameBlock(next.head, served.head)
+  return isLater && (isAsHigh || next.head.number > served.head.number)
+}
+
+function stepAfter(served: DecidedHead, { number }: BlockRef): number {
+  return Math.max(served.step ?? 0, STEPS_PER_BLOCK * served.head.number + 1, STEPS_PER_BLOCK * number) + 1
+}
+
+/** Builds a node head. A node that has restarted reports older safe and finalized blocks, which are ignored. */
+function nodeHeadAfter(served: DecidedHead, { head, nodes, ...reported }: Candidate): DecidedHead {
+  const finalized = higher(served.finalized, reported.finalized)
+  const isSafeGone =
+    served.safe.number > head.number || nodes.some((node) => hasBlock(node, served.safe) === false)
+  const safe = isSafeGone ? reported.safe : higher(served.safe, reported.safe)
+  return {
+    position: served.position,
+    step: stepAfter(served, head),
+    head,
+    safe: safe.number === 0 ? safe : higher(finalized, safe), // block 0 stands for a chain without a safe block
+    finalized,
+  }
+}
+
+/**
+ * Returns the lowest height at which two chains differ. It is Infinity if they are not known to differ, and -Infinity
+ * if they differ as far back as both are known.
+ */
+function forkOf(one: Node, other: Node): number {
+  const verdicts = one.blocks.map((block) => hasBlock(other, block))
+  const lowest = one.blocks[verdicts.lastIndexOf(false)]
+  return lowest === undefined ? Infinity : verdicts.includes(true) ? lowest.number : -Infinity
+}
+
+function higher(a: BlockRef, b: BlockRef): BlockRef {
+  return b.number > a.number ? b : a
+}
+
+function lower(a: BlockRef, b: BlockRef): BlockRef {
+  return b.number < a.number ? b : a
+}

@@ -1,0 +1,27 @@
+/** Estimates what a gateway's recent calls would cost a node, which decides whether the head may follow that node. */
+import type { Method } from '#rpc/method-table.ts'
+
+/** The time for which a call would hold a master's permit, including the checks that pin it to a block. */
+const NODE_MS = { light: 5, scan: 20, compute: 20 } satisfies Record<Method['costClass'], number>
+/** The time constant of the moving average. */
+const WINDOW_MS = 10_000
+
+export class NodeLoad {
+  #workMs = 0
+  #average = 0
+  #sampledMs: number | undefined
+
+  /** @param replicaMs how long a replica took, or 0. A node is not faster at a call that is more than a lookup. */
+  add(costClass: Method['costClass'], replicaMs: number): void {
+    this.#workMs += Math.max(NODE_MS[costClass], costClass === 'light' ? 0 : replicaMs)
+  }
+
+  /** Returns the mean number of calls that would be in flight (Little's law). Call it at least once a second. */
+  sample(nowMs: number): number {
+    const elapsedMs = nowMs - (this.#sampledMs ?? nowMs)
+    this.#average = this.#average * Math.exp(-elapsedMs / WINDOW_MS) + this.#workMs / WINDOW_MS
+    this.#workMs = 0
+    this.#sampledMs = nowMs
+    return this.#average
+  }
+}

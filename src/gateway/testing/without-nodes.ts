@@ -1,0 +1,8 @@
+/** The dependencies of a served head whose gateway has no masters. */
+import type { HeadDeps } from '#gateway/head/head.ts'
+
+export const WITHOUT_NODES: Pick<HeadDeps, 'followNode' | 'nodes' | 'load'> = {
+  followNode: 'auto',
+  nodes: () => ({ feed: undefined, nodes: [], isComplete: true, read: { position: 0, number: 0 }, nowMs: 0 }),
+  load: () => 0,
+}

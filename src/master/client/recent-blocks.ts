@@ -1,0 +1,43 @@
+/** Keeps the hashes of an execution client's newest canonical blocks, from polls of its head. */
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { type ClientChain, hasBlock, RECENT_BLOCKS } from '#link/codec/client-chain.ts'
+import type { ExecutionClient } from './client.ts'
+import { type ClientHead, fetchHead } from './fetch.ts'
+
+/** The most blocks that are read to connect a head to the known ones. A syncing client costs no reads. */
+const ANCESTOR_READS = 8
+const HASH = /^0x[\da-f]{64}$/
+
+type Blocks = ClientChain['blocks']
+
+/**
+ * Returns a head and its ancestors, newest first. It makes no call unless a block was skipped or replaced.
+ *
+ * @param known the previous result
+ * @throws the errors of `fetchHead`
+ */
+export async function recentBlocks(
+  client: ExecutionClient,
+  head: ClientHead,
+  known?: Blocks,
+): Promise<Blocks> {
+  const blocks: [BlockRef, ...BlockRef[]] = [{ number: head.number, hash: head.hash }]
+  for (let parent = parentOf(head); parent !== undefined; ) {
+    const { number, hash } = parent
+    if (known !== undefined && hasBlock({ blocks: known }, parent)) {
+      blocks.push(...known.slice(known[0].number - number).slice(0, RECENT_BLOCKS - blocks.length))
+      break
+    }
+    const isNear = known !== undefined && head.number - known[0].number <= ANCESTOR_READS
+    if (blocks.push(parent) > ANCESTOR_READS || !isNear) break
+    const fetched = await fetchHead(client, number)
+    parent = fetched?.hash === hash ? parentOf(fetched) : undefined
+  }
+  return blocks
+}
+
+function parentOf({ number, parentHash }: ClientHead): BlockRef | undefined {
+  return number > 0 && HASH.test(String(parentHash))
+    ? { number: number - 1, hash: parentHash as BlockHash }
+    : undefined
+}

@@ -1,0 +1,59 @@
+/**
+ * Lets a master that starts while the feed is unreachable serve gateways nevertheless. Its checkpoint names the
+ * cluster, and has the quorum, the disputes and the fences. The master publishes nothing until it has joined the feed.
+ */
+import { Fault, faultCode } from '#lib/fault.ts'
+import type { Scope } from '#lib/scope.ts'
+import { ReadBack } from '#master/feed/read-back.ts'
+import type { StatusTracker } from '#master/forwarding/status-tracker.ts'
+import type { Session } from '#master/session/session.ts'
+import type { ChainSource } from '#master/source/source.ts'
+import { CHECKPOINT_FILE, decodeCheckpoint } from './checkpoint.ts'
+
+/** The processes of a cluster start in any order, so the feed gets this long to respond. */
+const FEED_WAIT_MS = 2_000
+
+interface Deps extends Pick<ChainSource, 'accept'> {
+  readonly statusSource: StatusTracker
+}
+
+/** Starts to report the master's status from its checkpoint, unless `onFeedOpen` is called first. */
+export function joinFromCheckpoint({ options, deps }: Session, { statusSource, accept }: Deps, scope: Scope) {
+  const { folder, clock, random, log } = deps
+  let feed: string | undefined
+  const join = async (signal: AbortSignal): Promise<void> => {
+    await clock.sleep(FEED_WAIT_MS, signal)
+    const bytes = feed === undefined ? await folder?.readAll(CHECKPOINT_FILE) : undefined
+    const checkpoint = bytes && decodeCheckpoint(bytes)
+    if (checkpoint === undefined) return
+    const readBack = new ReadBack(options.id, random, { onAlarm() {}, onLease() {} })
+    readBack.restore(checkpoint.state)
+    const founded = readBack.generation()
+    if (founded === undefined || readBack.trust().isFenced(options.id)) return
+    const { cluster, body } = founded
+    const { chainId, genesisHash, generation } = body
+    if (cluster !== (options.cluster ?? cluster) || generation < (options.generation ?? 1)) return
+    await accept(body)
+    if (feed !== undefined) return
+    feed = checkpoint.identity
+    log.info('serving gateways from the feed checkpoint until the feed is reachable')
+    statusSource.join({ cluster, chainId, genesisHash, generation, feed }, readBack, checkpoint.position)
+  }
+  scope.spawn('join from the checkpoint', (signal) =>
+    join(signal).catch((error: unknown) => {
+      // The checkpoint may be left over from another chain. The feed decides whether that is an error.
+      if (faultCode(error) === undefined) throw error
+    }),
+  )
+  return {
+    /** @throws Fault feed/replaced if gateways were told of another feed */
+    async onFeedOpen(identity: string): Promise<void> {
+      if (identity === (feed ??= identity)) return
+      await folder?.remove(CHECKPOINT_FILE)
+      throw new Fault(
+        'feed/replaced',
+        'the feed was replaced while this master could not reach it: restart the master',
+      )
+    },
+  }
+}
