@@ -465,11 +465,27 @@ test('a log filter reports only the blocks from its fromBlock to its toBlock', a
   await user.close()
 })
 
-test('a gateway that cannot reach the replicas that store a filter does not report it as not found', async () => {
-  const { open, replicas, clock } = await rig()
+test('gateways share old and new filters through a master while no replica runs', async () => {
+  const { open, replicas, announce } = await rig()
+  const [first, second] = [await open(), await open()]
+  const ids = [(await first.call('eth_newPendingTransactionFilter')).result]
+  for (const { port } of replicas) await port.close()
+  await announce(1)
+  ids.push((await first.call('eth_newPendingTransactionFilter')).result)
+  await first.close()
+  await announce(2)
+  for (const id of ids) {
+    assert.equal((await second.poll(id)).at(-1), 2)
+    assert.equal((await second.call('eth_uninstallFilter', [id])).result, true)
+  }
+  await second.close()
+})
+
+test('a gateway that cannot reach the members that store a filter does not report it as not found', async () => {
+  const { open, replicas, master, clock } = await rig()
   const [first, second] = [await open(), await open()]
   const { result: id } = await first.call('eth_newBlockFilter')
-  for (const { port } of replicas) await port.close()
+  for (const { port } of [...replicas, master]) await port.close()
   const [{ error }] = await Promise.all([second.call('eth_getFilterChanges', [id]), clock.advance(2_000)])
   assert.equal(error?.code, -32005)
   await first.close()

@@ -1,7 +1,8 @@
 /**
  * Stores filter records on replicas (link/filter-records.ts). Each record is kept on two replicas, chosen by
  * rendezvous hashing of the filter id, so all gateways that see the same replicas choose the same two. A
- * gateway that has not cached a filter queries all replicas. While no replica responds, the masters take their place.
+ * gateway that has not cached a filter queries all replicas. Two masters get a copy, and take the replicas'
+ * place while none responds.
  */
 import { utf8 } from '#lib/bytes.ts'
 import type { FilterRequest, FilterRecord, FilterStatus } from '#link/filter-records.ts'
@@ -109,6 +110,13 @@ export function createFilterRecords({
       holders.length === 0 ? replies.includes(null) : silent.length < Math.min(COPIES, holders.length)
     return isRuledOut ? null : 'unknown'
   }
+  /** Nothing waits for these copies, because a master may be busy with a block. */
+  const copyToMasters = (id: string, record: FilterRecord | 'ended', { client }: Caller): void => {
+    const request: FilterRequest =
+      record === 'ended' ? { request: 'end', id } : { request: 'keep', id, record }
+    for (const link of holdersOf(id, responsive('master')).slice(0, COPIES))
+      void query(link, request, { client, signal: new AbortController().signal })
+  }
   const keep: FilterRecords['keep'] = async (id, record, caller) => {
     const rest = holdersOf(id, alive())
     const replies: FilterStatus[] = []
@@ -123,7 +131,9 @@ export function createFilterRecords({
     if (newest === null) return 'unknown'
     // Write again if one of the replicas lacks the newest record.
     const isSame = newest === 'ended' || replies.every((reply) => readsOf(reply) === newest.reads)
-    return isSame ? newest : keep(id, newest, caller)
+    if (!isSame) return keep(id, newest, caller)
+    if (responsive().length > 0) copyToMasters(id, newest, caller)
+    return newest
   }
   return {
     keep: (id, record, caller) => withRetries(() => keep(id, record, caller), caller),
