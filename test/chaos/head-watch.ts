@@ -1,7 +1,4 @@
-/**
- * Polls the head of one server, records when each block first appears, and checks that the head never moves
- * backwards.
- */
+/** Polls the head of one server, and checks that it never moves backwards. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { rpcCall } from '#test/support/json-rpc.ts'
 import { scaled } from '#test/support/wait.ts'
@@ -10,11 +7,7 @@ const RESPONSE_TIMEOUT_MS = scaled(45_000)
 
 export class HeadWatch {
   highest = -1
-  /** The `performance.now()` at which each block, or a later one, was first served, by block number. */
-  readonly seenAtMs: number[] = []
   readonly violations: string[] = []
-  /** Number of requests without a valid response. */
-  unanswered = 0
   readonly #name: string
   readonly #url: string
   readonly #everyMs: number
@@ -44,16 +37,14 @@ export class HeadWatch {
           AbortSignal.timeout(RESPONSE_TIMEOUT_MS),
         )
         if (typeof result === 'string') this.#observe(Number(result))
-        else this.unanswered++
       } catch {
-        this.unanswered++
+        // the server is down
       }
     }
   }
 
   #observe(number: number): void {
     if (number < this.highest) this.violations.push(`${this.#name}: head ${number} after ${this.highest}`)
-    for (let at = Math.max(this.highest, -1) + 1; at <= number; at++) this.seenAtMs[at] = performance.now()
     this.highest = Math.max(this.highest, number)
   }
 }

@@ -11,7 +11,7 @@ export const RISE_MS = 2_200
 /** Long enough to lose a lease and an election. A gateway that stays paused is cut off from its group. */
 const GATEWAY_PAUSE_MS = 3_000
 const NODE_DELAY_MS = 2_500
-const FAST_BLOCK_MS = 200
+const FAST_BLOCK_MS = BLOCK_MS / 4
 const IMPORT_MS = 180_000
 
 export interface Scene {
@@ -186,7 +186,7 @@ export function waitForReorg({ cluster: { chain } }: Scene): Promise<void> {
   return until('a reorg', () => chain.reorgs > reorgs)
 }
 
-/** Lets the chain grow at five times its usual rate. */
+/** Lets the chain grow at four times its usual rate. */
 export async function buildBlocks({ cluster: { chain } }: Scene, count: number): Promise<void> {
   const last = chain.height + count
   chain.network.blockTimeMs = FAST_BLOCK_MS

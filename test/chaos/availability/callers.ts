@@ -19,7 +19,7 @@ import { EventChecker } from './event-checker.ts'
 import type { Failure } from './judge.ts'
 
 export const TIMEOUT_MS = 10_000
-const PAUSE_MS = 300
+const PAUSE_MS = 500
 const SUBSCRIBERS = 3
 /** HAProxy has no server. It reports a connection that broke behind it with 502 instead. */
 const UNAVAILABLE = 503

@@ -10,6 +10,7 @@ import { mkdirSync, readlinkSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { stringify } from 'yaml'
+import { compileCacheDir } from '#io/node/disk/private-temp-dir.ts'
 import { tryReadText } from '#io/node/memory/cgroup.ts'
 import { Chain, CLIENT_WS_PORT } from '#test/chaos/hosts/chain.ts'
 import type { RunResult } from '#test/chaos/hosts/host.ts'
@@ -31,7 +32,7 @@ import { scaled } from '#test/support/wait.ts'
 import type { Endpoint } from './callers.ts'
 import { type Impairment, type Machine, MACHINES, NODE_MACHINES, type Stack } from './judge.ts'
 
-export const BLOCK_MS = 1_000
+export const BLOCK_MS = 1_500
 const CHAIN = { blockTimeMs: BLOCK_MS, finalizedBehind: 16, reorgDepths: [1, 2, 3, 5], isRealTime: true }
 const HTTP_PORTS = { gateway: 8545, admin: 8611, replica: 8555, master: 8640 }
 const NODES_PORTS = { http: 9545, webSocket: 9546 }
@@ -114,6 +115,10 @@ export class Cluster {
     return this.chain.network.clients[MACHINES.indexOf(machine)] as DrivenClient
   }
 
+  log(machine: Machine): string {
+    return tryReadText(join(this.dir, `${machine}.log`)) ?? ''
+  }
+
   dataDir(machine: Machine): string {
     return join(this.network.host(machine).dir, 'drover')
   }
@@ -152,7 +157,7 @@ export class Cluster {
   /** Sends SIGHUP to `drover run`, and waits until it has logged the outcome. */
   async reload(machine: Machine): Promise<'reloaded' | 'rejected'> {
     const outcomes = (): string[] =>
-      tryReadText(join(this.dir, `${machine}.log`))?.match(/(reloaded|cannot reload) the cluster file/g) ?? []
+      this.log(machine).match(/(reloaded|cannot reload) the cluster file/g) ?? []
     const { length } = outcomes()
     this.#supervisors.get(machine)?.kill('SIGHUP')
     await until(`${machine} to reload`, () => outcomes().length > length, 2 * STEP_MS)
@@ -272,9 +277,12 @@ export class Cluster {
       .spawn(['haproxy', '-db', '-n', '2000', '-f', path], { log: join(this.dir, 'haproxy.log') })
   }
 
-  /** As systemd sets it. */
+  /** systemd sets the first. The second spares each new host the compilation of the code. */
   #env(machine: Machine): Record<string, string> {
-    return { CACHE_DIRECTORY: join(this.network.host(machine).dir, 'cache') }
+    return {
+      CACHE_DIRECTORY: join(this.network.host(machine).dir, 'cache'),
+      NODE_COMPILE_CACHE: compileCacheDir() ?? '',
+    }
   }
 
   #words(machine: Machine, args: readonly string[], release?: string): string[] {

@@ -23,6 +23,7 @@ import {
   type Impairment,
   judge,
   type Judgement,
+  type Machine,
   NODE_MACHINES,
   type Observations,
   type Truth,
@@ -208,15 +209,12 @@ export class Trial {
   }
 }
 
-/** Waits until a new cluster serves through HAProxy, and its replicas have copied the state. */
+/** Waits until a new cluster serves through HAProxy, and its replicas and masters have copied the state. */
 export async function waitUntilStarted(cluster: Cluster): Promise<void> {
+  const hasState = (name: Machine) => cluster.log(name).includes('proving blocks on the local store')
+  await until('the members to copy the state', () => NODE_MACHINES.every(hasState), 2 * RECOVERY_MS)
   await waitUntilReady(cluster)
-  const isStarted = async (): Promise<boolean> => {
-    await sleep(RISE_MS)
-    const status = await readStatus(cluster)
-    return typeof status !== 'string' && isWell(status) && !status.chain.hasPartialState
-  }
-  await until('the replicas to copy the state', isStarted, RECOVERY_MS)
+  await sleep(RISE_MS)
 }
 
 async function waitUntilReady(cluster: Cluster): Promise<void> {
