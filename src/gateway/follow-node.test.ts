@@ -33,6 +33,7 @@ async function open(options: Partial<Parameters<typeof openHarness>[0]> = {}) {
     if (method.endsWith('ByNumber'))
       return { result: header(first === 'latest' ? chain.number : Number(first)) }
     if (method.endsWith('ByHash')) return { result: header(Number(first) >> 4, Number(first) % 16) }
+    if (method === 'eth_getLogs') return { result: [{ ...(first as object), removed: false }] }
     return { result: method === NONCE.method ? '0x7' : second }
   }
   const metrics = createMasterMetrics(createMeterRegistry())
@@ -100,6 +101,22 @@ test('gateways without replicas share a filter, which reports each block once', 
     sent?.()
     assert.deepEqual(json.result, [block(106 + i).hash])
   }
+})
+
+test('a filter reports the logs that a reorg to a shorter branch has removed', async () => {
+  await using stage = await open({ replicas: [] })
+  await stage.moveNode(107, 500)
+  const { json } = await stage.post(rpc('eth_newFilter', [{}]))
+  await stage.moveNode(106, 2_500, 106)
+  const logs = (await stage.post(rpc('eth_getFilterChanges', [json.result]))).json.result
+  assert.deepEqual(
+    logs.map(({ blockHash, removed }: Record<string, unknown>) => [blockHash, removed]),
+    [
+      [block(106).hash, true],
+      [block(107).hash, true],
+      [block(106, 1).hash, false],
+    ],
+  )
 })
 
 test('under load the head is held, and a pending nonce does not wait for it', async () => {

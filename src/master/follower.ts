@@ -359,7 +359,7 @@ function startBackgroundTasks(
 ): void {
   const { link, readBack, publisher, blockTime, maintenance, walker } = feed
   const frames = frameReaderOf(link)
-  session.provenNumber = () => walker.head().number
+  session.provenHead = () => walker.head()
   scope.spawn('pass on finality', (until) => passOnFinality(session, publisher, until))
   scope.spawn('watch forks', (until) => watchForks(session, until))
   scope.spawn('peer clients', (until) => peerClients(session, () => readBack.clients(), until))

@@ -14,6 +14,13 @@ test(`the gateway never serves results from a faulty replica or waits for a stal
   assert.match(output, new RegExp(`^${SEEDS} seeds from 1, 0 failed`, 'm'))
 })
 
+test('the head follows the node through a stall, and returns to the replicas', async () => {
+  assert.match(
+    await simulate('--seeds', '3', '--from', '1', '--scenario', 'stalls'),
+    /^3 seeds from 1, 0 failed/m,
+  )
+})
+
 for (const [scenario, fault] of [
   ['replica-outage', 'all replicas are paused or dead for 2 s'],
   ['throttled', 'all processes are paused for 400 ms of each second'],

@@ -104,6 +104,8 @@ export interface CallContext {
   readonly isPassedOn?: boolean
   /** Set beside a dev node, which may have reverted to a block before the head. */
   readonly mayRevert?: boolean
+  /** Set for the gateway's own reads, which include the blocks that a reorg has removed. */
+  readonly isInternal?: true
   readonly preconfirmations?: boolean | undefined
 }
 
@@ -426,7 +428,12 @@ export class CallRoute {
   async #sendPinned(limited: Call, send: (request: ForwardRequest) => ReturnType<Ask>): ReturnType<Ask> {
     const { head, lack } = this
     if (lack === undefined) {
-      const reply = await this.#deps.standIn.serve(limited, head, send)
+      const reply = await this.#deps.standIn.serve(
+        limited,
+        head,
+        send,
+        this.#context.isInternal && isNodeHead(head),
+      )
       // A replica may have a block that the node has deleted.
       if (reply.isDenial && this.forwardedFor === 'preferred') return { kind: 'lacks' }
       this.#isBeyondReplicas ||=

@@ -60,7 +60,15 @@ export class InternalReader {
       if (item !== undefined && item.kind !== 'forward') return item
       const route = new CallRoute(
         call,
-        { routed, item, limits, budget, mayStream: calls.length === 1, isPassedOn: calls.length === 1 },
+        {
+          routed,
+          item,
+          limits,
+          budget,
+          mayStream: calls.length === 1,
+          isPassedOn: calls.length === 1,
+          isInternal: true,
+        },
         this.#deps,
       )
       const served =

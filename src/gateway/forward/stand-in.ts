@@ -145,8 +145,12 @@ export class StandIn {
     }
   }
 
-  /** Serves a valid call at one node or upstream. */
-  async serve(call: Call, head: HeadContext, send: Send): Promise<StandInReply> {
+  /**
+   * Serves a valid call at one node or upstream.
+   *
+   * @param wasServed true if the blocks that it names by hash were once served, so that they may be above the head
+   */
+  async serve(call: Call, head: HeadContext, send: Send, wasServed = false): Promise<StandInReply> {
     const { method, params } = call
     const at = toCheck(head.head)
     if (hasTrait(method, 'lookup'))
@@ -158,7 +162,7 @@ export class StandIn {
     const { blocks } = needOf({ method, params: parent ?? params }, { head }, parent && PARENT)
     const numbers = await this.#numbersOf(blocks, head, send)
     if (!Array.isArray(numbers)) return numbers
-    const later = blocks.find((_, i) => (numbers[i] ?? 0) > head.head.number)
+    const later = blocks.find(({ named }, i) => (numbers[i] ?? 0) > head.head.number && !(named && wasServed))
     if (later !== undefined && !isClientOnly(call)) {
       const unindexed = await reportOfShortIndex(call, numbers[0], send)
       if (unindexed !== undefined) return unindexed

@@ -95,7 +95,7 @@ export class CoordinatorTerm {
     const { follow } = this.#deps.feeds
     const isCurrent = message.kind === 'request' && compareRounds(message.round, this.state.round) === 0
     if (sent.isHeld && isCurrent && this.state.phase.kind === 'open')
-      this.#lacksNode = !follow.hasVeto() && !follow.hasLater(this.state.phase.served)
+      this.#lacksNode = !follow.hasVeto(this.state.phase.served) && !follow.hasLater(this.state.phase.served)
   }
 
   /**
@@ -217,7 +217,8 @@ export class CoordinatorTerm {
     // The floor is above the ceiling if the previous term began a feed switch.
     const ceiling = this.#ceiling && latest(this.#ceiling, ledger.floor)
     const isServable = ceiling && (feeds.holders(ceiling).length > 0 || feeds.follow.isPossible())
-    if (ceiling && (isServable || isNodeHead(ceiling))) return nextAfter(ceiling, this.#own())
+    if (isNodeHead(ceiling)) return ceiling
+    if (ceiling && isServable) return nextAfter(ceiling, this.#own())
     // A master's status may have reached the previous coordinator first.
     if (clock.nowMs() < inheritedUntilMs - this.followers.times.heartbeatMs) return undefined
     const known = lastKnown(this.state)

@@ -163,8 +163,8 @@ export class CurrentHead<H extends DecidedHead = DecidedHead> {
   reportSource(follow: FollowNode, { load, isDisputed }: ReplicasView): void {
     const { conditions, followNode } = this.#deps
     const { head, holders } = this
-    const isHeld =
-      head !== undefined && !isDisputed && follow.isOverdue(head) && !conditions.has('gateway/no-lease')
+    const isForbidden = followNode === 'never' || (followNode === 'auto' && load > follow.loadMax())
+    const isHeld = isForbidden && head !== undefined && !isDisputed && follow.isOverdue(head)
     conditions.set('gateway/following-node', isNodeHead(head) && holders.length === 0, {
       block: head?.head.number,
     })

@@ -16,10 +16,10 @@ export interface ClientChain {
   readonly finalized: BlockRef
   /** 0 if unknown. */
   readonly blockTimeMs: number
-  /** The number of the newest block that the master has proven, or has read from the feed. */
+  /** The number of the newest block that the master has proven, or has read from the feed, unless `blocks` contradict it. */
   readonly provenNumber: number
   /**
-   * - `disproved`: this chain has an invalid block, or lacks the feed's finalized block.
+   * - `disproved`: this chain has an invalid block, the one after `provenNumber`.
    * - `disputed`: masters have derived different states, so no chain can be trusted.
    */
   readonly veto: (typeof VETOES)[number]

@@ -70,7 +70,7 @@ export interface ClientStatus {
   /** Number of blocks by which the client lags the highest head decided on the feed. */
   readonly behind: number
   readonly profile?: ClientSummary | undefined
-  /** Undefined for a dev node, which may revert any block, and so is never followed. */
+  /** Undefined if it must not be followed: it has left the feed's finalized chain, or is a dev node, which may do so. */
   readonly chain?: ClientChain | undefined
 }
 

@@ -135,14 +135,28 @@ test('the forwarder answers a burst of all kinds of calls, and reaches the cap w
 test("a light read does not wait behind its caller's slow calls", async () => {
   const clock = createVirtualClock()
   const request = forwarderTo(async (method) => {
-    if (method !== 'eth_getTransactionReceipt') await clock.sleep(1_000)
+    if (method !== 'eth_getBalance') await clock.sleep(1_000)
     return { result: clock.nowMs() }
   })
   const slow = Array.from({ length: 2 * CALLS_MAX }, () => request(call('eth_call'), undefined, 1))
-  const [light, startMs] = [request(call('eth_getTransactionReceipt'), undefined, 1), clock.nowMs()]
+  const [light, startMs] = [request(call('eth_getBalance'), undefined, 1), clock.nowMs()]
   await clock.advance(60_000)
   await Promise.all(slow)
   assert.equal((await light).result, startMs)
+})
+
+test('nonces, transactions and receipts do not wait behind other reads', async () => {
+  const clock = createVirtualClock()
+  const request = forwarderTo(async (method) => {
+    if (method === 'eth_getBalance') await clock.sleep(1_000)
+    return { result: clock.nowMs() }
+  })
+  const slow = Array.from({ length: 4 * CALLS_MAX }, (_, i) => request(call('eth_getBalance'), undefined, i))
+  const methods = ['eth_getTransactionCount', 'eth_sendRawTransaction', 'eth_getTransactionReceipt']
+  const [wallet, startMs] = [methods.map((method) => request(call(method), undefined, 1)), clock.nowMs()]
+  await clock.advance(60_000)
+  await Promise.all(slow)
+  for (const { result } of await Promise.all(wallet)) assert.equal(result, startMs)
 })
 
 test('the forwarder serves a call by block number only while the client has the served head', async () => {

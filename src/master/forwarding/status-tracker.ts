@@ -86,6 +86,7 @@ export function createStatusTracker(session: () => Session): StatusTracker {
       const { phase, maintaining, clientHead, polledNumber, options, isDevNode, conditions } = session()
       const clientNumber = Math.max(clientHead?.number ?? 0, polledNumber ?? 0)
       const heads = readBack.heads()
+      const hasFeed = !conditions.has('feed/unreachable') && !conditions.has('feed/silent')
       const highest = heads?.head.number ?? 0
       return {
         isDraining: phase === 'draining',
@@ -108,7 +109,10 @@ export function createStatusTracker(session: () => Session): StatusTracker {
         clientNumber,
         chain: heads && { ...heads, startBlockNumber: readBack.startBlockNumber(), clientNumber },
         behind: Math.max(0, highest - clientNumber),
-        isMaintained: maintaining || readBack.leases.open().some(({ client }) => client === options.clientId),
+        // Without the feed, no lease could end.
+        isMaintained:
+          hasFeed &&
+          (maintaining || readBack.leases.open().some(({ client }) => client === options.clientId)),
       }
     },
   }
@@ -118,7 +122,11 @@ function clientChainOf(session: Session, readBack: ReadBack): MasterStatusSnapsh
   const { polledChain, options, stopped, finality, conditions } = session
   const [heads, trust] = [readBack.heads(), readBack.trust()]
   if (polledChain === undefined || heads === undefined) return undefined
-  const isDisproved = stopped?.isDisproved || finality?.hasConflict || conditions.has('master/reorg-too-deep')
+  if (finality?.hasConflict || conditions.has('master/reorg-too-deep')) return undefined
+  const dispute = trust.dispute()
+  const proven = [session.provenHead?.() ?? heads.head, heads.head].filter(
+    (block) => dispute || hasBlock(polledChain, block) !== false,
+  )
   const { safe = heads.safe, finalized = heads.finalized } = polledChain
   return {
     ...polledChain,
@@ -129,8 +137,8 @@ function clientChainOf(session: Session, readBack: ReadBack): MasterStatusSnapsh
     clientId: options.clientId,
     provenNumber: stopped?.isDisproved
       ? stopped.block - 1
-      : Math.max(session.provenNumber?.() ?? 0, heads.head.number),
-    veto: trust.dispute() !== undefined ? 'disputed' : isDisproved ? 'disproved' : 'none',
+      : Math.max(heads.finalized.number, ...proven.map(({ number }) => number)),
+    veto: dispute ? 'disputed' : stopped?.isDisproved ? 'disproved' : 'none',
     quorum: trust.agree(),
   }
 }

@@ -9,21 +9,26 @@ import type { StatusTracker } from '#master/forwarding/status-tracker.ts'
 import type { Session } from '#master/session/session.ts'
 import type { ChainSource } from '#master/source/source.ts'
 import { CHECKPOINT_FILE, decodeCheckpoint } from './checkpoint.ts'
+import { SharedFinality } from '#master/session/shared-finality.ts'
 
 /** The processes of a cluster start in any order, so the feed gets this long to respond. */
 const FEED_WAIT_MS = 2_000
+/** How long joining may take once it has. */
+const JOIN_WAIT_MS = 10_000
 
 interface Deps extends Pick<ChainSource, 'accept'> {
   readonly statusSource: StatusTracker
 }
 
-/** Starts to report the master's status from its checkpoint, unless `onFeedOpen` is called first. */
-export function joinFromCheckpoint({ options, deps }: Session, { statusSource, accept }: Deps, scope: Scope) {
+/** Starts to report the master's status from its checkpoint, unless it joins the feed in time. */
+export function joinFromCheckpoint(session: Session, { statusSource, accept }: Deps, scope: Scope) {
+  const { options, deps } = session
   const { folder, clock, random, log } = deps
   let feed: string | undefined
   const join = async (signal: AbortSignal): Promise<void> => {
     await clock.sleep(FEED_WAIT_MS, signal)
-    const bytes = feed === undefined ? await folder?.readAll(CHECKPOINT_FILE) : undefined
+    if (feed !== undefined) await clock.sleep(JOIN_WAIT_MS, signal)
+    const bytes = statusSource.now() === undefined ? await folder?.readAll(CHECKPOINT_FILE) : undefined
     const checkpoint = bytes && decodeCheckpoint(bytes)
     if (checkpoint === undefined) return
     const readBack = new ReadBack(options.id, random, { onAlarm() {}, onLease() {} })
@@ -34,9 +39,10 @@ export function joinFromCheckpoint({ options, deps }: Session, { statusSource, a
     const { chainId, genesisHash, generation } = body
     if (cluster !== (options.cluster ?? cluster) || generation < (options.generation ?? 1)) return
     await accept(body)
-    if (feed !== undefined) return
-    feed = checkpoint.identity
-    log.info('serving gateways from the feed checkpoint until the feed is reachable')
+    if (statusSource.now() !== undefined || checkpoint.identity !== (feed ??= checkpoint.identity)) return
+    if (!session.isDevNode)
+      session.finality = new SharedFinality(deps.client, () => readBack.heads()?.finalized)
+    log.info('serving gateways from the feed checkpoint until the feed is joined')
     statusSource.join({ cluster, chainId, genesisHash, generation, feed }, readBack, checkpoint.position)
   }
   scope.spawn('join from the checkpoint', (signal) =>

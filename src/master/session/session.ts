@@ -105,8 +105,8 @@ export interface Session {
   /** The client's chain at the last poll. */
   polledChain?: Pick<ClientChain, 'blocks' | 'blockTimeMs'> &
     Record<'safe' | 'finalized', BlockRef | undefined>
-  /** Returns the number of the last block that this master has proven, once it follows the client. */
-  provenNumber?: () => number
+  /** Returns the last block that this master has proven, once it follows the client. */
+  provenHead?: () => BlockRef
   /** Receives the client's safe and finalized blocks, once this master follows the client. It must not block. */
   onFinality?: (safe: BlockRef | undefined, finalized: BlockRef | undefined) => void
   /** When `clientHead` was received, in Unix milliseconds. */

@@ -74,7 +74,7 @@ export function createCheckers(
     nothingLost,
     createPublishedOnceChecker(deps),
     createBoundedChecker(deps),
-    ...subscribed.map((_, i) => createSubscriptionChecker(deps, i)),
+    ...subscribed.map((_, i) => createSubscriptionChecker(deps, i, scenario !== 'stalls')),
     createExactFramesChecker(deps),
     ...(scenario === 'faulty-replicas' ? [createResponseLatencyChecker(deps)] : []),
     ...(scenario === 'dropped-blocks' ? [createLatestReadsChecker(deps)] : []),

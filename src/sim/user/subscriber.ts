@@ -22,6 +22,7 @@ interface Log {
 export function createSubscriptionChecker(
   { world, consensus, cluster }: CheckerDeps,
   index: number,
+  mayBeLost = true,
 ): Checker {
   let current: Subscriber | undefined
   let subscribers = 0
@@ -36,7 +37,8 @@ export function createSubscriptionChecker(
     current = subscriber
     const { events } = gateway.sockets
     const id = `subscriber ${++subscribers}`
-    const lost = (): void => {
+    const lost = (reason: string): void => {
+      if (!mayBeLost) world.violate('live', `a subscription was closed as ${reason}`)
       if (current === subscriber) current = undefined
       events.close(`${id}, logs`)
       events.close(`${id}, heads`)

@@ -161,8 +161,8 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
   ]),
   tested('stay behind the end', 'gateway/group/coordinator-term', [
     'a new coordinator ignores its ceiling',
-    'isEnd = hasCeiling || ',
-    'isEnd = ',
+    'if (ceiling && isServable)',
+    'if (false)',
   ]),
   tested('ceiling is on the old feed', 'gateway/group/coordinator-term', [
     'a new coordinator proposes a ceiling on the old feed',

@@ -10,6 +10,7 @@ import { mutants } from './mutants.ts'
 import { headSwitchMutants } from './head-switch-mutants.ts'
 import { snapshotMutants } from './snapshot-mutants.ts'
 import { storeMutants } from './store-mutants.ts'
+import { followNodeMutants } from './follow-node-mutants.ts'
 
 const root = join(import.meta.dirname, '..', '..', '..')
 const all = [
@@ -17,6 +18,7 @@ const all = [
   ...stateSyncMutants,
   ...controlMutants,
   ...headSwitchMutants,
+  ...followNodeMutants,
   ...storeMutants,
   ...snapshotMutants,
   ...forkMutants,

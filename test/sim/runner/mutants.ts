@@ -46,7 +46,7 @@ const PLANNER_BUGS = [
   ['a restart is not waited for', 'down: OUTAGE_MS', 'down: FAILOVER_MS'],
   [
     'a request is rebound although the head has not moved',
-    ' && last.outcome.position !== view.served?.position',
+    ' && last.outcome.left !== headId(view.served)',
     '',
   ],
 ] as const
@@ -520,8 +520,8 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: "history: a client's finalized blocks are believed although they are not the feed's",
     file: 'src/master/session/shared-finality.ts',
-    find: 'if (isOnChain) this.#confirmed = wanted',
-    replace: 'if (isOnChain || wanted) this.#confirmed = wanted',
+    find: 'if (own && !this.hasConflict) this.#confirmed = wanted',
+    replace: 'if (wanted) this.#confirmed = wanted',
     test: ['src/gateway/history.e2e.test.ts', 'while clients reorg'],
   },
   {

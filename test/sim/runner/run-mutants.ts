@@ -16,6 +16,7 @@ import { type Mutant, mutants, type TestedMutant } from './mutants.ts'
 import { headSwitchMutants } from './head-switch-mutants.ts'
 import { snapshotMutants } from './snapshot-mutants.ts'
 import { storeMutants } from './store-mutants.ts'
+import { followNodeMutants } from './follow-node-mutants.ts'
 
 const root = join(import.meta.dirname, '..', '..', '..')
 const COPIED = [
@@ -54,6 +55,7 @@ export async function runMutants(
     ...stateSyncMutants,
     ...controlMutants,
     ...headSwitchMutants,
+    ...followNodeMutants,
     ...storeMutants,
     ...snapshotMutants,
     ...forkMutants,

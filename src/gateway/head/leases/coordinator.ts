@@ -256,7 +256,8 @@ function takeOver(view: Coordinator, nowMs: number): void {
   if (valid !== undefined) view.phase = { kind: 'open', served: valid }
   else if (ledger.members.every((id) => gateways.get(id)?.report !== undefined)) {
     for (const gateway of gateways.values()) gateway.untilMs = -Infinity
-    view.phase = { kind: 'open', served: nextAfter(known, ready) }
+    // The proposal may predate the report of a node head, and so was not checked against it (N5).
+    view.phase = { kind: 'open', served: isNodeHead(known) ? known : nextAfter(known, ready) }
   } else if (nowMs >= view.inheritedUntilMs && end !== undefined && switchesOf(end) === switchesOf(known)) {
     const served = nextAfter(known, end)
     // A node head bounds only the block, and may predate a report with a later position.

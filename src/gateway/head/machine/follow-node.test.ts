@@ -12,6 +12,7 @@ interface Phase {
   /** The replicas' head. */
   readonly own?: DecidedHead | undefined
   readonly areDown?: boolean
+  readonly areNodesAway?: boolean
   readonly isDisputed?: boolean
   readonly isComplete?: boolean
   readonly load?: number
@@ -33,7 +34,12 @@ function run(phases: readonly Phase[], policy: FollowPolicy = 'auto', start: 'co
     for (const untilMs = nowMs + phase.forMs; nowMs < untilMs; nowMs += 100) {
       const read = { position: 5, number: 105 }
       follow.observe(
-        { nodes: nodes.map((node) => ({ ...node, isAvailable: true })), isComplete, read, nowMs },
+        {
+          nodes: nodes.map((node) => ({ ...node, isAvailable: !now.areNodesAway })),
+          isComplete,
+          read,
+          nowMs,
+        },
         served,
       )
       served = served ? follow.next(served, replicas) : follow.first(undefined, replicas, true)
@@ -76,11 +82,32 @@ const CASES: Readonly<Record<string, readonly Phase[]>> = {
     },
     { nodes: [chainAt(200, { ...B, provenNumber: 105 })], forMs: LONG, serves: 'feed 105' },
     { nodes: [chainAt(200, { provenNumber: 105 })], forMs: LONG, serves: 'feed 105' },
-    { nodes: [chainAt(200)], forMs: 100, serves: 'node 200' },
+    { nodes: [chainAt(200)], forMs: 5_100, serves: 'node 200' },
   ],
   'another branch is followed only if it lacks the disproved block': [
     { nodes: [chainAt(112, DISPROVED), chainAt(110, { ...B, fork: 107 })], forMs: LONG, serves: 'feed 105' },
-    { nodes: [chainAt(112, DISPROVED), chainAt(110, { ...B, fork: 106 })], forMs: 100, serves: "node 110'" },
+    {
+      nodes: [chainAt(112, DISPROVED), chainAt(110, { ...B, fork: 106 })],
+      forMs: 5_100,
+      serves: "node 110'",
+    },
+  ],
+  'a node on a disproved branch neither stops another, nor is followed after a restart of its master': [
+    {
+      nodes: [chainAt(106, DISPROVED), chainAt(110, { ...B, fork: 106 })],
+      forMs: 5_100,
+      serves: "node 110'",
+    },
+    { nodes: [chainAt(106, DISPROVED), chainAt(200, { ...B, fork: 106 })], forMs: 100, serves: "node 200'" },
+    {
+      nodes: [chainAt(300, { provenNumber: 200 }), chainAt(200, { ...B, fork: 106 })],
+      forMs: LONG,
+      serves: "node 200'",
+    },
+  ],
+  'the blocks of a vetoed node do not count as a stall': [
+    { nodes: [chainAt(120, DISPROVED), chainAt(105, B)], forMs: LONG, serves: 'feed 105' },
+    { nodes: [chainAt(120, DISPROVED), chainAt(106, { ...B, fork: 106 })], forMs: 4_000, serves: 'feed 105' },
   ],
   'a new block waits for a master that is proving it': [
     FOLLOWING,
@@ -103,7 +130,7 @@ const CASES: Readonly<Record<string, readonly Phase[]>> = {
       forMs: LONG,
       serves: 'feed 105',
     },
-    { nodes: [chainAt(110, { quorum: 2 }), chainAt(108, B)], forMs: 100, serves: 'node 108' },
+    { nodes: [chainAt(110, { quorum: 2 }), chainAt(108, B)], forMs: 5_100, serves: 'node 108' },
   ],
   'a node that contradicts the finalized block is ignored': [
     { nodes: [chainAt(110, { fork: 80 })], forMs: LONG, serves: 'feed 105' },
@@ -142,7 +169,7 @@ const CASES: Readonly<Record<string, readonly Phase[]>> = {
     FOLLOWING,
     { nodes: [chainAt(115)], forMs: 100, serves: 'node 115' },
     { nodes: [chainAt(118)], own: headAt(12), forMs: 1_500, serves: 'node 115' },
-    { forMs: 600, serves: 'node 118' },
+    { forMs: 1_100, serves: 'node 118' },
   ],
 }
 
@@ -179,6 +206,7 @@ test('a starting gateway serves nothing that an earlier one may have passed', ()
   const cold = (...phases: Phase[]) => run(phases, 'auto', 'cold')
   const behind = { nodes: [chainAt(110)], own: headAt(5), forMs: 1_000, serves: 'nothing' }
   cold(behind, { nodes: [chainAt(111)], own: headAt(10), forMs: 100, serves: 'feed 110' })
+  cold({ ...behind, areNodesAway: true }, { forMs: 4_100, serves: 'feed 105' })
   cold(behind, { forMs: 1_100, serves: 'node 110' })
   cold({ ...behind, nodes: [], isComplete: false }, { forMs: 1_100, serves: 'feed 105' })
   cold(

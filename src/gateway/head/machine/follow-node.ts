@@ -62,13 +62,16 @@ export class FollowNode {
   /** When each block that the nodes now report was first reported. */
   #seenMs = new Map<string, number>()
   #heads = ''
-  /** The last reported chain that had the served head. */
-  #servedChain: Node | undefined
+  #wasFollowing = false
+  /** By client: the last reported chain that had the served head. */
+  readonly #servedChains = new Map<string, Node>()
   /** A node's block that is not served yet, and since when. */
   #unserved: { readonly block: BlockRef; readonly sinceMs: number } | undefined
   /** N6: the block that the first head must reach. It is undefined if no node can be followed. */
   #bound: { readonly block: BlockRef | undefined; readonly sinceMs: number } | undefined
   #startedMs: number | undefined
+  /** N6: since when the first head has waited for a node that is away. */
+  #awaitedMs: number | undefined
 
   constructor(policy: FollowPolicy) {
     this.#policy = policy
@@ -80,9 +83,8 @@ export class FollowNode {
     this.#view = view
     this.#startedMs ??= nowMs
     this.#available = nodes.filter(({ isAvailable }) => isAvailable)
-    for (const [id, { provenNumber }] of this.#vetoes)
-      if (nodes.some((node) => node.veto === 'none' && node.provenNumber > provenNumber))
-        this.#vetoes.delete(id)
+    for (const [id, veto] of this.#vetoes)
+      if (nodes.some((node) => lifts(node, veto))) this.#vetoes.delete(id)
     for (const node of nodes) if (node.veto !== 'none') this.#vetoes.set(node.clientId, node)
     const heads = nodes.map(({ blocks }) => blocks[0].hash).join()
     if (heads !== this.#heads)
@@ -90,15 +92,18 @@ export class FollowNode {
         nodes.flatMap(({ blocks }) => blocks.map((one) => [one.hash, this.#seenAt(one)] as const)),
       )
     this.#heads = heads
-    this.#servedChain = (served && nodes.find((node) => hasBlock(node, served.head))) ?? this.#servedChain
-    const newest = this.#bestOf(this.#available, served, 1)?.head
-    const unserved = this.#unserved?.block
+    for (const node of nodes)
+      if (served && hasBlock(node, served.head)) this.#servedChains.set(node.clientId, node)
+    const newest = this.#candidate(served)?.head
+    // Replicas that have just taken over get the full time for the blocks that arrived meanwhile.
+    const unserved = this.#wasFollowing && !isNodeHead(served) ? undefined : this.#unserved?.block
+    this.#wasFollowing = isNodeHead(served)
     if (newest === undefined || newest.hash === served?.head.hash) this.#unserved = undefined
     else if (unserved === undefined || (served && this.#hasPassed(served.head, unserved)))
       this.#unserved = { block: newest, sinceMs: nowMs }
   }
 
-  /** Returns for how long a node has had a block that is not served, whether or not it may be followed. */
+  /** Returns for how long a node has had a block that is not served, and that the head may follow. */
   lagMs(): number {
     return this.#view.nowMs - (this.#unserved?.sinceMs ?? this.#view.nowMs)
   }
@@ -113,8 +118,9 @@ export class FollowNode {
     return (this.#candidate(served) ?? served).head.hash !== served.head.hash
   }
 
-  hasVeto(): boolean {
-    return this.#vetoes.size > 0
+  /** Returns true if a veto keeps the head from following some node. */
+  hasVeto(served: DecidedHead): boolean {
+    return this.#view.nodes.some((node) => this.#isVetoed(node, served))
   }
 
   /** Returns true if a node can serve reads, and the head may follow it. */
@@ -141,7 +147,7 @@ export class FollowNode {
 
   /** Makes `first` take the nodes' heads anew. Call it when another gateway may have moved the head. */
   forgetBound(): void {
-    this.#bound = undefined
+    this.#bound = this.#awaitedMs = undefined
   }
 
   /**
@@ -151,30 +157,54 @@ export class FollowNode {
    * @param isAtEnd true if the replicas' head has reached the end of the feed
    */
   first(known: DecidedHead | undefined, replicas: ReplicasView, isAtEnd: boolean): DecidedHead | undefined {
-    const { nowMs, isComplete, read } = this.#view
+    if (this.#policy === 'never' && !isNodeHead(known)) return isAtEnd ? replicas.head : undefined
+    const { nowMs, nodes } = this.#view
+    const head = this.#firstOfAvailable(known, replicas, isAtEnd)
+    // The node that was followed may be away only for a moment.
+    const isAhead = (node: Node): boolean =>
+      !node.isAvailable && node.veto === 'none' && node.blocks[0].number > (head?.head.number ?? 0)
+    return nodes.some(isAhead) && nowMs < (this.#awaitedMs ??= nowMs) + STALL.minMs ? undefined : head
+  }
+
+  #firstOfAvailable(
+    known: DecidedHead | undefined,
+    replicas: ReplicasView,
+    isAtEnd: boolean,
+  ): DecidedHead | undefined {
+    const { nowMs, isComplete } = this.#view
     const own = replicas.head
-    const wasFollowing = known !== undefined && isNodeHead(known)
-    if (this.#policy === 'never' && !wasFollowing) return isAtEnd ? own : undefined
     const startedMs = this.#startedMs ?? nowMs
     if (!isComplete && nowMs < startedMs + SETTLE_MS) return undefined
     const candidate = this.#candidate(known)
     if (this.#bound?.block === undefined) this.#bound = { block: candidate?.head, sinceMs: nowMs }
     const { block, sinceMs } = this.#bound
-    const isEnough = own && (block && candidate ? this.#hasPassed(own.head, block) : !wasFollowing)
+    const isEnough = own && (block && candidate ? this.#hasPassed(own.head, block) : !isNodeHead(known))
     if (isAtEnd && isEnough) return own
     if (candidate === undefined || !this.isPossible() || replicas.isDisputed) return undefined
     if (nowMs < (own === undefined ? startedMs : sinceMs) + SETTLE_MS) return undefined
-    if (candidate.head.number < Math.max(read.number, own?.head.number ?? 0)) return undefined
-    const position = Math.max(read.position, own?.position ?? 0, known?.position ?? 0)
-    const before = own && own.finalized.number > (known?.finalized.number ?? -1) ? own : known
-    return nodeHeadAfter({ ...(before ?? candidate), position, step: known?.step }, candidate)
+    return this.#firstNodeHead(
+      candidate,
+      [known, own].filter((head) => head !== undefined),
+    )
+  }
+
+  /** Builds a node head that follows these heads and all that masters have read, unless its node is behind them. */
+  #firstNodeHead(candidate: Candidate, earlier: readonly DecidedHead[]): DecidedHead | undefined {
+    const { read } = this.#view
+    if (candidate.head.number < Math.max(read.number, ...earlier.map(({ head }) => head.number)))
+      return undefined
+    const position = Math.max(read.position, ...earlier.map((head) => head.position))
+    const [before = candidate] = earlier.toSorted((a, b) => b.finalized.number - a.finalized.number)
+    return nodeHeadAfter({ ...before, position, step: earlier[0]?.step }, candidate)
   }
 
   /** N5: returns true if the replicas' head may follow the served one. */
   #mayReturn(served: DecidedHead, own: DecidedHead, { hold }: ReplicasView): boolean {
     if (own.position < served.position || own.finalized.number < served.finalized.number) return false
     if (!isNodeHead(served)) return true
-    const safe = Math.min(served.safe.number, Math.max(...this.#available.map((node) => node.safe.number)))
+    // As on the feed, the safe block moves back only if no node reports it any longer.
+    const reported = this.#available.map((node) => node.safe.number)
+    const safe = Math.min(served.safe.number, reported.length > 0 ? Math.max(...reported) : Infinity)
     return (
       mayFollowNodeHead(served, own) && own.safe.number >= safe && hold(own) && !this.#isOrphaned(own.head)
     )
@@ -195,37 +225,44 @@ export class FollowNode {
     const isBeingProven = nodes.every(({ provenNumber }) => provenNumber === head.number - 1)
     if (isBeingProven && head.number === served.head.number + 1 && ageOf(head) < VERDICT_WAIT_MS) return false
     // N4
-    const own = replicas.head
-    const isClose = own !== undefined && this.#seenMs.has(own.head.hash) && ageOf(own.head) < SETTLE_MS
-    return !(isClose && replicas.hold(own) && this.lagMs() < SETTLE_MS)
+    const own = this.#isOrphaned(served.head) ? undefined : replicas.head
+    const lacked = own && nodes[0]?.blocks.find(({ number }) => number === own.head.number + 1)
+    return !(lacked && replicas.hold(own) && Math.max(ageOf(lacked), this.lagMs()) < this.#stallMs() / 2)
   }
 
   /** N1: returns the newest block that a quorum of nodes has, and that no master has vetoed. */
   #candidate(served: DecidedHead | undefined): Candidate | undefined {
-    const vetoes = [...this.#vetoes.values()]
-    const isCleared = (node: Node): boolean =>
-      vetoes.every((other) => other.veto === 'disproved' && forkOf(node, other) <= other.provenNumber + 1)
     const quorum = Math.max(1, ...this.#view.nodes.map((node) => node.quorum))
-    return this.#bestOf(this.#available.filter(isCleared), served, quorum)
-  }
-
-  #bestOf(all: readonly Node[], served: DecidedHead | undefined, quorum: number): Candidate | undefined {
-    const nodes = served === undefined ? all : all.filter((node) => this.#mayLead(node, served))
-    const candidates = nodes.flatMap(({ blocks: [head] }): Candidate | [] => {
-      const byClient = new Map(
-        nodes.filter((node) => hasBlock(node, head)).map((node) => [node.clientId, node]),
-      )
-      const having = [...byClient.values()]
-      const agreed = (tag: 'safe' | 'finalized'): BlockRef | undefined =>
-        having.map((node) => lower(node[tag], head)).sort((a, b) => b.number - a.number)[quorum - 1]
-      const [safe, finalized] = [agreed('safe'), agreed('finalized')]
-      return safe && finalized ? { head, safe, finalized, nodes: having } : []
+    const nodes = this.#available.filter(
+      (node) => !this.#isVetoed(node, served) && (!served || this.#mayLead(node, served)),
+    )
+    const clientsWith = (block: BlockRef): Node[] => [
+      ...new Map(nodes.filter((node) => hasBlock(node, block)).map((node) => [node.clientId, node])).values(),
+    ]
+    const candidates = nodes.flatMap(({ blocks }): Candidate | [] => {
+      const head = blocks.find((block) => clientsWith(block).length >= quorum)
+      if (head === undefined || (head !== blocks[0] && head.number < (served?.head.number ?? 0))) return []
+      const having = clientsWith(head)
+      const agreed = (tag: 'safe' | 'finalized') =>
+        having.map((node) => lower(node[tag], head)).sort((a, b) => b.number - a.number)[
+          quorum - 1
+        ] as BlockRef
+      return { head, safe: agreed('safe'), finalized: agreed('finalized'), nodes: having }
     })
     const rankOf = ({ head, nodes: [node] }: Candidate): number => {
       const isReorg = served && node && hasBlock(node, served.head) === false
       return head.number - (isReorg ? BRANCH_LEAD_BLOCKS - 0.5 : 0)
     }
     return candidates.sort((a, b) => rankOf(b) - rankOf(a))[0]
+  }
+
+  #isVetoed(node: Node, served: DecidedHead | undefined): boolean {
+    const passed = Math.min(node.provenNumber, (served?.head ?? this.#view.read).number)
+    return [...this.#vetoes.values()].some((other) => {
+      // Once a proven block is served at that height, the veto concerns only its own node.
+      const isOverruled = other.clientId !== node.clientId && passed > other.provenNumber
+      return other.veto === 'disputed' || !(isOverruled || forkOf(node, other) <= other.provenNumber + 1)
+    })
   }
 
   /** Returns false for a node that is merely behind the served head, or that contradicts its finalized block. */
@@ -236,9 +273,8 @@ export class FollowNode {
     if (finalized.number > 0 && (isFinalElsewhere || hasBlock(node, finalized) === false)) return false
     if (own.number >= head.number) return true
     // A node that has not had the served head may be stuck on an old branch.
-    const chain = this.#servedChain
-    const hasLeft =
-      chain?.clientId === node.clientId && hasBlock(chain, head) && hasBlock(chain, own) === false
+    const chain = this.#servedChains.get(node.clientId)
+    const hasLeft = chain && hasBlock(chain, head) && hasBlock(chain, own) === false
     return hasLeft === true && own.number > finalized.number
   }
 
@@ -249,8 +285,7 @@ export class FollowNode {
 
   /** Returns true if no node has a block, and one has left its branch. */
   #isOrphaned(block: BlockRef): boolean {
-    const chain = this.#servedChain
-    const hasLeft = (node: Node): boolean =>
+    const hasLeft = (node: Node, chain = this.#servedChains.get(node.clientId)): boolean =>
       chain !== undefined && hasBlock(chain, block) === true && forkOf(node, chain) <= block.number
     const verdicts = this.#available.map(
       (node) => hasBlock(node, block) ?? (hasLeft(node) ? false : undefined),
@@ -280,6 +315,12 @@ export function mayFollowNodeHead(served: DecidedHead, next: DecidedHead): boole
     ? next.head.number === served.head.number
     : sameBlock(next.head, served.head)
   return isLater && (isAsHigh || next.head.number > served.head.number)
+}
+
+/** Returns true if a report ends a veto: the feed has gone on after a dispute, or that node's chain is proven after all. */
+function lifts({ clientId, blocks, provenNumber, veto }: Node, vetoing: Node): boolean {
+  const isProven = clientId === vetoing.clientId && blocks.some(({ number }) => number === provenNumber)
+  return veto === 'none' && provenNumber > vetoing.provenNumber && (vetoing.veto === 'disputed' || isProven)
 }
 
 function stepAfter(served: DecidedHead, { number }: BlockRef): number {

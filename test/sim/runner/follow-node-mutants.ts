@@ -1,0 +1,66 @@
+/** Mutants of the changes between the replicas' head and a node's. */
+import type { Mutant, TestedMutant } from './mutants.ts'
+
+type Row = readonly [name: string, file: string, find: string, replace: string]
+
+const MACHINE = 'gateway/head/machine/follow-node'
+const COORDINATOR = 'gateway/head/leases/coordinator'
+
+function patchOf([name, file, find, replace]: Row) {
+  return { name: `follow-node: ${name}`, file: `src/${file}.ts`, find, replace }
+}
+
+function inStalls(caughtBy: Mutant['caughtBy'], row: Row): Mutant {
+  return { ...patchOf(row), caughtBy, scenario: 'stalls' }
+}
+
+function inGroup(words: string, row: Row): TestedMutant {
+  return { ...patchOf(row), test: ['src/sim/head-switch/follow-node.sim.test.ts', words] }
+}
+
+export const followNodeMutants: readonly (Mutant | TestedMutant)[] = [
+  {
+    ...patchOf([
+      'a later position suffices after a node head',
+      COORDINATOR,
+      '|| mayFollowNodeHead(served, proposed)',
+      '|| true',
+    ]),
+    caughtBy: ['P3'],
+    scenario: 'head-switch-machines',
+    seedsMin: 5_000,
+  },
+  inStalls(['live'], ['the head follows too late', MACHINE, 'blockTimes: 3,', 'blockTimes: 10,']),
+  inStalls(
+    ['P3'],
+    ['a starting gateway trusts the end of the feed', MACHINE, 'isAtEnd && isEnough', 'isAtEnd && own'],
+  ),
+  inStalls(['live'], ['replicas never take over', MACHINE, 'mayFollowNodeHead(served, own) &&', 'false &&']),
+  inStalls(
+    ['live'],
+    [
+      'a master without the feed serves nobody',
+      'master/publish/join-from-checkpoint',
+      'FEED_WAIT_MS = 2_000',
+      'FEED_WAIT_MS = 200_000',
+    ],
+  ),
+  inGroup('does not return to the end', [
+    'the record does not say that the group follows',
+    COORDINATOR,
+    ' && isNodeHead(floor) === isNodeHead(ledger.floor)',
+    '',
+  ]),
+  inGroup('load of all gateways', [
+    "one gateway's load stands for all",
+    'gateway/group/coordinator-term',
+    'sum += load',
+    'sum = load',
+  ]),
+  inGroup('gives way', [
+    'a coordinator without a node keeps its term',
+    'gateway/group/coordinator-term',
+    '!this.#lacksNode',
+    'true',
+  ]),
+]
