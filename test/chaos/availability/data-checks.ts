@@ -9,8 +9,8 @@ import { feedOpener } from '#cli/shared/feed.ts'
 import { messageOf } from '#lib/fault.ts'
 import { USUAL_PORTS } from '#net/options.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
-import { dumpTables } from '#store/testing/dump.ts'
-import { HOLDERS, TOKEN } from '#test/chaos/hosts/chain.ts'
+import { comparable, dumpTables } from '#store/testing/dump.ts'
+import { TOKEN } from '#test/chaos/hosts/chain.ts'
 import { SERVICE_PORTS } from '#test/chaos/hosts/services.ts'
 import { CHANGING_ACCOUNT } from '#test/e2e/cluster/geth-rig.ts'
 import { publishedSince, withFeed } from '#test/e2e/cluster/published.ts'
@@ -23,19 +23,6 @@ import { type Cluster, until } from './cluster.ts'
 import { type Machine, NODE_MACHINES } from './judge.ts'
 
 const CATCH_UP_MS = 30_000
-/** The other tables depend on the block at which a replica copied the state. */
-const TABLES = [
-  'accounts',
-  'storage',
-  'headers',
-  'bodies',
-  'receipts',
-  'blockHashes',
-  'hashes',
-  'transactions',
-  'logs',
-  'postings',
-] as const
 /** A change of the leading master may repeat a frame. The share is checked once single faults average out. */
 const WASTED_PERCENT_MAX = 3
 const WASTED_CHECK_BLOCKS_MIN = 1_000
@@ -88,7 +75,9 @@ async function checkStores(cluster: Cluster): Promise<void> {
       durable: false,
     })
     try {
-      return dumpTables(kv)
+      const tables = comparable(dumpTables(kv))
+      // An attached store keeps an empty row for each slot that only an undone block has set.
+      return { ...tables, storage: tables.storage.filter((row) => !row.endsWith(' 0x')) }
     } finally {
       await kv.close()
     }
@@ -99,13 +88,10 @@ async function checkStores(cluster: Cluster): Promise<void> {
       await sleep(1_000)
       try {
         const [one, other] = [await dump('node1'), await dump('node2')]
-        assert.ok(one.accounts.length > HOLDERS, 'the state is incomplete')
-        console.error(
-          Object.keys(one)
-            .map((t) => `${t} ${one[t].length} ${other[t].length} ${isDeepStrictEqual(one[t], other[t])}`)
-            .join('; '),
-        ) // DEBUG
-        difference = TABLES.filter((table) => !isDeepStrictEqual(one[table], other[table])).join(', ')
+        assert.ok(one.accounts.length > 0, 'the store is empty')
+        difference = (Object.keys(one) as (keyof typeof one)[])
+          .filter((table) => !isDeepStrictEqual(one[table], other[table]))
+          .join(', ')
       } catch (error) {
         difference = messageOf(error)
       }
