@@ -29,7 +29,11 @@ async function open(options: Partial<Parameters<typeof openHarness>[0]> = {}) {
     hash: block(number, branch).hash,
     parentHash: block(number - 1, number > chain.fork ? branch : 0).hash,
   })
+  const calls: string[] = []
   const request = async (method: string, [first, second]: readonly unknown[]) => {
+    calls.push(method)
+    if (method === 'eth_getBlockReceipts')
+      return { error: { code: -32000, message: 'receipts length mismatch: 1 vs 0' } }
     if (method.endsWith('ByNumber'))
       return { result: header(first === 'latest' ? chain.number : Number(first)) }
     if (method.endsWith('ByHash')) return { result: header(Number(first) >> 4, Number(first) % 16) }
@@ -51,7 +55,13 @@ async function open(options: Partial<Parameters<typeof openHarness>[0]> = {}) {
   }
   await moveNode(105, 2_500)
   const read = async (at: number | string) => (await stage.post(balanceAt(at))).json.result
-  return { ...stage, moveNode, read, has: (code: string) => stage.gateway.status().conditions.includes(code) }
+  return {
+    ...stage,
+    calls,
+    moveNode,
+    read,
+    has: (code: string) => stage.gateway.status().conditions.includes(code),
+  }
 }
 
 for (const isInGroup of [false, true])
@@ -88,6 +98,24 @@ test('a gateway without any replica is ready, and notifies subscribers of every 
   await stage.moveNode(107, 500)
   await stage.moveNode(107, 500, 107)
   assert.deepEqual(hashes, [block(106).hash, block(107).hash, block(107, 1).hash])
+})
+
+test('a filter costs the node one call for each block', async () => {
+  await using stage = await open({ replicas: [] })
+  const { json } = await stage.post(rpc('eth_newFilter', [{}]))
+  await stage.moveNode(115, 500)
+  stage.calls.length = 0
+  assert.equal((await stage.post(rpc('eth_getFilterChanges', [json.result]))).json.result.length, 10)
+  assert.deepEqual(stage.calls, Array(10).fill('eth_getLogs'))
+})
+
+test('a subscriber does not wait for receipts that geth has deleted', async () => {
+  await using stage = await open({ replicas: [] })
+  const losses: string[] = []
+  const consumer = { notify: () => assert.fail(), onLost: (reason: string) => void losses.push(reason) }
+  stage.gateway.sockets.events.open('1', { kind: 'receipts', transactions: [] }, consumer)
+  await stage.moveNode(106, 1_000)
+  assert.deepEqual(losses, ['unreadable'])
 })
 
 test('gateways without replicas share a filter, which reports each block once', async () => {

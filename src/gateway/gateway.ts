@@ -82,7 +82,7 @@ import { Admission } from './routing/admission.ts'
 import { Coverage } from './routing/coverage.ts'
 import { EndpointSettings } from './routing/endpoint-settings.ts'
 import { feedOf, type Identity, Links } from './routing/links.ts'
-import { statusTimeoutMs } from './routing/members.ts'
+import { clientOf, statusTimeoutMs } from './routing/members.ts'
 import { RouteLoop } from './routing/route-loop.ts'
 import { Router } from './routing/router.ts'
 import type { SlotDemand, SlotGrants } from './routing/shared-slots.ts'
@@ -456,6 +456,8 @@ function connect({ deps, monitoring, scope }: Context, { cluster, routing, servi
     routing.earlier.wasBehind ||= isNodeHead(decided)
     times.headMoved(decided.head)
     monitoring.statusChanges.notify()
+    if (isNodeHead(decided))
+      for (const link of masters.alive()) events.addChain(clientOf(link)?.chain?.blocks ?? [])
     events.served(decided)
     services.heads.served(decided)
     services.filterCache.sweep()

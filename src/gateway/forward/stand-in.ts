@@ -160,6 +160,11 @@ export class StandIn {
       return { ...(await send({ method, params })), isBeyondReplicas: isClientOnly(call) }
     const parent = method === 'debug_traceBlock' ? parentSelectors((params as [string])[0]) : undefined
     const { blocks } = needOf({ method, params: parent ?? params }, { head }, parent && PARENT)
+    // A result for such a block holds on any branch, so it needs no lookup, and no reorg makes it wait.
+    if (wasServed && blocks.length > 0 && blocks.every(({ named }) => named?.by === 'block')) {
+      const reply = await send({ method, params, head, held: true })
+      if (reply.value?.kind !== 'error') return reply
+    }
     const numbers = await this.#numbersOf(blocks, head, send)
     if (!Array.isArray(numbers)) return numbers
     const later = blocks.find(({ named }, i) => (numbers[i] ?? 0) > head.head.number && !(named && wasServed))

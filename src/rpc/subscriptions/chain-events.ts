@@ -74,6 +74,8 @@ interface Resumption {
 export interface ChainEvents {
   /** Records a move of the cluster's head that a replica reported. */
   addMove(move: HeadMove): void
+  /** Records a node's recent blocks, newest first, so that the path to its head takes no reads. */
+  addChain(blocks: readonly BlockRef[]): void
   served(head: HeadContext): void
   /** Returns the finalized block of the served head, or undefined before the first head. */
   finalized(): BlockRef | undefined
@@ -129,6 +131,7 @@ export function createChainEvents(deps: ChainEventsDeps, scope: Scope): ChainEve
   // A plain object, because wrappers copy the methods that they do not change.
   return {
     addMove: (move) => events.addMove(move),
+    addChain: (blocks) => events.addChain(blocks),
     served: (head) => events.served(head),
     finalized: () => events.finalized(),
     headNumber: () => events.headNumber(),
@@ -242,6 +245,10 @@ class EventSystem implements ChainEvents {
 
   addMove(move: HeadMove): void {
     this.#paths.addMove(move)
+  }
+
+  addChain(blocks: readonly BlockRef[]): void {
+    this.#paths.addChain(blocks)
   }
 
   served(head: HeadContext): void {

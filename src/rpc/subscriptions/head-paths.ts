@@ -18,6 +18,8 @@ const LINEAGE_BLOCKS_MAX = 8_192
 
 export interface HeadPaths {
   addMove(move: HeadMove): void
+  /** Records consecutive blocks, newest first. */
+  addChain(blocks: readonly BlockRef[]): void
   /** Returns the move if all parents are known, or undefined if headers must be read first. */
   findCached(from: ServedPosition, to: ServedPosition): ServedMove | undefined
   /**
@@ -50,6 +52,10 @@ export function createHeadPaths({ parentOf }: Pick<BlockReader, 'parentOf'>): He
   return {
     find,
     addMove: lineage.addMove,
+    addChain(blocks) {
+      for (const [i, parent] of blocks.slice(1).entries())
+        lineage.addParent((blocks[i] as BlockRef).hash, parent)
+    },
     findCached(from, to) {
       const change = lineage.between(from.head, to.head)
       return 'parentless' in change ? undefined : moveOf(change, from, to)

@@ -20,6 +20,8 @@ const BACKOFF_MS_MAX = 1_000
  * queries another one.
  */
 const ABSENT_MAX = 12
+/** geth's error for a removed block that it has deleted, but still has in its cache. */
+const RECEIPTS_DELETED = 'receipts length mismatch'
 /** The text before and after the result in a response. */
 const [BEFORE = '', AFTER = ''] = resultText('1', '|').split('|')
 
@@ -105,7 +107,7 @@ export async function resultOf(response: RpcResponse | undefined): Promise<strin
     if (item?.kind === 'forward') return 'null'
     if (item?.kind !== 'responded' && item?.kind !== 'encoded' && item?.kind !== 'streamed') return undefined
     const text = fromUtf8(await collectBody({ body: textOf(item) }))
-    if (!text.startsWith(BEFORE)) return undefined
+    if (!text.startsWith(BEFORE)) return text.includes(RECEIPTS_DELETED) ? 'null' : undefined
     return text.slice(BEFORE.length, -AFTER.length)
   } catch {
     return undefined // the member failed in the middle of a streamed response
