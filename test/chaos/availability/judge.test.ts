@@ -67,8 +67,9 @@ test('contradictionIn objects to false health and to a false outage', () => {
   assert.ok(!contradicts(['ok', '', 'serving'], {}))
   assert.ok(contradicts(['ok', '', 'serving'], { callers: 'failing' }))
   assert.ok(contradicts(['ok', '', 'serving'], { unready: ['node1-replica'] }))
-  assert.ok(contradicts(['critical', 'Requests to them fail.', 'serving'], {}))
-  assert.ok(contradicts(['critical', '', 'refusing'], {}))
+  assert.ok(contradicts(['warning', 'Requests to them fail.', 'serving'], {}))
+  assert.ok(contradicts(['critical', '', 'serving'], {}))
+  assert.ok(contradicts(['warning', '', 'refusing'], {}))
   assert.ok(!contradicts(['critical', '', 'refusing'], { callers: 'failing' }))
 })
 

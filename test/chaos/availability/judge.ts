@@ -111,6 +111,7 @@ export function contradictionIn(
   if (verdict.level === 'ok' && unready.length > 0)
     return `"${text}" while ${unready.join(', ')} fails /ready`
   const claimsOutage =
+    verdict.level === 'critical' ||
     OUTAGE.test(text) ||
     (gateways.length > 0 && gateways.every(({ service }) => /^(refusing|finalized)/.test(service)))
   return claimsOutage && callers === 'served' ? `"${text}" while callers are served` : undefined

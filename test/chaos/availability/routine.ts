@@ -30,8 +30,8 @@ export async function reloadBadFile({ cluster, onHeal }: Scene): Promise<void> {
     return Promise.all(MACHINES.map((name) => cluster.reload(name)))
   })
   cluster.writeFile({ ...cluster.file, gatewya: {} })
-  const { code } = await cluster.command('node1', 'run', '--check')
-  assert.notEqual(code, 0, 'drover run --check accepted a misspelt key')
+  const { code } = await cluster.command('node1', 'run', '--dry-run')
+  assert.notEqual(code, 0, 'drover run --dry-run accepted a misspelt key')
   for (const name of MACHINES) assert.equal(await cluster.reload(name), 'rejected')
 }
 
