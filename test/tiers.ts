@@ -27,6 +27,7 @@ export const SLOW_UNIT_FILES: readonly string[] = [
   'src/replica/sync/reorg/large-reorg.test.ts',
   'src/sim/control/api-keys.sim.test.ts',
   'src/sim/gossip/gossip.sim.test.ts',
+  'src/sim/head-switch/follow-node.sim.test.ts',
   'src/store/diff-layers/diff-layers.test.ts',
   'src/store/history/segments.test.ts',
   'src/store/lmdb/key-value.test.ts',

@@ -354,11 +354,7 @@ export class GatewayGroup implements Head {
   }
 
   #tick(): void {
-    if (
-      this.#fitMs === Infinity &&
-      (this.#feeds.summaries().some(({ head }) => head !== null) || this.#first())
-    )
-      this.#fitMs = this.#deps.clock.nowMs()
+    if (this.#fitMs === Infinity && this.#isFit()) this.#fitMs = this.#deps.clock.nowMs()
     if (this.#fitMs < Infinity) this.#withoutLeaseMs += this.#route.times.tickMs
     this.#route.tick(this.#election?.record)
     this.#lease.tick()
@@ -445,6 +441,13 @@ export class GatewayGroup implements Head {
       : last
   }
 
+  /** Returns true if this gateway could serve a head. */
+  #isFit(): boolean {
+    if (this.#feeds.summaries().some(({ head }) => head !== null) || this.#first() !== undefined) return true
+    // After a crash, the takeover waits for a first head by itself, so the election need not.
+    return this.#feeds.follow.isPossible() && (this.#election?.record?.members.length ?? 0) > 0
+  }
+
   /** Returns the head with which this gateway could start the group, or undefined while it is not fit to. */
   #first(): GroupHead | undefined {
     const floor = this.#election?.record?.floor
@@ -500,7 +503,10 @@ export class GatewayGroup implements Head {
    */
   #floorAfter(floor: GroupHead | undefined): GroupHead | undefined {
     const own = this.#own()
-    const isBest = own !== undefined && own.feed === (floor ?? this.#feeds.summaries()[0])?.feed
+    const isBest =
+      own === undefined
+        ? this.#feeds.follow.isPossible() && this.#fitMs < Infinity
+        : own.feed === (floor ?? this.#feeds.summaries()[0])?.feed
     const hasWaited = this.#deps.clock.nowMs() >= this.#fitMs + this.#settings.leaseDurationMs
     const leased = this.#lease.head()
     if (leased !== undefined) return floor ?? nextAfter(leased, own)

@@ -80,6 +80,17 @@ test('a group that restarts does not return to the end of the feed, even without
   assert.equal(await run(3), 'node')
 })
 
+test('a group that restarts without any replica serves within 3 s', async () => {
+  const { harness, feed, run } = await setup()
+  for (const { process, lost } of harness.gateways) {
+    lost.add(feed)
+    process.kill('is killed')
+  }
+  await run(1)
+  for (const { process } of harness.gateways) process.start()
+  assert.equal(await run(3), 'node')
+})
+
 test('a group that follows the node fails over to a feed that works', async () => {
   const { harness, run } = await setup()
   await run(7)
