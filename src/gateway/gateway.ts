@@ -99,7 +99,7 @@ import { createPrng } from '#lib/prng.ts'
 import type { MethodLists } from './forward/prefer-node.ts'
 import { SelfCheck } from './self-check/self-check.ts'
 import { EarlierHead } from './forward/earlier-head.ts'
-import { nodeReports } from './routing/nodes-view.ts'
+import { nodeReports } from './forward/node-reports.ts'
 import { NodeLoad } from './status/node-load.ts'
 
 /** Response buffers of 32 KiB kept for reuse (16 MiB). */

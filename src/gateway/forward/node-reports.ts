@@ -1,9 +1,9 @@
 /** Collects what the masters have reported of their execution clients' chains (head/machine/follow-node.ts). */
-import { masterStatus } from '#gateway/forward/master-selector.ts'
+import { masterStatus } from './master-selector.ts'
 import type { NodeReports } from '#gateway/head/head.ts'
 import type { Clock } from '#io/clock.ts'
-import { feedOf, type Links } from './links.ts'
-import { isResponsive } from './members.ts'
+import { feedOf, type Links } from '#gateway/routing/links.ts'
+import { isResponsive } from '#gateway/routing/members.ts'
 
 /**
  * Returns the current reports of all masters. The nodes of every feed count, because they follow one chain.
