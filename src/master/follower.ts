@@ -202,7 +202,8 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
         () => clientSync.wait(signal).then(() => chain.newFeed()),
         signal,
       )
-      return { ...feed, settings: { ...feed.settings, ...traceFormatField(chain.profile.now().traceFormat) } }
+      const format = options.traceFormat ?? chain.profile.now().traceFormat
+      return { ...feed, settings: { ...feed.settings, ...traceFormatField(format) } }
     },
     accept,
   }
@@ -260,6 +261,7 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
     ...deps,
     client,
     announced,
+    canSkip: readBack.base().startBlock !== undefined,
     onReorg: (dropped) => chain.profile.observeReorg(dropped),
     onFrame: (frame, role) => publisher.frame(frame, role),
     onHead: (head) => publisher.head(head),

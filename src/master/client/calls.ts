@@ -128,7 +128,7 @@ export function rejectionFault(method: string, error: RpcError): Fault {
   return new Fault(
     isOverloaded(error) ? 'master/client-busy' : 'master/client-error',
     `the execution client rejected ${method}: ${error.message}`,
-    { method, code: error.code },
+    { method, code: error.code, kind: classifyError(error) },
   )
 }
 

@@ -14,6 +14,8 @@ import { BATCHED_ROWS_MAX, ROWS_PER_COMMIT_MAX } from '#store/progress/commit-si
 import { headerJson } from '#rpc/encode/encode.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import type { ExecutionClient } from './client.ts'
+import { FOLLOW_FAILURE_TIMEOUT_MS } from '#master/limits.ts'
+import { retryingClient } from './retrying-client.ts'
 import { ChainWalker } from './chain-walker.ts'
 
 const refAt = (number: number): BlockRef => ({
@@ -286,4 +288,31 @@ test('AnnouncedHeads knows a previous head only within one connection', async ()
     ['0x2', '0x3', '0x7', '0x9'].map((hash) => announced.previous(hash)),
     ['0x1', '0x2', undefined, '0x7'],
   )
+})
+
+test('ChainWalker reports a gap once the client has kept saying that it pruned the next blocks, and only then', async () => {
+  const nothing = () => assert.fail('nothing is executed or named')
+  const pruned = { error: { code: 4444, message: 'pruned history unavailable' } }
+  for (const [response, canSkip, isGap] of [
+    [pruned, true, true],
+    [{ result: null }, true, true],
+    [{ error: { code: -32000, message: 'input/output error' } }, true, false],
+    [pruned, false, false],
+  ] as const)
+    for (const target of [refAt(100), refAt(1_000)]) {
+      let nowMs = 0
+      const clock = { ...createVirtualClock(), nowMs: () => nowMs }
+      const walk = new ChainWalker(refAt(7), {
+        ...{ clock, canSkip, fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing },
+        client: retryingClient({ request: async () => response } as unknown as ExecutionClient, clock),
+        executor: { request: nothing, close: nothing },
+        log: silent,
+        metrics: createMasterMetrics(createMeterRegistry()),
+      })
+      const advance = () => walk.advance(target, new AbortController().signal).catch(faultCode)
+      const first = await advance()
+      assert.match(first ?? '', /^(left|master\/client-error)$/)
+      nowMs += FOLLOW_FAILURE_TIMEOUT_MS
+      assert.equal(await advance(), isGap ? 'gap' : first)
+    }
 })

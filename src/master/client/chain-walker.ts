@@ -23,6 +23,7 @@ import type {
 } from '#master/execute/messages.ts'
 import { ROWS_PER_COMMIT_MAX } from '#store/progress/commit-size.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
+import { classifyError } from '#rpc/dialect/client-errors.ts'
 import { FOLLOW_FAILURE_TIMEOUT_MS, masterLimits } from '#master/limits.ts'
 
 /** When further behind than this, hashes are looked up by number. */
@@ -58,7 +59,7 @@ const REJECTED_RETRY = { minMs: 1_000, maxMs: 5_000 }
  * - `left`: the client no longer has that branch, or is far behind. Its next head shows where it went.
  * - `rejected`: a block is invalid, or no source proves it.
  * - `tooDeep`: the branch forks below the oldest block that can be undone.
- * - `gap`: the client no longer has the parent state of the next block.
+ * - `gap`: the client no longer has the next block, or its parent state.
  * - `held`: the next block is above the ceiling.
  */
 export type AdvanceResult = 'reached' | 'left' | 'rejected' | 'tooDeep' | 'gap' | 'held'
@@ -85,6 +86,8 @@ export interface ChainWalkerDeps<Fetched extends WithHeader = ExecutionInput> {
    * when there is capacity for the next one.
    */
   readonly onFrame: (frame: EncodedFrame, role: 'head' | 'passed') => Promise<void>
+  /** True if the feed can skip blocks, which one that starts at the genesis cannot. */
+  readonly canSkip?: boolean
   /** Heads that the client announced while this master was busy. */
   readonly announced?: { consume(hash: BlockHash): boolean }
   /** Called with the former local head, when the client turns out to have left it. */
@@ -116,6 +119,8 @@ export class ChainWalker<Fetched extends WithHeader = ExecutionInput> {
   #sinceHead = { blocks: 0, rows: 0 }
   /** Since when the client has failed to serve what the child of `above` needs. */
   #failing: { readonly above: BlockHash; readonly sinceMs: number } | undefined
+  /** Since when the client has said that it lacks the blocks after `above`. */
+  #pruned: { readonly above: BlockHash; readonly sinceMs: number } | undefined
 
   constructor(start: BlockRef, deps: ChainWalkerDeps<Fetched>) {
     this.#deps = deps
@@ -139,6 +144,42 @@ export class ChainWalker<Fetched extends WithHeader = ExecutionInput> {
    * @throws Fault master/foreign-chain, replica/reorg-too-deep, and the errors of ExecutionClient.call
    */
   async advance(target: BlockRef, signal: AbortSignal): Promise<AdvanceResult> {
+    try {
+      const outcome = await this.#advance(target, signal)
+      if (outcome !== 'left' || !(await this.#isPruned(target))) return outcome
+    } catch (error) {
+      if (faultCode(error) !== 'master/client-error' || !(await this.#isPruned(target, error as Fault)))
+        throw error
+    }
+    await this.#applyFromFeed(target, signal)
+    return 'gap'
+  }
+
+  /**
+   * Returns whether the client has pruned the history that follows the local head, so that retrying is pointless.
+   * A gap costs every replica its state, so the client must keep saying so.
+   */
+  async #isPruned(target: BlockRef, refusal?: Fault): Promise<boolean> {
+    const { client, clock, canSkip } = this.#deps
+    const { number, hash } = this.#own
+    if (!canSkip || target.number <= number + 1) return false
+    const lacks = async (wanted: number): Promise<boolean> => {
+      const outcome = await client.request('eth_getBlockByNumber', [`0x${wanted.toString(16)}`, false])
+      if ('error' in outcome) return classifyError(outcome.error) === 'prunedHistory'
+      // Some clients return null for a pruned block. Near the head, a reorg is the likelier cause.
+      return outcome.result === null && target.number > number + FROM_FEED_BLOCKS
+    }
+    // A search by numbers also needs the local head itself.
+    const isMissing =
+      refusal?.detail['kind'] === 'prunedHistory' ||
+      (await lacks(number + 1)) ||
+      (refusal === undefined && (await lacks(number)))
+    const sinceMs = this.#pruned?.above === hash ? this.#pruned.sinceMs : clock.nowMs()
+    this.#pruned = isMissing ? { above: hash, sinceMs } : undefined
+    return isMissing && clock.nowMs() - sinceMs >= FOLLOW_FAILURE_TIMEOUT_MS
+  }
+
+  async #advance(target: BlockRef, signal: AbortSignal): Promise<AdvanceResult> {
     let hasPublishedHead = false
     // Only once: the feed may be on another branch, which the next round undoes.
     let hasUsedFeed = false

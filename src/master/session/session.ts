@@ -2,6 +2,7 @@
  * The follower's options and dependencies, and the `Session`: the mutable state that its loops share for the
  * lifetime of the master.
  */
+import type { TraceFormat } from '#chain/trace-format.ts'
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Source as FrameSource } from '#chain/block/frame.ts'
 import { faultCode } from '#lib/fault.ts'
@@ -36,6 +37,8 @@ export interface FollowerOptions {
   readonly agree?: number | undefined
   /** The generation to use if this master creates the feed. Defaults to 1. */
   readonly generation?: number
+  /** The format of `trace_*` if this master creates the feed. Defaults to that of its client. */
+  readonly traceFormat?: TraceFormat | undefined
   readonly heartbeatMs: number
   /** Identifies the execution client. All masters of one client share it, and it differs between clients. */
   readonly clientId: string

@@ -1,5 +1,7 @@
 /** Compares what `drover doctor` says about a geth with pruned history or short indexes with what that geth serves. */
 import assert from 'node:assert/strict'
+import { mkdtempDisposableSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import test from 'node:test'
 import type { Finding } from '#master/profile/findings.ts'
 import { Devnet, toHex } from '#test/e2e/geth/devnet.ts'
@@ -83,4 +85,38 @@ test('doctor does not take empty blocks for pruned receipts', OPTIONS, async (t)
   const line = await doctor(node)
   assert.match(line('history'), /receipts: at least for the head and 9 /)
   assert.match(line('retention'), /may prune receipts/)
+})
+
+test('a feed skips the blocks that the node has pruned since its master attached', OPTIONS, async () => {
+  await using stack = new AsyncDisposableStack()
+  const { path } = stack.use(mkdtempDisposableSync(`${tmpdir()}/drover-pruned-`))
+  const net = await Devnet.start({ alloc: fund(new Wallet('pruned')), nodes: 0 })
+  stack.defer(() => net.stop())
+  const full = await net.addNode({ kind: 'ordinary', args: FLAGS })
+  let head = await net.produce({ txs: [] })
+  while (head.number < CUTOFF) head = await net.produce({ txs: [] })
+  const pruning = ['--syncmode', 'snap', '--history.chain', `${CUTOFF}:${head.hash}`]
+  while (head.number < 100) head = await net.produce({ txs: [] })
+  const pruned = await net.addNode({ kind: 'ordinary', args: [...FLAGS, ...pruning] })
+
+  const common = ['--listen', '127.0.0.1:0', '--min-free-disk', '0']
+  const feed = new DroverProcess('feed', 'serve', '--datadir', `${path}/feed`, ...common)
+  stack.defer(async () => void (await feed.kill('SIGINT')))
+  const master = new DroverProcess(
+    ...['master', '--client', pruned.ipc, '--feed', String((await feed.start())['address']), '--port', '0'],
+    ...['--datadir', `${path}/master`, '--local-proving', 'off', ...common],
+  )
+  stack.defer(async () => void (await master.kill('SIGINT')))
+  await master.start()
+  await master.waitForLog(/"following"/)
+  await pruned.rpc('admin_addPeer', ((await full.rpc('admin_nodeInfo')) as { enode: string }).enode)
+  await waitFor('the master to reach the head', 150_000, async () => {
+    await net.offer(pruned, head)
+    await net.setHead(pruned, head.hash)
+    assert.match(
+      master.log,
+      /pruned history.*skipping the feed ahead.*following heads of execution client again/s,
+    )
+    return true
+  })
 })
