@@ -12,6 +12,7 @@ const WEIGHTS = Object.entries({
   ...Object.fromEntries(SLOW_SCENARIOS.map((name) => [name, 1])),
   control: 2,
   'head-switch-gateways': 2,
+  'head-switch-restarts': 2,
   'head-switch-machines': 1,
   'head-switch-authority': 1,
 })

@@ -110,6 +110,7 @@ const NO_METHODS: readonly string[] = []
 export interface GroupConfig {
   readonly settings: Omit<GroupSettings, 'id' | 'secret'>
   readonly control: GroupStore
+  readonly hardState?: GatewayGroupDeps['hardState']
   /** Replaces the cluster's secret on the connections within the group. */
   readonly secret?: string
 }
@@ -319,7 +320,15 @@ function createCluster({ options, deps, monitoring: { metrics, conditions }, sco
     sharing &&
     new GatewayGroup(
       { ...sharing.settings, id, secret: sharing.secret ?? secret },
-      { ...headDeps, transport, peers, random, control: sharing.control, hashAt },
+      {
+        ...headDeps,
+        transport,
+        peers,
+        random,
+        control: sharing.control,
+        hardState: sharing.hardState,
+        hashAt,
+      },
       scope,
     )
   const head: Head = group ?? createHead(nonce, headDeps)

@@ -2,6 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { LEASE_DURATION_MS } from '#gateway/group/options.ts'
+import type { Disk } from '#io/storage/disk.ts'
+import { Fault } from '#lib/fault.ts'
 import { createWorld } from '#sim/world/world.ts'
 import { createDriver } from './runner/in-process.ts'
 import { GroupHarness, type HarnessGateway } from '#sim/head-switch/harness.ts'
@@ -58,7 +60,7 @@ async function setup({ gateways = 3, running = gateways, roundTripMs = 0 }: Reco
     for (const { group, process } of serving)
       assert.ok(
         group?.served()?.head.hash === hash && group.status().hasLease,
-        `${process.name} serves the head`,
+        `${process.name} serves the head: ${group?.status().noLeaseReason}`,
       )
     assert.ok(Math.max(...waitsMs) <= holdMs, `a request waited for ${Math.max(...waitsMs)} ms`)
   }
@@ -161,9 +163,95 @@ test('a gateway that has stopped being a voter returns without the control store
   await assertServing()
 })
 
-test('a gateway that restarts without the control store stops the group until the store is back', async () => {
+for (const roundTripMs of [0, 80])
+  for (const gateways of [2, 3, 6])
+    test(`without the control store, any of ${gateways} gateways may stop, at a round trip of ${roundTripMs} ms`, async () => {
+      for (const stopped of [[0], [1], [0, 1], [0, 1, 2]].filter(({ length }) => length < gateways)) {
+        const { all, run, assertServing, cutFromStore } = await setup({ gateways, roundTripMs })
+        const others = all.filter((_, i) => !stopped.includes(i))
+        cutFromStore(all)
+        for (const i of stopped) all[i]?.process.stop()
+        await run(4_000, others)
+        await assertServing(others, 10 + 12 * roundTripMs)
+      }
+    })
+
+for (const gateways of [1, 2, 3])
+  for (const how of ['stop', 'kill'] as const)
+    test(`without the control store, each of ${gateways} gateways returns after a ${how}, twice`, async () => {
+      const { harness, all, run, assertServing, cutFromStore } = await setup({ gateways })
+      cutFromStore(all)
+      for (const gateway of [...all, ...all]) {
+        const others = all.filter((other) => other !== gateway)
+        gateway.process[how]('is killed')
+        await run(gateways === 3 ? 4_000 : 500, others)
+        gateway.process.start()
+        await run(3_000, others)
+        await assertServing(all, how === 'stop' ? 10 : 6_000)
+      }
+      harness.store.partitioned.clear()
+      await run(2_000)
+      assert.equal(all[0].group?.status().voters.length, gateways)
+      await assertServing(all, 6_000)
+    })
+
+test('without the control store, a group returns after a power cut, and after a stop of all gateways', async () => {
+  const { all, run, assertServing, cutFromStore } = await setup()
+  cutFromStore(all)
+  for (const how of ['kill', 'stop'] as const) {
+    for (const { process } of all) process[how]('loses power')
+    await run(3_500, [])
+    for (const { disk } of all) disk?.crash()
+    for (const { process } of all) process.start()
+    await run(3_000, [])
+    await assertServing()
+  }
+})
+
+test('a gateway that has left starts no term when it returns and alone reaches the control store', async () => {
+  for (const index of [0, 1] as const) {
+    const { harness, all, run, assertServing, cut, cutFromStore, term } = await setup()
+    const others = all.toSpliced(index, 1)
+    cutFromStore(all)
+    all[index].process.stop()
+    await run(1_000, others)
+    cut(all[index])
+    harness.store.partitioned.delete(all[index].process.name)
+    all[index].process.start()
+    await run(5_000, others)
+    await assertServing(others, 10)
+    assert.equal(term(), 1)
+  }
+})
+
+test('a voter whose disk has filled up does not promise to the term that it had replaced', async () => {
+  const { harness, all, run, cut, cutFromStore } = await setup({ gateways: 2, running: 1 })
+  const { faults, open, ...rest } = all[1].disk ?? assert.fail()
+  const failIfFull = (disk: Disk): Disk => ({
+    ...disk,
+    replace: (...file) =>
+      faults.full ? Promise.reject(new Fault('disk/full', 'full')) : disk.replace(...file),
+  })
+  all[1].disk = { ...rest, faults, open: (incarnation) => failIfFull(open(incarnation)) }
+  all[1].process.start()
+  await run(2_000, [])
+  faults.full = true
+  cut(all[0])
+  cutFromStore([all[0]])
+  await run(5_000, [all[1]])
+  assert.equal(harness.coordinator()?.process.name, 'gateway2')
+  cutFromStore(all)
+  all[1].process.killAndRestart('is killed')
+  faults.full = false
+  harness.network.healAll()
+  await run(5_000)
+  assert.equal(harness.coordinator()?.process.name, undefined)
+})
+
+test('a gateway that restarts without its disk and the control store stops the group until the store is back', async () => {
   const { harness, all, run, assertServing, cutFromStore } = await setup()
   cutFromStore(all)
+  all[1].disk = undefined
   all[1].process.killAndRestart('is killed')
   await run(5_500, [])
   assert.equal(

@@ -2,7 +2,13 @@
  * Configures a gateway's group from its options. Gateways that use the same control store (`--control`) and
  * group name share one served head.
  */
-import { generateId } from '#cli/shared/member-id.ts'
+import { hostname } from 'node:os'
+import { join } from 'node:path'
+import { type HardStateFile, openHardState } from '#gateway/group/hard-state.ts'
+import { LockHeldError, lockFile } from '#io/node/disk/directory-lock.ts'
+import { createDisk } from '#io/node/disk/disk.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import { generateId, resolveId } from '#cli/shared/member-id.ts'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import type { ServicePort } from '#net/listen.ts'
 import type { ListenOptions } from '#net/options.ts'
@@ -29,14 +35,17 @@ export function checkGroupAddress({ control, listen }: ListenOptions & Partial<C
 /**
  * Generates a gateway's default id. Its group recognises a restarted gateway by its id or its address. Without
  * `--listen` the address changes with each start, but the group is on one machine, where the HTTP address is unique.
+ * With `--listen`, the id is random and kept on disk.
  */
-export function generateGatewayId(
+export async function generateGatewayId(
   values: ListenOptions & Partial<ControlSettings> & { readonly host: string; readonly port: number },
-): string {
+): Promise<string> {
   const { control, listen, host, port } = values
-  return generateId(
-    control !== undefined && listen === undefined && port !== 0 ? `${host}:${port}` : undefined,
-  )
+  if (control === undefined || listen?.endsWith(':0')) return generateId()
+  if (listen === undefined) return generateId(port === 0 ? undefined : `${host}:${port}`)
+  const dataPath = await directoryOf(`${hostname()}-${listen}`, values)
+  // `openOwnHardState` reports a directory that cannot be written.
+  return resolveId('gateway', { id: undefined, dataPath }).catch(() => generateId())
 }
 
 /**
@@ -46,10 +55,11 @@ export function generateGatewayId(
  * @throws Fault options/*
  */
 export async function openGroupConfig(
-  values: OptionValues<typeof gatewayGroupOptions> & Partial<ControlSettings>,
+  values: OptionValues<typeof gatewayGroupOptions> & Partial<ControlSettings> & { readonly id: string },
   port: ServicePort,
-  { log, scope, peers }: Runtime,
+  runtime: Runtime,
 ): Promise<GroupConfig | undefined> {
+  const { log, scope, peers } = runtime
   if (values.control === undefined) return undefined
   const settings = {
     ...values,
@@ -60,5 +70,37 @@ export async function openGroupConfig(
   const { openControl } = await import('./open.ts')
   const control = openControl(values as ControlSettings, log, peers)
   scope.defer(() => control.close())
-  return { settings, control }
+  const directory = await directoryOf(`${values.group}-${values.id}`, values)
+  return { settings, control, hardState: await openOwnHardState(directory, values.control, runtime) }
+}
+
+async function directoryOf(name: string, values: Partial<ControlSettings>): Promise<string> {
+  return join((await import('./open.ts')).cacheDirectoryOf(values), 'gateways', encodeURIComponent(name))
+}
+
+/** Opens the hard state under a lock, which proves that the previous incarnation has ended. */
+async function openOwnHardState(
+  directory: string,
+  store: string,
+  runtime: Runtime,
+): Promise<HardStateFile | undefined> {
+  try {
+    const disk = createDisk(directory)
+    try {
+      runtime.scope.defer(lockFile(join(directory, 'lock')))
+    } catch (error) {
+      if (error instanceof LockHeldError) throw error
+      // The disk may be full, and then `openHardState` must still delete the state that is about to become stale.
+    }
+    return await openHardState(store, { ...runtime, disk })
+  } catch (error) {
+    if (!(error instanceof Fault || error instanceof LockHeldError)) throw error
+    runtime.log.warn(
+      'cannot use --control-cache-dir; a restart of this gateway will need the control store',
+      {
+        error: messageOf(error),
+      },
+    )
+    return undefined
+  }
 }

@@ -27,6 +27,8 @@ import { parseAddress, type controlOptions, controlOptionError } from './options
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
 
 const ATTEMPT_MS = 500
+/** How long a starting process waits for the store if it has a cache. A gateway's group may be waiting for it. */
+export const CACHED_WAIT_MS = 1_000
 
 export type ControlSettings = Partial<OptionValues<typeof controlOptions>> &
   SecretSettings &
@@ -115,10 +117,7 @@ export function openControlCache<T>(
   settings: ControlSettings,
   log: Logger,
 ) {
-  const directory =
-    settings.controlCachePath ??
-    process.env['STATE_DIRECTORY']?.split(':')[0] ??
-    join(homedir(), '.local', 'state', 'drover')
+  const directory = cacheDirectoryOf(settings)
   const path = join(
     directory,
     `control-${createHash('sha256').update(settings.control).digest('hex').slice(0, 16)}-${name}.json`,
@@ -145,4 +144,13 @@ export function openControlCache<T>(
       }
     },
   }
+}
+
+/** Returns the directory in which this machine keeps what it needs while the control store is down. */
+export function cacheDirectoryOf({ controlCachePath }: Partial<ControlSettings>): string {
+  return (
+    controlCachePath ??
+    process.env['STATE_DIRECTORY']?.split(':')[0] ??
+    join(homedir(), '.local', 'state', 'drover')
+  )
 }

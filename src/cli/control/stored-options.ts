@@ -51,12 +51,17 @@ export function sharedOptions({ options }: Role): OptionSpec[] {
  */
 export async function readConfig(
   settings: ControlSettings,
-  { withoutCache, check }: { withoutCache: 'wait' | 'fail'; check(config: readonly Item[]): unknown },
+  {
+    role,
+    withoutCache,
+    check,
+  }: { role?: string; withoutCache: 'wait' | 'fail'; check(config: readonly Item[]): unknown },
   log: Logger,
 ): Promise<readonly Item[]> {
-  const { openControlCache, openControl } = await import('./open.ts')
+  const { CACHED_WAIT_MS, openControlCache, openControl } = await import('./open.ts')
   const cache = openControlCache<readonly Item[]>({ name: 'config', shape: CONFIG_SHAPE }, settings, log)
-  const control = openControl(settings, log)
+  const isUrgent = role === 'gateway' && cache.read() !== undefined
+  const control = openControl(isUrgent ? { ...settings, controlTimeoutMs: CACHED_WAIT_MS } : settings, log)
   try {
     for (let attempt = 0; ; attempt++) {
       try {

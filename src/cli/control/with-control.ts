@@ -23,7 +23,7 @@ const controlStoreOptions = {
     min: 1,
     value: 'n',
     group: 'Control store',
-    help: 'Generation in the control store whose feed to use (default: the current one)',
+    help: 'Generation in the control store whose feed to use (default: the current one). Without a store, the one that a feed host serves',
   },
 } as const satisfies OptionTable
 
@@ -50,7 +50,7 @@ export function withControl(role: DefinedCommand, { embedsMember = false } = {})
   ): Promise<Record<string, string>> => {
     const values = resolveValues(written)
     const { control, feed, controlGeneration: generation } = values
-    if (control === undefined && generation !== undefined)
+    if (control === undefined && generation !== undefined && role.name !== 'feed serve')
       throw controlOptionError('--generation requires --control')
     if (control === undefined) return {}
     const check = (config: readonly Item[]): Record<string, string> => {
@@ -59,7 +59,11 @@ export function withControl(role: DefinedCommand, { embedsMember = false } = {})
       return stored
     }
     return check(
-      await readConfig({ ...values, control }, { withoutCache, check }, loggerFor(role.name, values)),
+      await readConfig(
+        { ...values, control },
+        { role: role.name, withoutCache, check },
+        loggerFor(role.name, values),
+      ),
     )
   }
   return {

@@ -77,7 +77,7 @@ export const gatewayCommand = defineCommand({
   async run({ values: given, origins, cluster }, opened) {
     const values = {
       ...given,
-      id: given.id ?? generateGatewayId(given),
+      id: given.id ?? (await generateGatewayId(given)),
       maxLag: readMaxLag(given.maxLagText),
       listSource: cluster && { path: cluster.file.path, machine: cluster.machine?.name, origins },
     }

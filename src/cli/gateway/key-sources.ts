@@ -41,7 +41,7 @@ export async function followKeys(
   const { keys: source } = values
   if (source !== 'control') return watchFiles([source], () => onKeys(readKeys(source)), runtime)
   if (values.control === undefined) throw keysOptionError('--keys control requires --control')
-  const { openControlCache, openControl } = await import('#cli/control/open.ts')
+  const { CACHED_WAIT_MS, openControlCache, openControl } = await import('#cli/control/open.ts')
   const settings = values as ControlSettings
   const cache = openControlCache<[string, ApiKey][]>(
     { name: 'keys', shape: v.array(entryShape) },
@@ -58,8 +58,8 @@ export async function followKeys(
   }
   const cached = cache.read()
   if (cached !== undefined) onKeys(new Map(cached))
-  // The cache may contain a key that has since been revoked, so wait for the store until its timeout.
-  const timer = cached && runtime.clock.after(settings.controlTimeoutMs, firstUpdate.resolve)
+  // The cache may contain a key that has since been revoked, so wait briefly for the store.
+  const timer = cached && runtime.clock.after(CACHED_WAIT_MS, firstUpdate.resolve)
   runtime.scope.spawn('watch the API keys', (signal) =>
     watchApiKeys(onUpdate, { ...runtime, control }, signal),
   )

@@ -38,7 +38,7 @@ export function generateId(seed?: string): string {
  * @throws Fault disk/not-writable, disk/full, disk/failed
  */
 export async function resolveId(
-  role: 'master' | 'replica',
+  role: 'master' | 'replica' | 'gateway',
   { id, dataPath }: { readonly id: string | undefined; readonly dataPath: string },
 ): Promise<string> {
   if (id !== undefined) return id

@@ -5,9 +5,16 @@
 import * as v from 'valibot'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import type { Term } from '#gateway/head/leases/coordinator.ts'
+import type { Handover, Term } from '#gateway/head/leases/coordinator.ts'
 import type { Election } from '#gateway/head/leases/authority.ts'
-import type { Heartbeat, Peer, TermPromise, ToCoordinator, ToHolder } from '#gateway/head/leases/messages.ts'
+import type {
+  Heartbeat,
+  Peer,
+  TermPromise,
+  ToCoordinator,
+  ToHolder,
+  Withdrawal,
+} from '#gateway/head/leases/messages.ts'
 import type { UsageReply, UsageReport } from '#gateway/rate-limit/group-limits.ts'
 import { boundedString, integer, matching, parse, type Schema, strictVariants } from '#lib/schema.ts'
 
@@ -17,7 +24,7 @@ export const HEAD_SWITCH_MESSAGE_BYTES_MAX = 48 * 1024
 export interface FromGateway {
   /** The original sender. Another gateway may relay the message. */
   readonly from: Peer
-  readonly message: ToCoordinator | TermPromise | UsageReport
+  readonly message: ToCoordinator | TermPromise | Withdrawal | UsageReport
   /**
    * The index of the head that the sender could serve from its own replicas. A coordinator that stays behind
    * it resigns.
@@ -34,7 +41,16 @@ export interface FromGateway {
 export interface FromCoordinator {
   /** The id of the final recipient. */
   readonly to: string
-  readonly message: ToHolder | Heartbeat | UsageReply
+  /** A withdrawal is sent back as its acknowledgement. */
+  readonly message: ToHolder | Heartbeat | Transfer | Withdrawal | UsageReply
+}
+
+/** Passes the coordinator's role to the holder of `record`, without the control store (A9). */
+export interface Transfer extends Partial<Pick<Handover, 'held' | 'holders'>> {
+  readonly kind: 'transfer'
+  readonly record: HeadRecord
+  /** The stored record may not allow for longer leases. */
+  readonly leaseDurationMs: number
 }
 
 export interface ServableFeed {
@@ -70,14 +86,15 @@ const head = v.strictObject({
   safe: block,
   finalized: block,
 })
-const round = v.strictObject({ term: integer(), step: integer() })
+const term = v.pipe(v.number(), v.finite(), v.minValue(0))
+const round = v.strictObject({ term, step: integer() })
 const id = boundedString(1, 255)
 const peer = v.strictObject({ id, address: boundedString(1, 512) })
 const milliseconds = v.pipe(v.number(), v.finite())
 const byAccount = v.array(v.strictTuple([v.string(), milliseconds]))
 
 export const headRecordShape = v.strictObject({
-  term: integer(1),
+  term,
   holder: v.optional(peer),
   voters: v.optional(v.array(peer)),
   votersStep: v.optional(integer()),
@@ -87,6 +104,15 @@ export const headRecordShape = v.strictObject({
   members: v.array(id),
   floor: head,
 })
+
+const transfer = {
+  record: headRecordShape,
+  leaseDurationMs: integer(1),
+  held: v.optional(head),
+  holders: v.optional(v.array(id)),
+}
+export const transferShape = v.strictObject({ kind: v.literal('transfer'), ...transfer })
+export { peer as peerShape, term as termShape }
 
 const fromGateway = v.strictObject({
   from: peer,
@@ -98,7 +124,8 @@ const fromGateway = v.strictObject({
     request: { round, nonce: integer(1) },
     report: { round, nonce: integer(1), valid: v.optional(head), high: v.optional(head) },
     leave: {},
-    promise: { term: integer(1), sentMs: milliseconds, forMs: milliseconds },
+    withdrawal: { term },
+    promise: { term, sentMs: milliseconds, forMs: milliseconds },
     usage: {
       gateway: id,
       sentMs: milliseconds,
@@ -114,8 +141,10 @@ const fromCoordinator = v.strictObject({
     lease: { round, head, nonce: integer(), forMs: integer() },
     close: { round, target: head },
     requestReport: { round },
+    transfer,
+    withdrawal: { term },
     heartbeat: {
-      term: integer(1),
+      term,
       coordinator: peer,
       sentMs: milliseconds,
       roundTripMs: integer(),

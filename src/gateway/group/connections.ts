@@ -11,7 +11,7 @@ import type { Logger } from '#io/logger.ts'
 import type { Connection } from '#io/net/transport.ts'
 import type { Scope } from '#lib/scope.ts'
 import { nameOf } from '#gateway/head/leases/authority.ts'
-import type { Peer } from '#gateway/head/leases/messages.ts'
+import { durableIdOf, type Peer } from '#gateway/head/leases/messages.ts'
 import {
   decodeFromCoordinator,
   decodeFromGateway,
@@ -43,7 +43,9 @@ export interface ConnectionEvents {
 }
 
 interface Outbound {
-  readonly id: string
+  /** The incarnation that was dialled, or the one that has responded in its place. */
+  id: string
+  readonly address: string
   readonly end: AbortController
   connection?: PeerConnection | undefined
 }
@@ -53,7 +55,9 @@ export class GroupConnections {
   readonly #deps: GroupConnectionsDeps & ConnectionEvents
   readonly #scope: Scope
   readonly #inbound = new Map<string, PeerConnection>()
+  /** By durable id, so that a connection is reopened to a gateway that has restarted. */
   readonly #outbound = new Map<string, Outbound>()
+  #isClosed = false
 
   constructor(settings: GroupSettings, deps: GroupConnectionsDeps & ConnectionEvents, scope: Scope) {
     this.#settings = settings
@@ -103,23 +107,31 @@ export class GroupConnections {
 
   /** Keeps a connection to each of these gateways, and closes those to all others. */
   keep(peers: readonly Peer[]): void {
-    for (const [id, { end }] of this.#outbound) {
-      if (peers.some((peer) => peer.id === id)) continue
-      this.#outbound.delete(id)
+    if (this.#isClosed) return
+    for (const [key, { address, end }] of this.#outbound) {
+      if (peers.find(({ id }) => durableIdOf(id) === key)?.address === address) continue
+      this.#outbound.delete(key)
       end.abort()
     }
     for (const { id, address } of peers) {
-      if (id === this.#settings.id || this.#outbound.has(id)) continue
-      const outbound = { id, end: new AbortController() }
-      this.#outbound.set(id, outbound)
+      const key = durableIdOf(id)
+      if (key === durableIdOf(this.#settings.id) || this.#outbound.has(key)) continue
+      const outbound = { id, address, end: new AbortController() }
+      this.#outbound.set(key, outbound)
       this.#scope.spawn('dial another gateway', () => this.#keepConnected(outbound, address))
     }
+  }
+
+  /** Closes the connections that this gateway has dialled, and dials no more. */
+  close(): void {
+    this.keep([])
+    this.#isClosed = true
   }
 
   /** Sends a message to a gateway that this one has dialled, or to itself. */
   toDialled(id: string, sent: FromGateway): void {
     if (id === this.#settings.id) soon(() => this.#deps.fromGateway(id, sent))
-    else send(this.#outbound.get(id)?.connection, sent)
+    else send(this.#outbound.get(durableIdOf(id))?.connection, sent)
   }
 
   /** Sends a message to a gateway that has dialled this one, or to itself. */
@@ -158,11 +170,12 @@ export class GroupConnections {
   /** Starts to use a new outbound connection. The promise resolves when it is lost. */
   #begin(outbound: Outbound, connection: PeerConnection, host: ServerInfo): Promise<void> {
     const deps = this.#deps
-    if (host.name !== outbound.id)
+    if (durableIdOf(host.name) !== durableIdOf(outbound.id))
       throw new Fault(
         'net/unreachable',
         `expected gateway ${outbound.id} at this address, but found ${host.name}`,
       )
+    outbound.id = host.name
     const lost = Promise.withResolvers<void>()
     const receive = (bytes: Uint8Array): void =>
       deps.fromCoordinator(outbound.id, decodeFromCoordinator(bytes))

@@ -4,8 +4,9 @@
  * coordinator relays them, and one that does not counts the sender as a supporter of its own candidacy.
  */
 import type { Clock } from '#io/clock.ts'
+import { distinct } from '#gateway/head/leases/authority.ts'
 import { GATEWAYS_MAX } from '#gateway/head/leases/coordinator.ts'
-import type { Heartbeat, Peer } from '#gateway/head/leases/messages.ts'
+import { continues, type Heartbeat, type Peer } from '#gateway/head/leases/messages.ts'
 import type { FromGateway, HeadRecord } from './codec.ts'
 import type { GroupConnections } from './connections.ts'
 import { type GroupSettings, type LeaseTimings, leaseTimings } from './options.ts'
@@ -92,7 +93,7 @@ export class CoordinatorRoute {
     const { from, message } = sent
     if (from.id !== via || from.id === this.#settings.id) return
     const untilMs = this.#deps.clock.nowMs() + this.times.promiseMs
-    if (message.kind === 'leave') this.#supporters.delete(via)
+    if (message.kind === 'leave' || message.kind === 'withdrawal') this.#supporters.delete(via)
     else if (this.#supporters.has(via) || this.#supporters.size < GATEWAYS_MAX - 1)
       this.#supporters.set(via, { peer: from, untilMs })
     const { coordinator } = this
@@ -106,12 +107,12 @@ export class CoordinatorRoute {
   }
 
   /** Dials the peers that this gateway needs, and closes the connections to the others. */
-  tick(record: HeadRecord | undefined): void {
+  tick(known: readonly Peer[], doubters: readonly Peer[] = []): void {
     const nowMs = this.#deps.clock.nowMs()
     for (const [id, { untilMs }] of this.#supporters) if (nowMs >= untilMs) this.#supporters.delete(id)
-    if (record !== undefined && !this.#isDirect()) {
-      const voters = record.voters.filter(({ id }) => id !== record.holder?.id)
-      this.#choosePeers([...acrossHosts(voters).slice(0, VOTERS_DIALLED_MAX), ...record.doubters])
+    if (!this.#isDirect()) {
+      const voters = known.filter(({ id }) => id !== this.coordinator?.id)
+      this.#choosePeers([...acrossHosts(voters).slice(0, VOTERS_DIALLED_MAX), ...doubters])
     } else if (nowMs >= this.#peers.untilMs) this.#peers = { all: [], untilMs: Infinity }
     this.#dial()
   }
@@ -123,7 +124,7 @@ export class CoordinatorRoute {
 
   #choosePeers(peers: readonly Peer[]): void {
     const { id, leaseDurationMs } = this.#settings
-    const all = [...new Map(peers.map((peer) => [peer.id, peer])).values()].filter((peer) => peer.id !== id)
+    const all = distinct(peers).filter((peer) => !continues(id, peer.id))
     this.#peers = { all, untilMs: this.#deps.clock.nowMs() + LINGER_LEASES * leaseDurationMs }
   }
 

@@ -10,14 +10,20 @@ import {
   createCoordinator,
   type Handover,
   lastKnown,
+  ledgerToTransfer,
   nextAfter,
   stepCoordinator,
 } from '#gateway/head/leases/coordinator.ts'
 import { isNodeHead, sameHead } from '#chain/block/decided-head.ts'
-import { authorityUntilMs, confirmVoters, promisersOf } from '#gateway/head/leases/authority.ts'
+import {
+  authorityUntilMs,
+  confirmVoters,
+  possibleVoters,
+  promisersOf,
+} from '#gateway/head/leases/authority.ts'
 import { compareRounds, type GroupHead, latest, switchesOf } from '#gateway/head/leases/messages.ts'
 import { GroupUsage, type UsageReport } from '#gateway/rate-limit/group-limits.ts'
-import type { FromGateway, HeadRecord } from './codec.ts'
+import type { FromGateway, HeadRecord, Transfer } from './codec.ts'
 import { Followers, type FollowersDeps, type FollowersSettings } from './followers.ts'
 import type { GroupSettings } from './options.ts'
 import { FeedSwitcher, type FeedSwitcherDeps } from './feed-switcher.ts'
@@ -37,20 +43,23 @@ export class CoordinatorTerm {
   readonly #switcher: FeedSwitcher
   readonly #usage: GroupUsage
   readonly #ceiling: GroupHead | undefined
+  readonly #record: HeadRecord
+  /** The voters of the last write, and the step in which they changed. */
+  #written: Required<Pick<HeadRecord, 'voters' | 'votersStep'>>
   readonly #loads = new Map<string, number>()
   /** True if another gateway reaches a node that the head should follow, and this one does not. */
   #lacksNode = false
-  #votersStep = 0
   /** A head index that another gateway could serve but this one cannot, and since when. */
   #missed: { readonly index: number; readonly sinceMs: number } | undefined
   #isOutranked = false
   #ticks = 0
 
   constructor(term: HeadRecord, settings: CoordinatorTermSettings, deps: CoordinatorTermDeps) {
-    const { leaseDurationMs, endedMs, held } = settings
-    this.state = createCoordinator(term, leaseDurationMs, { endedMs, held, nowMs: deps.clock.nowMs() })
+    this.state = createCoordinator(term, settings.leaseDurationMs, { ...settings, nowMs: deps.clock.nowMs() })
     this.followers = new Followers(term, settings, deps)
     this.#deps = deps
+    this.#record = term
+    this.#written = { voters: term.voters, votersStep: 0 }
     this.#usage = new GroupUsage(settings.self.id, deps.clock)
     this.#ceiling = settings.ceiling
     this.#switcher = new FeedSwitcher(this.state, settings, deps)
@@ -85,7 +94,7 @@ export class CoordinatorTerm {
     const from = sent.from.id
     if (message.kind === 'usage') return this.#addUsage(via, from, message)
     this.followers.receive(via, sent)
-    if (message.kind === 'promise') return this.#updateAuthority()
+    if (message.kind === 'promise' || message.kind === 'withdrawal') return this.#updateAuthority()
     if (ready > this.#ownIndex()) this.#missed ??= { index: ready, sinceMs: this.#deps.clock.nowMs() }
     // If the head record is lost, term numbers restart, and gateways ignore terms below their own.
     if (message.kind !== 'leave' && message.round.term > this.state.round.term) this.#isOutranked = true
@@ -108,13 +117,18 @@ export class CoordinatorTerm {
     const { state, followers } = this
     followers.chooseVoters(graceMs)
     this.#updateAuthority()
-    if (followers.authority.writing !== undefined) this.#votersStep = state.round.step
+    const { writing, voters } = followers.authority
+    if (writing !== undefined || JSON.stringify(voters) !== JSON.stringify(this.#written.voters))
+      this.#written = { voters: writing ?? voters, votersStep: state.round.step }
     this.step({ kind: 'read' })
-    return {
-      ...(state.writing ?? state.ledger),
-      voters: followers.authority.writing ?? followers.authority.voters,
-      votersStep: this.#votersStep,
-    }
+    return { ...(state.writing ?? state.ledger), ...this.#written }
+  }
+
+  /** Returns what a successor needs to take over without the control store, if that is possible now (A9). */
+  transferable(): Transfer | undefined {
+    const ledger = ledgerToTransfer(this.state)
+    const record = { ...this.#record, ...ledger, voters: possibleVoters(this.followers.authority) }
+    return ledger && { kind: 'transfer', record, leaseDurationMs: this.state.leaseDurationMs }
   }
 
   isWriting(): boolean {

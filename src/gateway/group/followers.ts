@@ -12,6 +12,7 @@ import {
   promisedUntilMs,
   promisersOf,
   recordPromise,
+  recordWithdrawal,
 } from '#gateway/head/leases/authority.ts'
 import { GATEWAYS_MAX } from '#gateway/head/leases/coordinator.ts'
 import type { Heartbeat, Peer } from '#gateway/head/leases/messages.ts'
@@ -78,7 +79,11 @@ export class Followers {
       roundTrip: new RoundTrip(),
     }
     this.#followers.set(from.id, Object.assign(follower, { via, lastMessageMs: nowMs }))
-    if (message.kind === 'leave') follower.hasLeft = true
+    if (message.kind === 'withdrawal' && message.term === this.authority.term) {
+      recordWithdrawal(this.authority, from, message)
+      this.send(from.id, message)
+    }
+    if (message.kind === 'leave' || message.kind === 'withdrawal') follower.hasLeft = true
     else if (known === undefined) this.send(from.id, this.#heartbeat())
     if (message.kind !== 'promise' || message.term !== this.authority.term) return
     if (message.sentMs < this.#validFromMs) return
@@ -123,6 +128,18 @@ export class Followers {
   silent(): string[] {
     const sinceMs = this.#deps.clock.nowMs() - this.times.silenceMs
     return [...this.#followers].flatMap(([id, { lastPromiseMs }]) => (lastPromiseMs < sinceMs ? id : []))
+  }
+
+  /** Returns the gateways that answer heartbeats, and are not leaving. */
+  staying(): Peer[] {
+    const silent = this.silent()
+    return [...this.authority.promises.values()].flatMap(({ id, address }) =>
+      this.#followers.get(id)?.hasLeft || silent.includes(id) ? [] : { id, address },
+    )
+  }
+
+  broadcast(message: FromCoordinator['message']): void {
+    for (const id of this.#followers.keys()) this.send(id, message)
   }
 
   /** Returns the number of gateways that follow this coordinator, including itself. */

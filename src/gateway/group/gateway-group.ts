@@ -7,7 +7,6 @@
  */
 import type { Burst } from '#chain/block/head-context.ts'
 import type { HeadMove } from '#chain/block/head-move.ts'
-import { toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { GroupStore } from './store.ts'
 import type { Scope } from '#lib/scope.ts'
@@ -16,6 +15,7 @@ import { nameOf } from '#gateway/head/leases/authority.ts'
 import { nextAfter } from '#gateway/head/leases/coordinator.ts'
 import { objectionByNumbers } from '#gateway/head/leases/succession.ts'
 import {
+  continues,
   feedPositionOf,
   type GroupHead,
   indexOf,
@@ -28,6 +28,7 @@ import type { FeedInput } from '#gateway/head/feed-view.ts'
 import { bindTo, type Head, type HeadDeps, CurrentHead } from '#gateway/head/head.ts'
 import { createWaitQueue, type WaitQueue } from '#gateway/head/waits.ts'
 import { type GroupLimits, REPORT_INTERVAL_MS } from '#gateway/rate-limit/group-limits.ts'
+import { type HardStateFile, randomIncarnation } from './hard-state.ts'
 import { LeaderElection } from './leader-election.ts'
 import { type FeedSummary, Feeds } from './feeds.ts'
 import type { FromCoordinator, FromGateway } from './codec.ts'
@@ -40,11 +41,11 @@ import { ReadLease } from './read-lease.ts'
 import { shortenId } from './short-id.ts'
 import type { FeedSwitcherDeps } from './feed-switcher.ts'
 
-const INCARNATION_ID_BYTES = 8
 const NAME_CHARACTERS_MAX = 48
 
 export interface GatewayGroupDeps extends HeadDeps, GroupConnectionsDeps, Pick<FeedSwitcherDeps, 'hashAt'> {
   readonly control: GroupStore
+  readonly hardState?: HardStateFile | undefined
 }
 
 export interface GroupStatus {
@@ -113,7 +114,7 @@ export class GatewayGroup implements Head {
   constructor(given: GroupSettings, deps: GatewayGroupDeps, scope: Scope) {
     // Each incarnation gets a new id, because a restarted gateway cannot report on the leases of its previous
     // run.
-    const incarnation = toHex(deps.random.bytes(INCARNATION_ID_BYTES)).slice(2)
+    const incarnation = deps.hardState?.incarnation ?? randomIncarnation(deps.random)
     const settings = { ...given, id: `${shortenId(given.id, NAME_CHARACTERS_MAX)}/${incarnation}` }
     this.#settings = settings
     this.#deps = deps
@@ -218,7 +219,7 @@ export class GatewayGroup implements Head {
       name: this.#settings.group,
       coordinator: coordinator?.id ?? null,
       isCoordinator: this.hasAuthority(),
-      term: (this.#route.isReached() ? heartbeat : record)?.term ?? null,
+      term: Math.floor((this.#route.isReached() ? heartbeat : record)?.term ?? 0) || null,
       voters: record?.voters.map(({ id }) => id) ?? [],
       voterAddresses: record?.voters.map(({ id, address }) => ({ id, address })) ?? [],
       missingPromises: this.#missingPromises(),
@@ -246,25 +247,31 @@ export class GatewayGroup implements Head {
 
   async #run(scope: Scope, onListening: () => void): Promise<void> {
     const { clock } = this.#deps
-    const { tickMs, recoveryMs } = this.#route.times
+    const { tickMs, takeoverMs } = this.#route.times
     const listener = await this.#connections.listen()
     const election = (this.#election = this.#createElection(listener.address, scope))
     onListening()
     // Neither ticks nor shutdown wait for the control store.
     let turn: Promise<void> | undefined
+    let saving: Promise<void> | undefined
     try {
       for (; ; await clock.sleep(tickMs, scope.signal)) {
         this.#tick()
         turn ??= this.#tolerate(election.step()).then(() => (turn = undefined))
+        saving ??= this.#tolerate(election.tick()).then(() => (saving = undefined))
       }
     } finally {
       this.#lease.leave()
-      const late = Promise.withResolvers<void>()
-      const timer = clock.after(recoveryMs, late.resolve)
-      await Promise.race([this.#tolerate(election.leave(this.#lease.head())), late.promise])
-      timer.cancel()
+      let untilMs = clock.nowMs() + takeoverMs
+      void this.#tolerate(election.leave(this.#lease.head())).then(() => (untilMs = -Infinity))
+      for (; clock.nowMs() < untilMs; await clock.sleep(tickMs)) {
+        this.#route.tick(election.peers)
+        election.lead?.tick()
+        if (!this.#route.isReached()) this.#lease.leave() // so that a peer relays a new coordinator's heartbeats
+      }
       await clock.sleep(tickMs) // allows the last message to be sent
-      this.#connections.keep([])
+      this.#election = undefined
+      this.#connections.close()
       await listener.close()
     }
   }
@@ -281,14 +288,14 @@ export class GatewayGroup implements Head {
     return new LeaderElection(this.#settings, self, {
       ...deps,
       floorAfter: (floor) => this.#floorAfter(floor),
-      begin: (record, endedMs, votingSince) => {
+      send: (message) => this.#send(message),
+      begin: (record, endedMs, { votingSince, holders, held = this.#lease.heldAt(endedMs) }) => {
         const roundTripMs = this.#route.heartbeat?.roundTripMs ?? 0
-        const held = this.#lease.heldAt(endedMs)
         const ceiling = votingSince && this.#lease.ceiling(votingSince)
         this.#lease.contact(record.term)
         return new CoordinatorTerm(
           record,
-          { ...this.#settings, self, endedMs, held, ceiling, roundTripMs },
+          { ...this.#settings, self, endedMs, held, holders, ceiling, roundTripMs },
           deps,
         )
       },
@@ -337,9 +344,12 @@ export class GatewayGroup implements Head {
 
   #receive(via: string, message: FromCoordinator['message']): void {
     if (message.kind === 'usageReply') return this.#limits?.receive(message)
+    if (this.#election === undefined) return
+    if (message.kind === 'transfer') return void this.#tolerate(this.#election.receiveTransfer(message))
+    if (message.kind === 'withdrawal') return void (this.#election.isReleased = true)
     if (message.kind === 'heartbeat') {
       const wasReached = this.#route.isReached() && this.#route.heartbeat?.term === message.term
-      const promise = this.#election?.receive(via, message)
+      const promise = this.#election.receive(via, message)
       // The report precedes the promise, so that a new coordinator has it when it gains authority.
       if (!wasReached && this.#route.heartbeat === message) this.#lease.contact(message.term)
       if (promise !== undefined) this.#send(promise)
@@ -360,7 +370,7 @@ export class GatewayGroup implements Head {
     )
       this.#fitMs = this.#deps.clock.nowMs()
     if (this.#fitMs < Infinity) this.#withoutLeaseMs += this.#route.times.tickMs
-    this.#route.tick(this.#election?.record)
+    this.#route.tick(this.#election?.peers ?? [], this.#election?.record?.doubters)
     this.#lease.tick()
     this.#election?.lead?.tick()
     this.#updateCutOff()
@@ -382,8 +392,27 @@ export class GatewayGroup implements Head {
     })
   }
 
+  /**
+   * Returns true if most voters are in contact, but the control store is down. No other gateway can serve until the
+   * missing voter is back, so a caller is better off waiting here.
+   */
+  #awaitsRestart(): boolean {
+    const election = this.#election
+    if (this.#settings.consistency === 'session' || election === undefined || election.isStoreReplaced)
+      return false
+    const voters = election.record?.voters.length ?? 0
+    const hasCoordinator = election.lead !== undefined || this.#route.isReached()
+    const present = hasCoordinator
+      ? voters - this.#missingPromises().length
+      : 1 + this.#route.supporters().length
+    return voters > 0 && 2 * present > voters && !election.isStoreReachable(this.#route.times.silenceMs)
+  }
+
   #updateCutOff(): void {
-    this.#isCutOff = this.#withoutLeaseMs >= this.#route.times.takeoverMs
+    const { takeoverMs, restartMs } = this.#route.times
+    const waitedMs = this.#withoutLeaseMs
+    this.#isCutOff =
+      waitedMs >= takeoverMs && (this.#isCutOff || waitedMs >= restartMs || !this.#awaitsRestart())
     this.#deps.conditions.set(
       'gateway/no-lease',
       this.#isCutOff,
@@ -431,7 +460,7 @@ export class GatewayGroup implements Head {
     if (missing !== '') return `${who} has lost contact with ${missing}${andStore}`
     if (lead === undefined && !this.#route.isReached())
       return `${who} cannot be reached${this.#dialFailure ? ` (${this.#dialFailure.message})` : ''}${andStore}`
-    if (record?.members.includes(this.#settings.id) !== true)
+    if (record?.members.some((id) => continues(this.#settings.id, id)) !== true)
       return `${who} has not added this gateway to the group in the control store yet`
     return `${who} is waiting for its replicas to reach the end of the feed`
   }

@@ -8,6 +8,9 @@
  *
  * A coordinator resigns if a doubter has more support than it has. Each such change increases the number of gateways
  * that follow the coordinator, so a lasting partition does not make terms alternate.
+ *
+ * A gateway with a hard state needs no control store to stop or to restart. A coordinator transfers its term to a
+ * follower or to its own next incarnation, and a follower withdraws (docs/decisions/0086).
  */
 import { type GroupStore, readGroup, type StoredGroup } from './store.ts'
 import type { Clock } from '#io/clock.ts'
@@ -15,32 +18,39 @@ import type { Logger } from '#io/logger.ts'
 import { faultCode } from '#lib/fault.ts'
 import { RoundTrip } from '#net/round-trip.ts'
 import {
+  acceptTransfer,
   authorityEndMs,
   type Candidate,
   claimTerm,
+  commitmentsOf,
   createCandidate,
+  descendsFrom,
+  distinct,
   givePromise,
   includes,
   observeElection,
+  restoreCommitments,
+  stepDown,
+  transferTo,
+  withdraw,
 } from '#gateway/head/leases/authority.ts'
+import { GATEWAYS_MAX, isRecorded, UNKNOWN_MEMBER } from '#gateway/head/leases/coordinator.ts'
 import {
+  durableIdOf,
   type GroupHead,
   type Heartbeat,
   latest,
   type Peer,
   type Round,
   type TermPromise,
+  type Withdrawal,
 } from '#gateway/head/leases/messages.ts'
-import type { HeadRecord } from './codec.ts'
+import type { HeadRecord, Transfer } from './codec.ts'
+import type { HardStateFile } from './hard-state.ts'
 import type { CoordinatorRoute } from './coordinator-route.ts'
 import type { CoordinatorTerm } from './coordinator-term.ts'
 import type { GroupSettings } from './options.ts'
 
-/**
- * Placeholder for the members of a deleted record. It never reports, so the coordinator waits until their
- * leases expire.
- */
-const UNKNOWN_MEMBER = '?'
 const DOUBTERS_MAX = 4
 /** The faults of a client that finds another store at the address of its own. */
 const OTHER_STORE: readonly unknown[] = ['handshake/cluster', 'control/store-mismatch']
@@ -52,6 +62,8 @@ export interface LeaderElectionDeps {
   readonly clock: Clock
   readonly log: Logger
   readonly route: CoordinatorRoute
+  readonly hardState?: HardStateFile | undefined
+  readonly send: (message: Withdrawal) => void
   /**
    * Returns the floor (the lowest allowed head) for a new term, or undefined while this gateway is not fit to
    * lead.
@@ -59,9 +71,13 @@ export interface LeaderElectionDeps {
   readonly floorAfter: (floor: GroupHead | undefined) => GroupHead | undefined
   /**
    * @param endedMs a time by which the authority of all earlier terms had ended
-   * @param votingSince a round of the previous term from which this gateway was a voter until the end
+   * @param known a round of the previous term from which this gateway was a voter until the end, or its transfer
    */
-  readonly begin: (record: HeadRecord, endedMs: number, votingSince: Round | undefined) => CoordinatorTerm
+  readonly begin: (
+    record: HeadRecord,
+    endedMs: number,
+    known: Partial<Transfer> & { readonly votingSince?: Round | undefined },
+  ) => CoordinatorTerm
 }
 
 export class LeaderElection {
@@ -73,6 +89,10 @@ export class LeaderElection {
   areVotersGone = false
   /** True from finding another store at the store's address until the store answers again. */
   isStoreReplaced = false
+  /** The voters of the last record that was read, by this incarnation or an earlier one. */
+  peers: readonly Peer[]
+  /** True once a coordinator has acknowledged this gateway's withdrawal. */
+  isReleased = false
   readonly #settings: GroupSettings
   readonly #deps: LeaderElectionDeps
   readonly #candidate: Candidate
@@ -89,12 +109,18 @@ export class LeaderElection {
   #abstainUntilMs = -Infinity
   #mayResignFromMs = -Infinity
   #hasLeft = false
+  /** A term that no other gateway may coordinate, and that this one has not begun. */
+  #inherited: Transfer | undefined
 
   constructor(settings: GroupSettings, self: Peer, deps: LeaderElectionDeps) {
     this.self = self
     this.#settings = settings
     this.#deps = deps
     this.#candidate = createCandidate(this.self, deps.route.times.promiseMsMax, deps.clock.nowMs())
+    const restored = deps.hardState?.restored
+    if (restored !== undefined) restoreCommitments(this.#candidate, restored)
+    this.peers = restored?.peers ?? []
+    this.#inherited = restored?.lead
   }
 
   /** Handles a heartbeat that arrived on the connection to the gateway `via`, and returns the promise to send. */
@@ -102,19 +128,53 @@ export class LeaderElection {
     const { clock, route } = this.#deps
     const { term, sentMs, missing, coordinator } = heartbeat
     const nowMs = clock.nowMs()
-    if (this.#hasLeft || term < this.#candidate.known.term) return undefined
+    if (term < this.#candidate.known.term) return undefined
     if (term > (this.lead?.state.round.term ?? Infinity)) this.#endTerm()
     this.#termMax = Math.max(this.#termMax, term)
     this.#candidate.liveCoordinator = coordinator.id
     route.receive(via, heartbeat)
     if (missing.length === 0) this.#servedMs = nowMs
-    if (coordinator.id === this.self.id || this.isStoreReplaced) return undefined
+    if (coordinator.id === this.self.id || this.isStoreReplaced || this.#hasLeft) return undefined
     if (nowMs < this.#abstainUntilMs && term === this.#candidate.known.term) return undefined
     return givePromise(this.#candidate, { term, sentMs, forMs: route.times.promiseMs }, nowMs)
   }
 
-  isStoreReachable(): boolean {
-    return this.#deps.clock.nowMs() < this.#unansweredSinceMs + this.#deps.route.times.takeoverMs
+  /** Follows the coordinator that a transfer names, or becomes it. @throws Fault disk/* */
+  async receiveTransfer(transfer: Transfer): Promise<void> {
+    const { clock, route, begin } = this.#deps
+    const { record, leaseDurationMs } = transfer
+    const nowMs = clock.nowMs()
+    if (record.term <= this.#candidate.known.term) return
+    if (record.holder?.id !== this.self.id) route.follow(record.holder)
+    if (!acceptTransfer(this.#candidate, record, nowMs) || leaseDurationMs < this.#settings.leaseDurationMs)
+      return
+    const inherited = (this.#inherited = { ...transfer, held: undefined, holders: undefined })
+    await this.#save()
+    if (this.#inherited !== inherited) return
+    this.#inherited = undefined
+    if (record.term !== this.#candidate.known.term || this.isStoreReplaced) return
+    this.#adopt(record)
+    this.lead = begin(record, nowMs, transfer)
+  }
+
+  /**
+   * Saves the hard state, and resumes the term of the previous incarnation unless the control store has a later one.
+   *
+   * @throws Fault disk/*
+   */
+  async tick(): Promise<void> {
+    const { route, floorAfter } = this.#deps
+    const old = this.#inherited
+    const hasAsked = this.record !== undefined || !this.isStoreReachable(route.times.silenceMs)
+    if (old && old.record.holder?.id !== this.self.id && hasAsked && floorAfter(old.record.floor)) {
+      this.#inherited = undefined
+      await this.receiveTransfer({ ...old, record: { ...old.record, ...transferTo(this.self, old.record) } })
+    }
+    await this.#save()
+  }
+
+  isStoreReachable(timeoutMs = this.#deps.route.times.takeoverMs): boolean {
+    return this.#deps.clock.nowMs() < this.#unansweredSinceMs + timeoutMs
   }
 
   /**
@@ -130,11 +190,14 @@ export class LeaderElection {
     if (this.#hasLeft) return
     const { record } = stored
     const { lead } = this
-    // The record was deleted or restored, or the read is older than a heartbeat.
+    // The record was deleted or restored, or predates a transfer, or the read is older than a heartbeat.
     const isOutdated = (record?.term ?? 0) < this.#candidate.known.term
-    if (isOutdated && lead?.hasAuthority()) return this.#renewTerm(lead, stored, this.record as HeadRecord)
+    if (isOutdated && lead && (lead.hasAuthority() || isHeirOf(record, lead.state.round.term)))
+      return this.#renewTerm(lead, stored, this.record as HeadRecord)
     if (isOutdated && lead === undefined && this.#isServed()) return
     this.#observe(stored)
+    if (isHeirOf(record, this.#inherited?.record.term)) return
+    this.#inherited = undefined
     if (record?.holder?.id === this.self.id && lead?.state.round.term === record.term) {
       const reason = this.#reasonToResign(lead, record)
       if (reason === undefined) return this.#renewTerm(lead, stored, record)
@@ -142,6 +205,8 @@ export class LeaderElection {
       this.#campaignFromMs = clock.nowMs() + this.#settings.leaseDurationMs + this.#graceMs()
     }
     this.#endTerm()
+    if (record?.holder !== undefined && record.term < this.#candidate.known.term)
+      return this.#campaign(stored)
     // This gateway has resigned, or never received the confirmation that it had won.
     if (record?.holder?.id === this.self.id) return void (await stored.writeRecord(this.#resigned(record)))
     route.follow(record?.holder)
@@ -149,26 +214,82 @@ export class LeaderElection {
   }
 
   /**
-   * Resigns, so that any gateway can start a term at once. Call it after this gateway has stopped binding requests.
+   * Leaves the group, so that no other gateway waits for this one. Call it after this gateway has stopped binding
+   * requests, and keep ticking until it has resolved.
    *
    * @param high the latest head that this gateway held a lease on
-   * @throws Fault control/*
+   * @throws Fault control/*, disk/*
    */
   async leave(high: GroupHead | undefined): Promise<void> {
-    const { id, group } = this.#settings
+    const { clock, route, hardState, send } = this.#deps
     this.#hasLeft = true
+    // Gateways that stop together may transfer a term to each other, so any round may find this one in either role.
+    const untilMs = clock.nowMs() + route.times.recoveryMs
+    for (; hardState && !this.isReleased && clock.nowMs() < untilMs; await clock.sleep(route.times.tickMs)) {
+      if (this.lead !== undefined) {
+        if (!(await this.#transfer(this.lead))) break
+      } else if (route.coordinator === undefined) break
+      else if (route.isReached() && route.coordinator.id !== this.self.id && this.#inherited === undefined) {
+        const withdrawal = withdraw(this.#candidate, route.heartbeat?.term ?? 0)
+        if (withdrawal === undefined || !(await this.#save())) break
+        send(withdrawal)
+      }
+    }
+    await this.#resign(high)
+  }
+
+  /** Transfers the term if a follower can take it. Returns false if there is no point in trying again. */
+  async #transfer(lead: CoordinatorTerm): Promise<boolean> {
+    const { state, followers } = lead
+    const own = lead.transferable()
+    const successor = followers.staying().find(({ id }) => durableIdOf(id) !== id && isRecorded(state, id))
+    if (own === undefined || successor === undefined) return own !== undefined && own.record.voters.length > 1
+    const record = { ...own.record, ...transferTo(successor, own.record) }
+    const nowMs = this.#deps.clock.nowMs()
+    const holders = [...state.gateways].flatMap(([id, { untilMs }]) =>
+      nowMs < untilMs && id !== this.self.id ? id : [],
+    )
+    const transfer = {
+      ...own,
+      record,
+      holders,
+      held: state.phase.kind === 'takeover' ? undefined : state.phase.served,
+    }
     this.lead = undefined
-    const { claim } = this.#candidate
-    if (claim === undefined && this.record?.holder?.id !== id) return
-    for (let isDone = false; !isDone; ) {
-      const { record, revision, writeRecord } = await readGroup(this.#deps.control, group)
+    await this.receiveTransfer(transfer)
+    await this.#save()
+    followers.broadcast(transfer)
+    return true
+  }
+
+  /** Resigns in the control store, so that any gateway can start a term at once. Without the store, the term stays on disk. */
+  async #resign(high: GroupHead | undefined): Promise<void> {
+    const { id } = this.self
+    const { claim, known } = this.#candidate
+    const term = this.lead?.state.round.term
+    const isOwn = (record: HeadRecord | undefined): boolean =>
+      isHeirOf(record, term) || (record?.holder?.id === id && record.term >= known.term)
+    for (let isDone = claim === undefined && !isOwn(this.record); !isDone; ) {
+      const { record, revision, writeRecord } = await this.#read(this.#deps.clock.nowMs())
       if (record === undefined) return
+      this.lead = undefined
       const members = record.members.filter((member) => member !== id)
-      if (record.holder?.id === id)
+      if (isOwn(record))
         isDone = await writeRecord({ ...this.#resigned(record), members, floor: latest(record.floor, high) })
       // A claim that is still in transit would leave a term that nobody resigns.
       else isDone = revision !== claim?.revision || (await writeRecord(record))
     }
+  }
+
+  /** Resolves to true once the current state is on disk. */
+  async #save(): Promise<boolean> {
+    const { hardState, route } = this.#deps
+    const peers = distinct([...(route.coordinator ? [route.coordinator] : []), ...this.peers]).slice(
+      0,
+      GATEWAYS_MAX,
+    )
+    const lead = this.lead?.transferable() ?? this.#inherited
+    return hardState?.save({ ...commitmentsOf(this.#candidate), peers, lead }) ?? false
   }
 
   #resigned(record: HeadRecord): HeadRecord {
@@ -209,7 +330,7 @@ export class LeaderElection {
     this.#storeRoundTrip.add(Math.min(nowMs - sentMs, leaseDurationMs / 2))
     // A store that comes back empty may have lost the record of a live coordinator, which will write it again.
     if (isRetry && stored.record === undefined) this.#campaignFromMs = nowMs + route.times.promiseMsMax
-    return stored
+    return { ...stored, writeRecord: (record) => this.#save().then(() => stored.writeRecord(record)) }
   }
 
   /** Returns how long a live gateway may take to react to the head record. */
@@ -227,11 +348,14 @@ export class LeaderElection {
     if (!record.isDoubted && includes(record.doubters, this.self.id) && record.holder !== undefined)
       this.#candidate.liveCoordinator = record.holder.id
     this.record = record
+    this.peers = record.voters
     this.#termMax = Math.max(this.#termMax, record.term)
   }
 
   #endTerm(): void {
-    this.lead?.end()
+    if (this.lead === undefined) return
+    stepDown(this.#candidate, this.#deps.clock.nowMs())
+    this.lead.end()
     this.lead = undefined
   }
 
@@ -307,9 +431,9 @@ export class LeaderElection {
     // The voters of a coordinator that resigned have not had time to show their support.
     const kept = old?.holder === undefined && includes(old?.voters ?? [], self.id) ? (old?.voters ?? []) : []
     const record: HeadRecord = {
-      term: this.#termMax + 1,
+      term: Math.floor(this.#termMax) + 1,
       holder: self,
-      voters: [...new Map([self, ...route.supporters(), ...kept].map((peer) => [peer.id, peer])).values()],
+      voters: distinct([self, ...route.supporters(), ...kept]),
       votersStep: 0,
       isDoubted: false,
       doubters: [],
@@ -317,15 +441,22 @@ export class LeaderElection {
       members: old?.members ?? [self.id],
       floor,
     }
+    // The record does not show the transfers of its term, but each of them has kept this gateway as a voter.
+    const { term } = this.#candidate.known
+    const wasVoter = old?.votersStep !== undefined && includes(old.voters, self.id)
+    const votingSince = wasVoter ? { term, step: term === old.term ? old.votersStep : 0 } : undefined
     if (!(await writeRecord(record)) || this.#hasLeft) return
     if (record.term < this.#candidate.known.term) return // a heartbeat has announced the next term meanwhile
     observeElection(this.#candidate, { ...record, revision: -1 }, clock.nowMs())
+    this.#adopt(record)
+    this.lead = begin(record, endedMs, { votingSince })
+  }
+
+  #adopt(record: HeadRecord): void {
     this.record = record
     this.#termMax = record.term
     this.areVotersGone = false
-    route.follow(self)
-    const wasVoter = old?.votersStep !== undefined && includes(old.voters, self.id)
-    this.lead = begin(record, endedMs, wasVoter ? { term: old.term, step: old.votersStep } : undefined)
+    this.#deps.route.follow(this.self)
   }
 
   /** Marks the record as doubted. While the coordinator clears the mark, a gateway repeats it only now and then. */
@@ -337,4 +468,9 @@ export class LeaderElection {
     if (await writeRecord({ ...record, isDoubted: true, doubters: [...others, { ...this.self, support }] }))
       this.#doubt = { fromMs: clock.nowMs() + route.times.recoveryMs, support }
   }
+}
+
+/** Returns true if the coordinator of `term` holds the stored record, or has got its role from the holder by transfers. */
+function isHeirOf(record: HeadRecord | undefined, term = 0): boolean {
+  return record?.holder !== undefined && descendsFrom(term, record.term)
 }

@@ -77,6 +77,8 @@ export function leaseTimings(leaseDurationMs: number, measuredMs = 0) {
     recoveryMs: 2 * leaseDurationMs,
     /** Upper bound on the time between two leases in a takeover, including an election in the control store. */
     takeoverMs: 3 * leaseDurationMs,
+    /** How long requests wait for a voter to restart while the control store is down. */
+    restartMs: 7 * leaseDurationMs,
   }
 }
 

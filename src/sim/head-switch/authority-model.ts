@@ -3,26 +3,37 @@
  *
  * Time is an integer. Messages and writes take effect in any order, or never, and a writer may give up on a write that
  * takes effect later. Gateways claim terms and remove voters whenever the rules allow it, so the result holds for any
- * policy and any timers. A restarted gateway keeps only its name.
+ * policy and any timers. A restarted gateway keeps its name, and what it had saved before its last write, withdrawal
+ * or transfer. It may lose that too, unless it has withdrawn.
  *
  * It is a violation if a term has authority once a later one is in the store, or if a new term underestimates when the
  * authority of the earlier ones ended.
  */
 import {
+  acceptTransfer,
   type Authority,
   authorityUntilMs,
   type Candidate,
   changeVoters,
   claimTerm,
+  type Commitments,
+  commitmentsOf,
   confirmVoters,
   createAuthority,
   createCandidate,
+  descendsFrom,
   type Election,
   givePromise,
   observeElection,
+  possibleVoters,
   recordPromise,
+  recordWithdrawal,
+  restoreCommitments,
+  stepDown,
+  transferTo,
+  withdraw,
 } from '#gateway/head/leases/authority.ts'
-import type { Peer, TermPromise } from '#gateway/head/leases/messages.ts'
+import { durableIdOf, type Peer, type TermPromise, type Withdrawal } from '#gateway/head/leases/messages.ts'
 import type { Action, Spec } from './spec.ts'
 
 /** A coordinator's clock runs at the slowest rate that the protocol allows. */
@@ -40,12 +51,15 @@ export interface AuthorityBounds {
   readonly heartbeats: number
   readonly writes: number
   readonly restarts: number
+  /** Total number of withdrawals and transfers. */
+  readonly departures: number
   readonly hasDuplicates: boolean
 }
 
 interface Gateway {
   readonly candidate: Candidate
   lead: Authority | undefined
+  saved: Commitments & { readonly lead?: Election | undefined }
   /** The write that it is waiting for, and whether that has taken effect. */
   awaited: { readonly write: Write; readonly isDone: boolean } | undefined
 }
@@ -61,6 +75,8 @@ interface Write {
 
 type Message =
   | Write
+  | { readonly kind: 'transfer'; readonly from: number; readonly to: number; readonly record: Election }
+  | (Withdrawal & { readonly from: Peer; readonly to: number })
   | {
       readonly kind: 'heartbeat'
       readonly from: number
@@ -80,6 +96,7 @@ interface Model {
   heartbeats: number
   writes: number
   restarts: number
+  departures: number
   violation: string | undefined
 }
 
@@ -93,31 +110,62 @@ export function authoritySpec(bounds: AuthorityBounds): Spec<Model> {
     actions: (model) => actionsOf(model, bounds),
     act,
     essence: ({ messages, ...model }) => [model, messages],
-    terms: ({ stored }) => stored.term,
+    terms: ({ stored }) => Math.floor(stored.term),
   }
 }
 
-function startGateway(index: number, incarnation: number, now: number): Gateway {
-  const self = { id: `${index}/${incarnation}`, address: `${index}:${incarnation}` }
-  return { candidate: createCandidate(self, PROMISE_TICKS, now), lead: undefined, awaited: undefined }
+function startGateway(durableId: string, incarnation: number, now: number): Gateway {
+  const self = { id: `${durableId}.${incarnation}`, address: `${durableId}:${incarnation}` }
+  const candidate = createCandidate(self, PROMISE_TICKS, now)
+  return { candidate, lead: undefined, saved: { term: 0 }, awaited: undefined }
+}
+
+function save(gateway: Gateway): void {
+  const { candidate, lead } = gateway
+  gateway.saved = {
+    ...commitmentsOf(candidate),
+    lead: lead && { term: lead.term, voters: possibleVoters(lead) },
+  }
+}
+
+function restart(model: Model, i: number): void {
+  const { candidate, saved } = gatewayOf(model, i)
+  const gateway = { ...startGateway(durableIdOf(candidate.self.id), ++model.restarts, model.now), saved }
+  model.gateways[i] = gateway
+  restoreCommitments(gateway.candidate, saved)
+  if (saved.lead) takeOver(gateway, transferTo(gateway.candidate.self, saved.lead), model.now)
+}
+
+function takeOver(gateway: Gateway, record: Election, now: number): void {
+  if (!acceptTransfer(gateway.candidate, record, now)) return
+  gateway.lead = createAuthority(gateway.candidate.self.id, record)
+  gateway.awaited = undefined
+  save(gateway)
+}
+
+function endTerm(gateway: Gateway, now: number): void {
+  if (gateway.lead !== undefined) stepDown(gateway.candidate, now)
+  gateway.lead = undefined
 }
 
 const gatewayOf = (model: Model, index: number): Gateway => model.gateways[index] as Gateway
 
 function createModel(bounds: AuthorityBounds): Model {
-  const gateways = Array.from({ length: bounds.gateways }, (_, i) => startGateway(i, 0, 0))
+  const gateways = Array.from({ length: bounds.gateways }, (_, i) => startGateway(`${i}/0`, 0, 0))
   const voters = gateways.slice(0, bounds.voters).map(({ candidate }) => candidate.self)
   const stored = { term: 1, holder: voters[0], voters, revision: 1 }
-  const counts = { heartbeats: 0, writes: 0, restarts: 0 }
+  const counts = { heartbeats: 0, writes: 0, restarts: 0, departures: 0 }
   const model = { now: 0, stored, authorityTick: 0, gateways, messages: [], ...counts, violation: undefined }
   const first = gatewayOf(model, 0)
   first.lead = createAuthority(first.candidate.self.id, stored)
   observeElection(first.candidate, stored, 0)
+  save(first)
   return model
 }
 
 function copyOf(model: Model): Model {
-  const gateways = model.gateways.map(({ candidate, lead, awaited }) => ({
+  const gateways = model.gateways.map(({ candidate, lead, saved, awaited }) => ({
+    saved,
     candidate: { ...candidate },
     lead: lead && { ...lead, promises: new Map(lead.promises) },
     awaited,
@@ -128,9 +176,11 @@ function copyOf(model: Model): Model {
 function act(model: Model, { apply }: Action<Model>): string | undefined {
   apply(model)
   if (model.messages.length > IN_FLIGHT_MAX) model.messages.shift()
+  let acting = 0
   for (const { lead } of model.gateways) {
     if (lead === undefined || model.now * COORDINATOR_CLOCK_RATE >= authorityUntilMs(lead)) continue
-    if (lead.term !== model.stored.term)
+    if (++acting > 1) return 'two coordinators have authority'
+    if (!descendsFrom(lead.term, model.stored.term))
       return `term ${lead.term} has authority during term ${model.stored.term}`
     model.authorityTick = model.now
   }
@@ -146,8 +196,8 @@ function actionsOf(model: Model, bounds: AuthorityBounds): Action<Model>[] {
   if (model.now < bounds.ticks) by('time')('passes', (next) => next.now++)
   for (const [i, { lead, awaited }] of model.gateways.entries()) {
     const add = by(`gateway ${i}`)
-    if (model.restarts < bounds.restarts)
-      add('restarts', (next) => (next.gateways[i] = startGateway(i, ++next.restarts, next.now)))
+    if (model.restarts < bounds.restarts) addRestarts(model, i, add)
+    if (model.departures < bounds.departures) addDepartures(model, i, add)
     if (awaited?.isDone)
       add('learns that its write succeeded', (next) => confirm(gatewayOf(next, i), next.now))
     if (bounds.storeUsers.includes(i) && model.writes < bounds.writes)
@@ -168,6 +218,40 @@ function actionsOf(model: Model, bounds: AuthorityBounds): Action<Model>[] {
   return actions
 }
 
+function addRestarts(model: Model, i: number, add: Add): void {
+  add('restarts', (next) => restart(next, i))
+  if (gatewayOf(model, i).saved.withdrawn === undefined)
+    add(
+      'restarts without its disk',
+      (next) => (next.gateways[i] = startGateway(`${i}/${++next.restarts}`, 0, next.now)),
+    )
+}
+
+function addDepartures({ gateways }: Model, i: number, add: Add): void {
+  const { lead } = gateways[i] as Gateway
+  for (const [to, other] of gateways.entries()) {
+    const term = other.lead?.term
+    if (lead === undefined && term !== undefined)
+      add(`withdraws from term ${term}`, (model) => {
+        const gateway = gatewayOf(model, i)
+        const withdrawal = withdraw(gateway.candidate, term)
+        model.departures++
+        save(gateway)
+        if (withdrawal) model.messages.push({ ...withdrawal, from: gateway.candidate.self, to })
+      })
+    if (lead !== undefined && to !== i)
+      add(`transfers its term to gateway ${to}`, (model) => {
+        const gateway = gatewayOf(model, i)
+        const record = transferTo(other.candidate.self, { term: lead.term, voters: possibleVoters(lead) })
+        model.departures++
+        endTerm(gateway, model.now)
+        acceptTransfer(gateway.candidate, record, model.now)
+        save(gateway)
+        model.messages.push({ kind: 'transfer', from: i, to, record })
+      })
+  }
+}
+
 function describe(message: Message): [actor: string, what: string] {
   if (message.kind === 'write') {
     const { term, voters } = message.record
@@ -176,50 +260,59 @@ function describe(message: Message): [actor: string, what: string] {
       `receives term ${term} with voters ${voters.map(({ id }) => id).join()} from gateway ${message.from}`,
     ]
   }
-  const from = message.kind === 'heartbeat' ? message.from : message.from.id
+  const from = typeof message.from === 'number' ? message.from : message.from.id
   return [`gateway ${message.to}`, `receives a ${message.kind} from gateway ${from}`]
 }
 
 /** Each action begins with a read of the store, which also gives up on an earlier write. */
 function addStoreActions({ stored, gateways }: Model, i: number, add: Add): void {
   const { candidate, lead } = gateways[i] as Gateway
+  const isLeading = lead !== undefined && descendsFrom(lead.term, stored.term)
+  const isHolder =
+    isLeading || (stored.holder?.id === candidate.self.id && stored.term >= candidate.known.term)
   const afterRead = (what: string, work: (model: Model, gateway: Gateway) => void): void =>
     add(what, (model) => {
       const gateway = gatewayOf(model, i)
       gateway.awaited = undefined
-      if (gateway.lead?.term !== stored.term) gateway.lead = undefined
+      if (!isLeading) endTerm(gateway, model.now)
       observeElection(gateway.candidate, stored, model.now)
       work(model, gateway)
     })
   const write = (model: Model, change: Pick<Write, 'record' | 'endedTick'>): void => {
     const sent = { kind: 'write', from: i, revision: stored.revision, ...change } as const
     model.writes++
+    save(gatewayOf(model, i))
     model.messages.push(sent)
     gatewayOf(model, i).awaited = { write: sent, isDone: false }
   }
   const others = stored.voters.filter(({ id }) => id !== candidate.self.id)
-  if (stored.holder?.id === candidate.self.id)
+  if (isHolder)
     afterRead('resigns', (model, gateway) => {
-      gateway.lead = undefined
+      endTerm(gateway, model.now)
       write(model, { record: { term: stored.term, voters: others } })
     })
-  if (lead?.term === stored.term) {
+  if (isLeading) {
     for (const removed of [[], ...others.map(({ id }) => [id])])
       afterRead(removed.length > 0 ? `removes voter ${removed}` : 'adds voters', (model, gateway) => {
         const authority = gateway.lead as Authority
         changeVoters(authority, removed, model.now * COORDINATOR_CLOCK_RATE)
-        if (authority.writing !== undefined)
-          write(model, { record: { ...stored, voters: authority.writing } })
+        const { term, voters, writing = voters } = authority
+        if (
+          authority.writing ||
+          term !== stored.term ||
+          JSON.stringify(voters) !== JSON.stringify(stored.voters)
+        )
+          write(model, { record: { term, holder: candidate.self, voters: writing } })
       })
     return
   }
   afterRead('reads', () => {})
-  if (stored.holder?.id === candidate.self.id) return
+  if (isHolder) return
   const everyone = gateways.map((gateway) => gateway.candidate.self)
   for (const voters of [[candidate.self], everyone])
     afterRead(`claims a term with ${voters.length} voters`, (model, gateway) => {
       const endedTick = claimTerm(gateway.candidate, stored, model.now)
-      const record = { term: stored.term + 1, holder: candidate.self, voters }
+      const record = { term: Math.floor(stored.term) + 1, holder: candidate.self, voters }
       if (endedTick !== undefined) write(model, { record, endedTick })
     })
 }
@@ -230,11 +323,14 @@ function confirm(gateway: Gateway, now: number): void {
   if (endedTick === undefined) return gateway.lead && confirmVoters(gateway.lead)
   observeElection(gateway.candidate, { ...record, revision: -1 }, now)
   gateway.lead = createAuthority(gateway.candidate.self.id, record)
+  save(gateway)
 }
 
 function deliver(model: Model, message: Message): void {
   if (message.kind === 'write') return applyWrite(model, message)
   const { candidate, lead } = gatewayOf(model, message.to)
+  if (message.kind === 'transfer') return takeOver(gatewayOf(model, message.to), message.record, model.now)
+  if (message.kind === 'withdrawal') return lead && recordWithdrawal(lead, message.from, message)
   if (message.kind === 'promise') return lead && recordPromise(lead, message.from, message.promise)
   const promise = givePromise(candidate, { ...message, forMs: PROMISE_TICKS }, model.now)
   if (promise !== undefined)

@@ -32,6 +32,7 @@ const SMALL_GROUP: AuthorityBounds = {
   heartbeats: 1,
   writes: 2,
   restarts: 0,
+  departures: 0,
   hasDuplicates: false,
 }
 
@@ -52,6 +53,8 @@ export const SEARCHES: readonly (readonly [name: string, search: Search])[] = [
   ['two voters compete', ofAuthority({ heartbeats: 2 })],
   ['a gateway becomes a voter', ofAuthority({ voters: 1 })],
   ['a voter restarts', ofAuthority({ restarts: 1, heartbeats: 2, writes: 1 })],
+  ['a voter withdraws and returns', ofAuthority({ restarts: 1, departures: 1, writes: 1, ticks: 2 })],
+  ['a coordinator transfers its term and withdraws', ofAuthority({ departures: 2, writes: 1, ticks: 2 })],
   ['head switch, reopening, head switch', ofHeadSwitch({ heads: 2, reopenings: 1, requests: 0 })],
   ['only zero-length leases', ofHeadSwitch({ zeroLease: [0, 1], heads: 2, requests: 2, ticks: 1 })],
   ['one gateway with zero-length leases', ofHeadSwitch({ zeroLease: [1], reopenings: 1 })],
@@ -108,6 +111,8 @@ const WEIGHTS: Readonly<Record<string, number>> = {
   begins: 0.5,
   'repeats:': 0.05,
   restarts: 0.05,
+  withdraws: 0.05,
+  transfers: 0.05,
   resigns: 0.03,
   removes: 0.2,
   adds: 0.2,
@@ -148,6 +153,7 @@ export function walkAuthority(world: World): Walked {
     heartbeats: WALK_STEPS,
     writes: WALK_STEPS,
     restarts: WALK_STEPS,
+    departures: world.random.pick([0, 3, WALK_STEPS]),
     hasDuplicates: true,
   }
   return walk(world, authoritySpec(bounds))
@@ -200,7 +206,7 @@ function hashOfValue(root: unknown): number {
     high = Math.imul(high ^ word, 0x5bd1e995) ^ (high >>> 13)
   }
   const visit = (value: unknown): void => {
-    if (typeof value === 'number') mix(Math.round(100 * Math.min(Math.max(value, -1), 1e6)))
+    if (typeof value === 'number') mix(Math.round(2 ** 24 * Math.min(Math.max(value, -1), 100)))
     else if (typeof value === 'string') for (let i = 0; i < value.length; i++) mix(value.charCodeAt(i))
     else if (typeof value !== 'object' || value === null) mix(value ? -2 : -3)
     else if ('position' in value) visit(value.position)

@@ -11,6 +11,8 @@ import { openScope } from '#lib/scope.ts'
 import { compareHeads, sameHead } from '#chain/block/decided-head.ts'
 import type { GroupHead } from '#gateway/head/leases/messages.ts'
 import { GatewayGroup } from '#gateway/group/gateway-group.ts'
+import { openHardState } from '#gateway/group/hard-state.ts'
+import { createSimDisk, type SimDisk } from '#sim/storage/disk.ts'
 import type { GroupSettings } from '#gateway/group/options.ts'
 import { createGatewayMetrics, GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
 import { aborted } from '#lib/abort.ts'
@@ -31,6 +33,8 @@ const STATUS_MS = 250
 export interface HarnessGateway {
   readonly process: SimProcess
   group: GatewayGroup | undefined
+  /** Holds the hard state, from the gateway's next start. */
+  disk: SimDisk | undefined
   /** Settings that apply at the gateway's next start. */
   settings: Partial<GroupSettings>
   /** True while the gateway's replicas do not read their feeds. */
@@ -84,6 +88,7 @@ export class GroupHarness {
       const gateway: HarnessGateway = {
         process,
         group: undefined,
+        disk: createSimDisk(world.random.child(`disk${n}`)),
         settings: {},
         isLagging: false,
         lost: new Set(),
@@ -131,6 +136,7 @@ export class GroupHarness {
       resolve(head)
     }
     incarnation?.after(0, () => {
+      if (incarnation.signal.aborted) return // a gateway closes its port before it leaves its group
       const arrivedMs = incarnation.clock.nowMs()
       const bind = () => group?.bind(arrivedMs, 0) as GroupHead | undefined
       void group?.wait(bind, arrivedMs + this.#waitMs, incarnation.signal).then(onResponse)
@@ -160,6 +166,9 @@ export class GroupHarness {
     const scope = openScope(incarnation.name)
     const metrics = createGatewayMetrics(noopMeter)
     const times = { leaseDurationMs: this.#leaseMs, failoverMs: this.#leaseMs }
+    const { random, log } = incarnation
+    const disk = gateway.disk?.open(incarnation)
+    const hardState = disk && (await openHardState('store', { disk, random, log }))
     const group: GatewayGroup = new GatewayGroup(
       {
         id: incarnation.name,
@@ -179,6 +188,7 @@ export class GroupHarness {
         conditions: createConditions(GATEWAY_CONDITIONS, { log: incarnation.log, gauge: metrics.condition }),
         transport: this.#transportOf(incarnation),
         control: this.store.client(incarnation),
+        hardState,
         followNode: 'auto',
         load: () => this.load,
         nodes: (feed = this.feeds[0]?.name) => {

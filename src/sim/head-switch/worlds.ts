@@ -15,10 +15,16 @@ const REQUEST_INTERVAL_MS = 40
 export const HEAD_SWITCH_WORLDS = {
   machines: async (world: World) => walkHeadSwitch(world),
   authority: async (world: World) => walkAuthority(world),
-  gateways: runGateways,
+  gateways: (world: World, drive: Driver) => runGateways(world, drive, 'any'),
+  restarts: (world: World, drive: Driver) => runGateways(world, drive, 'restarts'),
 }
 
-async function runGateways(world: World, drive: Driver): Promise<Readonly<Record<string, number>>> {
+/** With `restarts`, most faults stop or kill a gateway, and each gateway loses the control store for most of the run. */
+async function runGateways(
+  world: World,
+  drive: Driver,
+  mix: 'any' | 'restarts',
+): Promise<Readonly<Record<string, number>>> {
   const { random, scheduler } = world
   const harness = new GroupHarness(world, { gateways: random.pick([2, 3, 3, 4]) })
   const every = (ms: number, work: () => unknown): void =>
@@ -29,11 +35,19 @@ async function runGateways(world: World, drive: Driver): Promise<Readonly<Record
   for (let feeds = random.between(1, 2); feeds > 0; feeds--) harness.addFeed()
   for (const gateway of harness.gateways) {
     gateway.settings = { leaseDurationMs: random.chance(0.1) ? 2 * LEASE_MS : LEASE_MS }
+    if (random.chance(0.1)) gateway.disk = undefined
+    else if (gateway.disk) gateway.disk.faults.opMs = { min: 0.01, max: random.pick([0.2, 10]) }
     gateway.process.setClock(random.pick([1, 1.049]), 0)
     gateway.process.start()
   }
   every(random.pick([50, 120]), () => harness.produceBlock())
   every(REQUEST_INTERVAL_MS, () => harness.request(random.pick(harness.gateways)))
+  const faultsMs = mix === 'any' ? FAULTS_MS : 5 * FAULTS_MS
+  for (const { process } of mix === 'any' ? [] : harness.gateways) {
+    const { partitioned } = harness.store
+    scheduler.after(LEASE_MS * (1 + random.unit()), undefined, () => partitioned.add(process.name))
+    scheduler.after(faultsMs * (0.4 + random.unit()), undefined, () => partitioned.delete(process.name))
+  }
   const faults = random.between(3, 9)
   let left = faults
   /**
@@ -41,8 +55,8 @@ async function runGateways(world: World, drive: Driver): Promise<Readonly<Record
    */
   let healedAt = Infinity
   for (let i = 0; i < faults; i++)
-    scheduler.after(random.unit() * FAULTS_MS, undefined, () => {
-      const end = injectFault(harness, world)
+    scheduler.after(random.unit() * faultsMs, undefined, () => {
+      const end = injectFault(harness, world, mix === 'restarts' && random.chance(0.7) ? /^(kill|stop)/ : /./)
       scheduler.after(random.pick([0.3, 1.5, 3]) * LEASE_MS * random.unit(), undefined, () => {
         end()
         if (--left === 0) healedAt = harness.chain.headAt(0).head.number
@@ -55,7 +69,7 @@ async function runGateways(world: World, drive: Driver): Promise<Readonly<Record
   })
   await drive(() => {
     harness.checkInvariants()
-    return world.violation() === undefined && behind.size > 0 && scheduler.turn(FAULTS_MS + RECOVERY_MS_MAX)
+    return world.violation() === undefined && behind.size > 0 && scheduler.turn(faultsMs + RECOVERY_MS_MAX)
   })
   for (const { process } of behind)
     world.violate('live', `${process.name} did not resume following the chain`)
@@ -69,10 +83,12 @@ async function runGateways(world: World, drive: Driver): Promise<Readonly<Record
 type FaultActions = readonly [begin: () => unknown, end?: () => unknown]
 
 /** Injects one random fault, and returns the function that heals it. */
-function injectFault(harness: GroupHarness, { random, trace }: World): () => unknown {
+function injectFault(harness: GroupHarness, { random, trace }: World, names: RegExp): () => unknown {
   const victim = (random.chance(0.5) ? harness.coordinator() : undefined) ?? random.pick(harness.gateways)
   const faults = { ...processFaults(harness, victim, random), ...networkFaults(harness, victim, random) }
-  const [name, [begin, end = () => {}]] = random.pick(Object.entries(faults))
+  const [name, [begin, end = () => {}]] = random.pick(
+    Object.entries(faults).filter(([one]) => names.test(one)),
+  )
   trace.line('fault', `${name} at ${victim.process.name}`)
   begin()
   return end
@@ -90,6 +106,8 @@ function processFaults(
   return {
     kill: [() => process.kill('is killed'), () => process.start()],
     stop: [() => process.stop(), () => process.start()],
+    'stop of all': [() => all.forEach((one) => one.stop()), () => all.forEach((one) => one.start())],
+    'power cut': [() => [process.kill('loses power'), victim.disk?.crash()], () => process.start()],
     pause: [() => process.pause(), () => process.resume()],
     blackout: [() => all.forEach((one) => one.kill('is killed')), () => all.forEach((one) => one.start())],
     'clock jump': [() => process.setClock(process.clockSkew().rate, random.between(-1e6, 1e6))],

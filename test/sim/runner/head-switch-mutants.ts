@@ -11,7 +11,7 @@ function mutantsOf(scenario: string, file: string, rows: readonly Row[]): Mutant
     replace,
     caughtBy: ['P3'],
     scenario,
-    seedsMin: scenario.endsWith('gateways') ? 600 : 5_000,
+    seedsMin: /(gateways|restarts)$/.test(scenario) ? 600 : 5_000,
   }))
 }
 
@@ -89,7 +89,7 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
       RECORDED,
       `(nowMs >= gateway.shortUntilMs && ${RECORDED})`,
     ],
-    ['a gateway gets a lease while it is being removed', ' && writing.members.includes(id)', ''],
+    ['a gateway gets a lease while it is being removed', '[ledger, writing].every', '[ledger].every'],
     ['a head switch does not wait for a voter without a lease', '...holders, ...uninformed', '...holders'],
     ['a reply to one close counts for the next', 'gateway.hasConfirmed = false', ';'],
     ['a member is removed without a floor', 'latest(ledger.floor, phase.served)', 'ledger.floor'],
@@ -114,15 +114,15 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
       'endMs',
     ],
     [
-      'a restarted voter promises for its predecessor',
+      'a voter that has lost its disk promises for its predecessor',
       'promises.get(id)?.untilMs ?? -Infinity',
       'Math.max(...[...promises.values()].map((one) => (nameOf(one.id) === nameOf(id) ? one.untilMs : -Infinity)))',
     ],
     ['one promise is enough', 'Math.min(...promisersOf(authority)', 'Math.max(...promisersOf(authority)'],
     [
       'a voter that is being added need not promise',
-      '[...voters, ...added].filter(({ id }) => id !== self)',
-      'voters.filter(({ id }) => id !== self)',
+      'possibleVoters(authority).filter',
+      'authority.voters.filter',
     ],
     [
       'a voter that is being removed need not promise',
@@ -130,9 +130,23 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
       'authority.voters = authority.writing ??= next',
     ],
     ['a gateway without a valid promise becomes a voter', 'nowMs < untilMs && ', ''],
-    ['a gateway promises while its claim is in transit', ' || term <= (candidate.claim?.term ?? 0)', ''],
+    [
+      'a gateway promises while its claim is in transit',
+      ' && Math.floor(term) > (candidate.claim?.term ?? 0)',
+      '',
+    ],
     ['a claim is forgotten when it times out', 'if (candidate.claim?.revision !== revision) ', ''],
-    ['a gateway promises to a term that it has replaced', 'term < candidate.known.term || ', ''],
+    ['a gateway promises to a term that it has replaced', 'term >= candidate.known.term && ', ''],
+    ['a claim does not stop promises to a transferred term', 'Math.floor(term) > (', 'term > ('],
+    ['a restart forgets a claim', 'term }, claim, withdrawn }', 'term }, withdrawn }'],
+    ['a restart forgets a withdrawal', 'term }, claim, withdrawn }', 'term }, claim }'],
+    [
+      'a gateway withdraws after its claim',
+      'if (!maySupport(candidate, term)) return undefined\n  candidate.withdrawn',
+      'candidate.withdrawn',
+    ],
+    ['a transfer drops the voters', '[holder, ...others]', '[holder]'],
+    ['a transfer is accepted after a claim', ' || !maySupport(candidate, term))', ')'],
     [
       'a successor overlooks the terms before the last',
       'Math.max(sinceMs, candidate.promisedUntilMs)',
@@ -178,6 +192,26 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
     'a successor waits only for its own lease duration',
     'Math.max(old?.leaseMsMax ?? 0, this.#settings.leaseDurationMs)',
     'this.#settings.leaseDurationMs',
+  ]),
+  forAvailability('has filled up', 'group/hard-state', [
+    'a hard state that cannot be updated is kept',
+    'await disk.remove(FILE)',
+    ';',
+  ]),
+  forAvailability('has left starts no term', 'group/leader-election', [
+    'a withdrawal is not saved',
+    ' || !(await this.#save())',
+    '',
+  ]),
+  ...mutantsOf('head-switch-restarts', 'gateway/head/leases/coordinator', [
+    ['a resumed term trusts that no lease is outstanding', 'holders = members', 'holders = []'],
+  ]),
+  ...mutantsOf('head-switch-restarts', 'gateway/group/leader-election', [
+    [
+      'a resumed term serves the head of an old transfer',
+      'this.#inherited = restored?.lead',
+      'this.#inherited = restored?.lead && { ...restored.lead, held: restored.lead.record.floor }',
+    ],
   ]),
   forAvailability('the same id', 'group/leader-election', [
     'a coordinator ignores that it is marked as doubted',

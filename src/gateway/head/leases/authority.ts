@@ -1,12 +1,18 @@
 /**
- * State machines for the coordinator's authority (rules A1 to A6 in README.md), after the primary's leases in
+ * State machines for the coordinator's authority (rules A1 to A9 in README.md), after the primary's leases in
  * PacificA (Lin et al., 2008). The coordinator has authority while every voter has promised not to start a term. Only
  * a voter whose promise has expired may start one. All times are readings of this gateway's monotonic clock.
  *
  * Invariant: once a term is in the control store, no earlier term has authority.
  */
 import { withClockDrift } from './coordinator.ts'
-import type { Peer, TermPromise } from './messages.ts'
+import { continues, type Peer, type TermPromise, type Withdrawal } from './messages.ts'
+
+/**
+ * An election in the control store starts the next whole term, and a transfer (A9) adds this fraction. Transfers
+ * therefore never take the number of an election that they do not know of. A power of two keeps the sums exact.
+ */
+const TRANSFER_STEP = 2 ** -24
 
 /** The part of the head record that decides who has authority. */
 export interface Election {
@@ -39,9 +45,8 @@ export function authorityUntilMs(authority: Authority): number {
 }
 
 /** Returns the gateways whose promises the coordinator needs, whether or not a pending write has taken effect. */
-export function promisersOf({ self, voters, writing = [] }: Authority): Peer[] {
-  const added = writing.filter((one) => !includes(voters, one.id))
-  return [...voters, ...added].filter(({ id }) => id !== self)
+export function promisersOf(authority: Authority): Peer[] {
+  return possibleVoters(authority).filter(({ id }) => id !== authority.self)
 }
 
 export function promisedUntilMs({ promises }: Authority, id: string): number {
@@ -52,7 +57,39 @@ export function promisedUntilMs({ promises }: Authority, id: string): number {
 export function recordPromise(authority: Authority, from: Peer, { term, sentMs, forMs }: TermPromise): void {
   if (term !== authority.term) return
   const untilMs = Math.max(promisedUntilMs(authority, from.id), sentMs + forMs)
-  authority.promises.set(from.id, { id: from.id, address: from.address, untilMs })
+  const peer = { id: from.id, address: from.address }
+  authority.promises.set(from.id, { ...peer, untilMs })
+  // A7: a restarted voter takes its predecessor's place.
+  const isReplaced = (id: string): boolean =>
+    continues(from.id, id) && untilMs >= promisedUntilMs(authority, id)
+  editVoters(authority, (voters) => distinct(voters.map((voter) => (isReplaced(voter.id) ? peer : voter))))
+}
+
+/** Removes a voter that has withdrawn, which needs no write (A8). */
+export function recordWithdrawal(authority: Authority, from: Peer, { term }: Withdrawal): void {
+  if (term === authority.term)
+    editVoters(authority, (voters) => voters.filter(({ id }) => !continues(from.id, id)))
+}
+
+function editVoters(authority: Authority, edit: (voters: readonly Peer[]) => Peer[]): void {
+  authority.voters = edit(authority.voters)
+  authority.writing &&= edit(authority.writing)
+}
+
+/** Returns the term that follows `election` if its coordinator transfers it to `holder` (A9). */
+export function transferTo(holder: Peer, { term, voters }: Election): Election {
+  const others = voters.filter(({ id }) => !continues(holder.id, id))
+  return { term: term + TRANSFER_STEP, holder, voters: [holder, ...others] }
+}
+
+/** Returns every gateway that may start a term, whether or not a pending write has taken effect. */
+export function possibleVoters({ voters, writing = [] }: Authority): Peer[] {
+  return distinct([...voters, ...writing])
+}
+
+/** Returns true if `term` is `earlier`, or has followed it by transfers alone. */
+export function descendsFrom(term: number, earlier: number): boolean {
+  return term >= earlier && Math.floor(term) === Math.floor(earlier)
 }
 
 /**
@@ -87,6 +124,23 @@ export interface Candidate {
   contemporaries: readonly Peer[]
   /** The last coordinator that has reacted to this gateway, and so is not its predecessor either. */
   liveCoordinator: string | undefined
+  /** The last incarnation of this gateway that has withdrawn. No term starts in its place, or in that of an earlier one. */
+  withdrawn: string | undefined
+}
+
+/** What binds the later incarnations of a gateway. It is on disk before a claim, a withdrawal or a transfer is sent. */
+export interface Commitments extends Partial<Pick<Candidate, 'claim' | 'withdrawn'>> {
+  readonly term: number
+}
+
+/** Returns the part of a candidate's state that must survive a restart. */
+export function commitmentsOf({ known, claim, withdrawn }: Candidate): Commitments {
+  return { term: known.term, claim, withdrawn }
+}
+
+/** Binds a gateway that has just started to the commitments of its previous incarnation (A7). */
+export function restoreCommitments(candidate: Candidate, { term, claim, withdrawn }: Commitments): void {
+  Object.assign(candidate, { known: { ...candidate.known, term }, claim, withdrawn })
 }
 
 /**
@@ -103,6 +157,7 @@ export function createCandidate(self: Peer, promiseMsMax: number, nowMs: number)
     claim: undefined,
     contemporaries: [],
     liveCoordinator: undefined,
+    withdrawn: undefined,
   }
 }
 
@@ -112,10 +167,35 @@ export function givePromise(
   { term, sentMs, forMs }: Omit<TermPromise, 'kind'>,
   nowMs: number,
 ): TermPromise | undefined {
-  if (term < candidate.known.term || term <= (candidate.claim?.term ?? 0)) return undefined
+  if (!maySupport(candidate, term)) return undefined
   learnTerm(candidate, term, nowMs)
   candidate.promisedUntilMs = Math.max(candidate.promisedUntilMs, nowMs + withClockDrift(forMs))
   return { kind: 'promise', term, sentMs, forMs }
+}
+
+function maySupport(candidate: Candidate, term: number): boolean {
+  return term >= candidate.known.term && Math.floor(term) > (candidate.claim?.term ?? 0)
+}
+
+/** Gives up the right to start a term, unless this gateway may have used it (A8). */
+export function withdraw(candidate: Candidate, term: number): Withdrawal | undefined {
+  if (!maySupport(candidate, term)) return undefined
+  candidate.withdrawn = candidate.self.id
+  return { kind: 'withdrawal', term }
+}
+
+/** Learns of a transfer, and returns true if this gateway is to coordinate the new term (A9). */
+export function acceptTransfer(candidate: Candidate, { term, holder }: Election, nowMs: number): boolean {
+  if (term === candidate.known.term || Number.isInteger(term) || !maySupport(candidate, term)) return false
+  learnTerm(candidate, term, nowMs)
+  if (holder?.id !== candidate.self.id) return false
+  candidate.withdrawn = undefined // some gateway must remain that may start a term
+  return true
+}
+
+/** Notes that this gateway has stopped coordinating, so that it does not underestimate its own authority later. */
+export function stepDown(candidate: Candidate, nowMs: number): void {
+  candidate.promisedUntilMs = Math.max(candidate.promisedUntilMs, nowMs)
 }
 
 /** Applies a read of the head record that was sent after this gateway's last write. */
@@ -131,21 +211,21 @@ export function observeElection(
 }
 
 function learnTerm(candidate: Candidate, term: number, nowMs: number): void {
-  if (term !== candidate.known.term) candidate.known = { term, sinceMs: nowMs }
+  if (!descendsFrom(candidate.known.term, term)) candidate.known = { term, sinceMs: nowMs }
 }
 
 /**
  * Returns the time by which the authority of the observed term and of all earlier ones ends if this gateway
- * gives no more promises, or Infinity if it does not depend on this gateway (A4 and A6).
+ * gives no more promises, or Infinity if it does not depend on this gateway (A4, A6 and A8).
  */
 export function authorityEndMs(candidate: Candidate, { holder, voters }: Election, nowMs: number): number {
   if (holder === undefined || voters.length === 0) return nowMs
   // An earlier term may have had authority until the observed one began.
   const { sinceMs } = candidate.known
-  if (isPredecessor(candidate, holder)) return sinceMs
   const endMs = Math.max(sinceMs, candidate.promisedUntilMs)
-  if (includes(voters, candidate.self.id)) return endMs
-  return voters.some((voter) => isPredecessor(candidate, voter))
+  const remaining = voters.filter(({ id }) => !continues(candidate.withdrawn ?? '', id))
+  if (includes(remaining, candidate.self.id)) return endMs
+  return remaining.some((voter) => isPredecessor(candidate, voter))
     ? Math.max(endMs, candidate.forgottenUntilMs)
     : Infinity
 }
@@ -179,4 +259,9 @@ export function nameOf(id: string): string {
 
 export function includes(peers: readonly Peer[], id: string): boolean {
   return peers.some((peer) => peer.id === id)
+}
+
+/** Returns the peers without repetitions. */
+export function distinct(peers: readonly Peer[]): Peer[] {
+  return [...new Map(peers.map((peer) => [peer.id, peer])).values()]
 }

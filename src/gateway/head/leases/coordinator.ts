@@ -7,6 +7,7 @@
 import { isNodeHead, sameHead } from '#chain/block/decided-head.ts'
 import {
   compareRounds,
+  continues,
   type GroupHead,
   isLater,
   latest,
@@ -21,6 +22,8 @@ import { mayFollowNodeHead } from '#gateway/head/machine/follow-node.ts'
 /** Clock drift bound. Safety requires that no clock runs faster than another by more than this factor. */
 export const CLOCK_RATIO_MAX = 1.05
 export const GATEWAYS_MAX = 128
+/** Stands for members that are not known. It never reports, so the coordinator waits until their leases expire. */
+export const UNKNOWN_MEMBER = '?'
 /** C7: a gateway that is late twice within this time gets zero-length leases for the same duration. */
 const PROBATION_MS = 60_000
 
@@ -122,6 +125,8 @@ export interface Handover {
   readonly endedMs: number
   /** The head of its own lease, if that was still valid at `endedMs`. No head switch can have followed it (T0). */
   readonly held: GroupHead | undefined
+  /** The gateways that may still hold a lease, if the previous coordinator has named them. Otherwise all members may. */
+  readonly holders?: readonly string[] | undefined
 }
 
 /**
@@ -131,13 +136,18 @@ export interface Handover {
 export function createCoordinator(
   { term, members, floor, leaseMsMax }: Term,
   leaseDurationMs: number,
-  { endedMs, held, nowMs }: Handover & { readonly nowMs: number },
+  { endedMs, held, holders = members, nowMs }: Handover & { readonly nowMs: number },
 ): Coordinator {
   const inheritedUntilMs = endedMs + withClockDrift(leaseMsMax)
   return {
     leaseDurationMs,
     inheritedUntilMs,
-    gateways: new Map(members.map((id) => [id, createMemberState(inheritedUntilMs, nowMs)])),
+    gateways: new Map(
+      [...members, ...holders].map((id) => [
+        id,
+        createMemberState(holders.includes(id) ? inheritedUntilMs : -Infinity, nowMs),
+      ]),
+    ),
     round: { term, step: 0 },
     authorityUntilMs: -Infinity,
     voters: [],
@@ -228,7 +238,9 @@ function receive(
   const gateway = view.gateways.get(from) ?? createMemberState(-Infinity, nowMs)
   view.gateways.set(from, gateway)
   if (message.kind === 'leave') {
-    Object.assign(gateway, { untilMs: -Infinity, lastMessageMs: -Infinity, nonce: 0, mayHaveCeiling: false })
+    // If it left an earlier term, its next incarnation may have got a lease in its place (C1).
+    const untilMs = gateway.report ? -Infinity : Math.min(gateway.untilMs, view.inheritedUntilMs)
+    Object.assign(gateway, { untilMs, lastMessageMs: -Infinity, nonce: 0, mayHaveCeiling: false })
     return
   }
   Object.assign(gateway, {
@@ -312,9 +324,20 @@ function issueLease(view: Coordinator, [to, gateway]: readonly [string, MemberSt
   return [{ to, message: { kind: 'lease', round, head: phase.served, nonce, forMs } }]
 }
 
-/** C1: checks that the head record lists a gateway, whether or not a pending write has taken effect. */
-function isRecorded({ ledger, writing = ledger }: Coordinator, id: string): boolean {
-  return ledger.members.includes(id) && writing.members.includes(id)
+/** C1: checks that the head record lists a gateway or its predecessor, whether or not a pending write has taken effect. */
+export function isRecorded({ ledger, writing = ledger }: Coordinator, id: string): boolean {
+  return [ledger, writing].every(({ members }) => members.some((member) => continues(id, member)))
+}
+
+/**
+ * Returns the ledger for a coordinator that takes over without the control store (A9). It is valid whether or not a
+ * pending write takes effect, so there is none while a feed switch is being written.
+ */
+export function ledgerToTransfer(view: Coordinator): Ledger | undefined {
+  const { ledger, writing = ledger } = view
+  if (switchesOf(writing.floor) !== switchesOf(ledger.floor)) return undefined
+  const certain = [...ledger.members, ...writing.members].filter((id) => isRecorded(view, id))
+  return { members: [...new Set([...certain, UNKNOWN_MEMBER])], floor: writing.floor }
 }
 
 /** C3: starts a head switch by sending `close` to all lease holders and voters. */

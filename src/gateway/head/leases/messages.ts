@@ -92,10 +92,24 @@ export interface Lease {
   readonly forMs: number
 }
 
-/** One incarnation of a gateway. Its id is its `--id`, a slash and a random suffix. */
+/** One incarnation of a gateway. Its id is its `--id`, a slash and a suffix that no other incarnation has. */
 export interface Peer {
   readonly id: string
   readonly address: string
+}
+
+/**
+ * Returns true if `id` is the incarnation `earlier`, or a later one that has its hard state (A7). The ids of such
+ * incarnations differ only in the number after the last dot.
+ */
+export function continues(id: string, earlier: string): boolean {
+  const startsOf = (one: string): number => Number(one.slice(one.lastIndexOf('.') + 1))
+  return id === earlier || (startsOf(id) > startsOf(earlier) && durableIdOf(id) === durableIdOf(earlier))
+}
+
+/** Returns the part of an id that stays the same when a gateway restarts with its hard state. */
+export function durableIdOf(id: string): string {
+  return id.replace(/\.\d+$/, '')
 }
 
 /** Requests a promise. The coordinator sends it even without authority. */
@@ -117,4 +131,10 @@ export interface TermPromise {
   readonly term: number
   readonly sentMs: number
   readonly forMs: number
+}
+
+/** Neither the sender nor a later incarnation in its place will start a term, so `term` needs no promise of it (A8). */
+export interface Withdrawal {
+  readonly kind: 'withdrawal'
+  readonly term: number
 }
