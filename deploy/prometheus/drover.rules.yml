@@ -404,8 +404,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the gateway cannot reach the control store: without it, the group serves only as long as none of its gateways fails or restarts"
-          description: Check the quorum of the control store and the network to it, and restart no gateway until it is back.
+          summary: "{{ $labels.instance }}: the gateway cannot reach the control store: without it, a gateway that crashes stops the group until it is back"
+          description: Check the quorum of the control store and the network to it.
           runbook: docs/operations/runbooks.md#drovergatewaynocontrolstore
       - alert: DroverGatewayZeroLengthLeases
         expr: drover_gateway_condition{code="gateway/zero-length-leases"} == 1

@@ -8,7 +8,7 @@
 import { toHex, tryFromHex, utf8 } from '#lib/bytes.ts'
 import type { HttpRequest, HttpResponse } from '#io/net/http.ts'
 import type { Random } from '#io/random.ts'
-import { isSameProof, NONCE_BYTES, proofOf } from './handshake-codec.ts'
+import { isSameProof, NONCE_BYTES, proofOf, secretsIn } from './handshake-codec.ts'
 
 /** Outstanding authentication nonces. The oldest is dropped, and its operator is challenged again. */
 export const NONCES_MAX = 4_096
@@ -38,7 +38,8 @@ export function createRequestGuard(secret: string | undefined, random: Random): 
     const [scheme, nonce = '', mac = ''] = (request.headers['authorization'] ?? '').split(' ')
     const isProof = scheme === SCHEME && issued.delete(nonce)
     const proof = tryFromHex(mac)
-    if (isProof && proof !== undefined && isSameProof(proof, macOf(nonce, secret, request))) return undefined
+    if (isProof && proof && secretsIn(secret).some((one) => isSameProof(proof, macOf(nonce, one, request))))
+      return undefined
     return {
       status: 401,
       headers: { 'content-type': 'text/plain', 'www-authenticate': `${SCHEME} ${issueNonce()}` },

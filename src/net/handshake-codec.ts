@@ -136,8 +136,16 @@ export function proofOf(
   secret: string | undefined,
   transcript: readonly Uint8Array[],
 ): Uint8Array {
-  const key = keccak256(utf8(`drover handshake\n${secret ?? ''}`))
+  const key = keccak256(utf8(`drover handshake\n${secretsIn(secret)[0]}`))
   return keccak256(concatBytes(key, utf8(side), ...transcript))
+}
+
+/**
+ * Splits a secret's text, which has one secret on each line during a rotation. A caller proves the first, and a server
+ * accepts each.
+ */
+export function secretsIn(text = ''): string[] {
+  return text.trim().split(/\s*\n\s*/)
 }
 
 /** Compares two proofs in constant time. */

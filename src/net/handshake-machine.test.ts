@@ -144,3 +144,14 @@ test('the handshake fails if any byte of any message is altered', () => {
     { numRuns: 500 },
   )
 })
+
+test('the handshake succeeds between neighbouring rounds of a rotation, and never with a secret that the server lacks', () => {
+  const rounds = ['old', 'old\nnew', 'new\r\n\r\nold\n', 'new']
+  for (const [i, secret] of rounds.entries()) {
+    const hosting = { ...server, services: { feed: { versions: call.versions, secret } } }
+    const connect = (own: string | undefined) => runHandshake({ calling: { ...call, secret: own }, hosting })
+    for (const own of rounds.slice(Math.max(0, i - 1), i + 2)) assert.ok(connect(own).host)
+    for (const own of [undefined, 'old', 'new', 'other'].filter((one) => !secret.includes(String(one))))
+      assert.throws(() => connect(own), { code: 'handshake/secret' })
+  }
+})

@@ -15,6 +15,7 @@ import {
   isSameProof,
   malformed,
   proofOf,
+  secretsIn,
   type Welcome,
 } from './handshake-codec.ts'
 import type { PortKind } from '#io/net/ports.ts'
@@ -169,7 +170,7 @@ export function createServerHandshake(find: FindServer, nonce: Uint8Array): Hand
       }
       if (message.kind !== 'proof' || started === undefined) throw malformed()
       const { hello, version, server, config } = started
-      checkProof(message.mac, transcript, config.secret)
+      const secret = checkProof(message.mac, transcript, config.secret)
       checkCluster(hello, server)
       const service = hello.service as ServiceName
       const welcome = {
@@ -177,7 +178,7 @@ export function createServerHandshake(find: FindServer, nonce: Uint8Array): Hand
         cluster: server.cluster ?? '',
         about: server.about(service, version),
       }
-      const mac = proofOf('host', config.secret, [...transcript, bytes, signedFields(welcome)])
+      const mac = proofOf('host', secret, [...transcript, bytes, signedFields(welcome)])
       const { role, name, cluster } = hello
       return {
         reply: encodeHandshake({ kind: 'welcome', mac, ...welcome }),
@@ -225,8 +226,10 @@ function newestCommon({ service, name, versions }: Hello, ours: Versions, ourNam
   )
 }
 
-function checkProof(mac: Uint8Array, transcript: readonly Uint8Array[], secret: string | undefined): void {
-  if (isSameProof(mac, proofOf('caller', secret, transcript))) return
+/** Returns the secret that the caller has proven. */
+function checkProof(mac: Uint8Array, transcript: readonly Uint8Array[], secret: string | undefined): string {
+  const proven = secretsIn(secret).find((one) => isSameProof(mac, proofOf('caller', one, transcript)))
+  if (proven !== undefined) return proven
   const hasNone = isSameProof(mac, proofOf('caller', undefined, transcript))
   const reason = hasNone
     ? 'no secret: the server requires one. Set the same secret on the caller'

@@ -272,10 +272,9 @@ export const CONDITIONS = {
   },
   'gateway/no-control-store': {
     message:
-      'the gateway cannot reach the control store: without it, the group serves only as long as none of its gateways fails or restarts',
+      'the gateway cannot reach the control store: without it, a gateway that crashes stops the group until it is back',
     resolved: 'the gateway reaches the control store again',
-    remedy:
-      'check the quorum of the control store and the network to it, and restart no gateway until it is back',
+    remedy: 'check the quorum of the control store and the network to it',
     ready: 'ready',
     level: 'warn',
   },

@@ -516,3 +516,45 @@ test("commands that work beside the node take the master's disk floor", () => {
   for (const command of ['snapshot client', 'doctor'])
     assert.equal(optionsOf(command, 'a', text)['min-free-disk'], '20GiB')
 })
+
+test('each generation has its own feed and stores, and keeps the data of the gateways', () => {
+  for (const feed of ['kafka: [k1:9092]', 'embedded: a, trimSecretFile: trim']) {
+    const text = FILE.replace('kafka: [k1:9092, k2:9092]', `${feed}, generation: 2`)
+    for (const command of ['master', 'replica', 'snapshot create', 'drain']) {
+      assert.match(optionsOf(command, 'a', text)['feed'] ?? '', /^[^?]+\?generation=2$/)
+      assert.equal(
+        optionsOf(command, 'a', text)['datadir'],
+        `${optionsOf(command, 'a')['datadir']}/generation-2`,
+      )
+    }
+    assert.equal(optionsOf('gateway', 'a', text)['control-datadir'], '/var/lib/drover/control')
+  }
+})
+
+test('after any rejected edit, services and the status use the last accepted file, and other commands fail', async (t) => {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-accepted-'))
+  t.after(() => rmSync(dir, { recursive: true }))
+  const path = join(dir, 'drover.yaml')
+  const good = `cluster: eu\nchain: mainnet\nmaster: { client: geth.ipc }\nmachines: { a: { address: 127.0.0.1, roles: [${ROLES}] } }\n`
+  const textFor = async (name: string, ...more: string[]) => {
+    const command = commands.find((one) => one.name === name) ?? assert.fail(name)
+    const sources = { args: ['--config', path, ...more], environment: { CACHE_DIRECTORY: dir } }
+    return (await readSources(command, sources, registry)).cluster?.file.text
+  }
+  writeFileSync(join(dir, 'short'), 'a secret that is long enough\nshort')
+  writeFileSync(path, good)
+  await textFor('run')
+  const inputs = [
+    'secretFile: missing',
+    'secretFile: short',
+    `secret: \${UNSET}`,
+    'tls: { cert: short, key: short, ca: short }',
+  ]
+  for (const mistake of [...inputs, '{', 'gateway: { port: 8555 }', 'replcia: {}']) {
+    writeFileSync(path, `${good}${mistake}\n`)
+    for (const name of ['run', 'feed serve', 'status', ...ROLES])
+      assert.equal(await textFor(name), good, `${name}: ${mistake}`)
+  }
+  await assert.rejects(textFor('run', '--dry-run'), /replcia/)
+  await assert.rejects(textFor('doctor'), /replcia/)
+})

@@ -17,6 +17,7 @@ import { type Host, readTopology, type Topology, warningsOf } from './topology.t
 const MISTAKES_SHOWN_MAX = 20
 
 export interface ClusterFile extends Topology {
+  readonly text: string
   readonly machines: readonly Machine[]
   /** What the cluster does not survive, for `init`, `run` and `doctor` to print. */
   readonly warnings: readonly string[]
@@ -61,7 +62,7 @@ export function parseClusterFile(
       : { ...host, name, address, processes: processesOf(topology, { ...host, name, address }) },
   )
   checkConflicts(topology, report)
-  return valid({ ...topology, machines, warnings: warningsOf(topology) })
+  return valid({ ...topology, text, machines, warnings: warningsOf(topology) })
 }
 
 /** Combines mistakes of the form `FILE:LINE: …` into one error, in the order of their lines. */

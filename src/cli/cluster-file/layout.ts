@@ -114,7 +114,7 @@ export const SECTIONS = {
       type: 'integer',
       min: 1,
       default: '1',
-      help: 'Generation of a Kafka feed',
+      help: 'Generation of the feed. Raise it to replace the feed and all stores',
     },
     ...keysOf(feedOptions, /^kafka-/),
     embedded: {

@@ -7,7 +7,7 @@ import { readsClusterFile } from '#cli/shared/options/flags.ts'
 import type { Environment, FileOptions } from '#cli/shared/options/parse.ts'
 import { isLocal } from '#io/net/transport.ts'
 import { Fault } from '#lib/fault.ts'
-import { type ClusterFile, type Machine, readClusterFile } from './cluster-file.ts'
+import { type ClusterFile, type Machine, parseClusterFile, readClusterFile } from './cluster-file.ts'
 import { type Role, ROLES } from './layout.ts'
 import {
   clusterOptions,
@@ -40,12 +40,17 @@ export interface Identity {
   resolve(name: string): Promise<readonly string[]>
 }
 
-/** Reads a cluster file, and finds this machine in it. @throws Fault options/config-file, options/machine */
+/** Reads a cluster file unless `text` is given, and finds this machine in it. @throws Fault options/config-file, options/machine */
 export async function openCluster(
-  { path, machine }: { readonly path: string; readonly machine: string | undefined },
+  {
+    path,
+    text,
+    machine,
+  }: { readonly path: string; readonly text?: string | undefined; readonly machine: string | undefined },
   environment: Environment,
 ): Promise<ClusterContext> {
-  const file = readClusterFile(path, environment)
+  const file =
+    text === undefined ? readClusterFile(path, environment) : parseClusterFile(text, { path, environment })
   return { file, machine: await findMachine(file, machine) }
 }
 

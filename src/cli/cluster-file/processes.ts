@@ -8,6 +8,7 @@
 import { join } from 'node:path'
 import { LOW_FLOOR_BYTES } from '#io/storage/disk-floor.ts'
 import type { FileOptions } from '#cli/shared/options/parse.ts'
+import { generationPath } from '#cli/shared/options/datadir.ts'
 import { USUAL_PORTS } from '#net/options.ts'
 import { DEFAULT_DATADIR, PROCESS_OPTIONS, type Role, SECTIONS } from './layout.ts'
 import { parseDuration } from '#cli/shared/options/units.ts'
@@ -58,7 +59,7 @@ export function membersOn({ feed }: Topology, { name, roles }: Host): Member[] {
 /** Returns all options of a role on a machine, by flag. */
 export function memberOptions(topology: Topology, host: Host, role: Member): FileOptions {
   const { control: _, ...withoutControl } = clusterOptions(topology)
-  return {
+  const options: FileOptions = {
     ...defaultFloor(topology, host),
     // Only gateways use the control store, so that blocks flow whether it is up or not.
     ...(role === 'gateway' ? clusterOptions(topology) : withoutControl),
@@ -71,6 +72,13 @@ export function memberOptions(topology: Topology, host: Host, role: Member): Fil
     ...defaultsOf(topology, host, role),
     ...writtenOptions(topology, host, role),
   }
+  const { datadir } = options
+  if (datadir === undefined || role === 'gateway' || role === 'dashboard') return options
+  return { ...options, datadir: { ...datadir, text: generationPath(datadir.text, generationOf(topology)) } }
+}
+
+function generationOf({ document }: Topology): number {
+  return Number(optionsIn(document, 'feed')['generation']?.text ?? 1)
 }
 
 /** Returns the options with which any command connects to the cluster. */
@@ -84,9 +92,11 @@ export function clusterOptions(topology: Topology): FileOptions {
   const seeds = (['gateway', 'replica', 'feed', 'master'] as const).flatMap((role) =>
     addressesOf(role).slice(0, SEEDS_MAX / 4),
   )
+  const generation = generationOf(topology)
+  const query = feed.kind === 'embedded' && generation > 1 ? `?generation=${generation}` : ''
   return {
     ...derived(topology, {
-      feed: feed.address ?? addressesOf('feed')[0],
+      feed: `${feed.address ?? addressesOf('feed')[0]}${query}`,
       chain: topology.chainId,
       control: control.address ?? (addressesOf('gateway').join() || undefined),
       join: seeds.join(),

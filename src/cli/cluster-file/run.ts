@@ -1,12 +1,13 @@
 /**
  * `drover run`: supervises the processes that the cluster file assigns to this machine. Each is started as
- * `drover ROLE --config FILE --machine NAME` and reads the file itself, so no secret appears on a command line.
+ * `drover ROLE --config FILE --machine NAME` and gets the accepted text of the file in a variable, so
+ * no secret appears on a command line.
  *
  * They start together, because each waits for what it needs. They stop one after another, each before those that it
  * depends on.
  */
 import type { ChildProcess } from 'node:child_process'
-import { accessSync, constants } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { isatty } from 'node:tty'
 import { fileURLToPath } from 'node:url'
 import { requestDrain } from '#cli/replica/drain-request.ts'
@@ -20,23 +21,27 @@ import type { Logger } from '#io/logger.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { parseDuration } from '#cli/shared/options/units.ts'
 import { openScope } from '#lib/scope.ts'
-import { type Machine, mistakesFault } from './cluster-file.ts'
-import { type ClusterContext, openCluster, requireMachine } from './machine.ts'
+import { acceptedName, saveAccepted } from './accepted.ts'
+import type { ClusterFile } from './cluster-file.ts'
+import { checkMachine } from './inputs.ts'
+import { openCluster } from './machine.ts'
 import type { Process } from './processes.ts'
 import { methodListOptions } from '#gateway/forward/options.ts'
 
 const MAIN = fileURLToPath(new URL('../main.ts', import.meta.url))
 /** Time for a process to stop after it has drained. A role kills itself sooner if its own shutdown hangs. */
 const STOP_MS = 45_000
-/** The files that a process reads at its start. */
-const INPUT_FILES = /^(.*-(file|cert|key|ca)|genesis|engine-jwt|keys)$/
+/** The files with credentials. A restart applies a change, and closes the connections that the old ones have opened. */
+const CREDENTIAL_FILES = /^(.*(secret|token)-file|(tls|etcd|kafka)-(cert|key|ca)|engine-jwt)$/
+/** A gateway does not open the feed, so it keeps serving while that is replaced. */
+const FEED_FLAGS = /^(feed|chain|kafka-.*|accept-history-loss)$/
 /** The seeds matter only at the start, and a gateway follows its lists of methods by itself. */
 const WITHOUT_RESTART = ['join', ...Object.values(methodListOptions).map(({ flag }) => flag)]
 
 export const runCommand = defineCommand({
   name: 'run',
   description:
-    'Starts the roles that the cluster file (default: /etc/drover/drover.yaml) assigns to this machine, and restarts any that exits. The machine is found by its host name or an address, or named with --machine. SIGTERM drains and stops the roles in order. SIGHUP reads the file again, and restarts the roles whose options have changed.',
+    'Starts the roles that the cluster file (default: /etc/drover/drover.yaml) assigns to this machine, and restarts any that exits. The machine is found by its host name or an address, or named with --machine. SIGTERM drains and stops the roles in order. SIGHUP reads the file again, and restarts the roles whose options, secrets or certificates have changed. While the file has a mistake, its last accepted version applies.',
   examples: ['drover run', 'drover run --config drover.yaml --machine node2'],
   options: {
     roles: {
@@ -45,6 +50,11 @@ export const runCommand = defineCommand({
       choices: ['all', 'master', 'except-master'],
       default: 'all',
       help: "Which of this machine's roles to run, so that only the master needs a user with access to the node",
+    },
+    isDryRun: {
+      flag: 'dry-run',
+      type: 'switch',
+      help: 'Start nothing, and fail if a reload would reject the file',
     },
     ...logOptions,
   },
@@ -55,6 +65,7 @@ export const runCommand = defineCommand({
         'drover run needs a cluster file: write one with drover init, or name it with --config',
       )
     const machine = checkMachine(cluster, values.roles)
+    if (values.isDryRun) return
     const format = values.logFormat === 'auto' ? (isatty(2) ? 'text' : 'json') : values.logFormat
     const log = loggerFor('run', values)
     const args = [
@@ -71,16 +82,15 @@ export const runCommand = defineCommand({
     const start = async () => {
       log.info('starting', { machine: machine.name, roles: machine.processes.map(({ role }) => role) })
       for (const warning of cluster.file.warnings) log.warn('review the cluster file', { reason: warning })
-      await processes.change(machine.processes)
+      await processes.change(machine.processes, cluster.file)
       return { machine: machine.name }
     }
     const reload = async (): Promise<void> => {
       try {
-        const next = checkMachine(
-          await openCluster({ path: cluster.file.path, machine: machine.name }, process.env),
-          values.roles,
-        )
-        log.info('reloaded the cluster file', { restarted: await processes.change(next.processes) })
+        const next = await openCluster({ path: cluster.file.path, machine: machine.name }, process.env)
+        const wanted = checkMachine(next, values.roles).processes
+        saveAccepted(next.file, process.env, log)
+        log.info('reloaded the cluster file', { restarted: await processes.change(wanted, next.file) })
       } catch (error) {
         if (!(error instanceof Fault)) throw error
         log.error('cannot reload the cluster file; the processes keep running', { error: error.message })
@@ -96,37 +106,9 @@ export const runCommand = defineCommand({
   },
 })
 
-/**
- * Returns this machine with the processes that `--roles` selects, after checking their variables and files.
- *
- * @throws Fault options/machine, options/config-file
- */
-export function checkMachine(cluster: ClusterContext, roles = 'all'): Machine {
-  const machine = requireMachine(cluster)
-  const processes = machine.processes.filter(
-    ({ role }) => roles === 'all' || (role === 'master') === (roles === 'master'),
-  )
-  const mistakes = new Set<string>()
-  for (const [flag, { text, source, unset }] of processes.flatMap(({ options }) => Object.entries(options))) {
-    if (process.env[environmentName(flag)] !== undefined) continue
-    try {
-      if (unset !== undefined) mistakes.add(`${source}: the variable ${unset} is not set`)
-      else if (
-        INPUT_FILES.test(flag) &&
-        text !== 'control' &&
-        !process.env[environmentName(flag.replace(/-file$/, ''))]
-      )
-        accessSync(text, constants.R_OK)
-    } catch (error) {
-      mistakes.add(`${source}: cannot read this file: ${messageOf(error)}`)
-    }
-  }
-  if (mistakes.size > 0) throw mistakesFault([...mistakes])
-  return { ...machine, processes }
-}
-
 interface Running {
   readonly process: Process
+  readonly fingerprint: string
   readonly child: Child
 }
 
@@ -137,6 +119,8 @@ class Processes {
   #running: readonly Running[] = []
   #changing: Promise<unknown> = Promise.resolve()
   #isClosed = false
+  /** Read at each start of a child. */
+  readonly #variables: Record<string, string> = {}
 
   constructor(settings: {
     readonly args: readonly string[]
@@ -147,10 +131,11 @@ class Processes {
   }
 
   /** Stops the processes that differ from `wanted`, and starts those that are missing. Returns the roles that it started. */
-  change(wanted: readonly Process[]): Promise<string[]> {
+  change(wanted: readonly Process[], { path, text }: ClusterFile): Promise<string[]> {
     return this.#inTurn(async () => {
-      const isCurrent = ({ process, child }: Running): boolean =>
-        child.isRunning() && wanted.some((one) => fingerprintOf(one) === fingerprintOf(process))
+      this.#variables[acceptedName(path)] = text
+      const isCurrent = ({ fingerprint, child }: Running): boolean =>
+        child.isRunning() && wanted.some((one) => fingerprintOf(one) === fingerprint)
       const kept = this.#running.filter(isCurrent)
       for (const running of this.#running) if (!kept.includes(running)) await stop(running, 'SIGTERM')
       if (this.#isClosed) return []
@@ -179,6 +164,7 @@ class Processes {
     const { role, command } = process
     const child = superviseChild(role, [MAIN, ...command.split(' '), ...process.args, ...args], {
       log,
+      variables: this.#variables,
       stopMs: stopMsOf(process),
       onLine(line) {
         // A JSON record names its process already, and must stay valid JSON.
@@ -187,7 +173,7 @@ class Processes {
         else log.info(line, { process: role })
       },
     })
-    return { process, child }
+    return { process, fingerprint: fingerprintOf(process), child }
   }
 }
 
@@ -209,7 +195,17 @@ function stopMsOf({ options }: Process): number {
 
 function fingerprintOf({ role, args, options }: Process): string {
   const values = Object.entries(options).flatMap(([flag, { text }]) =>
-    WITHOUT_RESTART.includes(flag) ? [] : `${flag}=${text}`,
+    WITHOUT_RESTART.includes(flag) || (role === 'gateway' && FEED_FLAGS.test(flag))
+      ? []
+      : `${flag}=${text} ${CREDENTIAL_FILES.test(flag) ? contentsOf(text) : ''}`,
   )
   return JSON.stringify([role, args, values.sort()])
+}
+
+function contentsOf(path: string): string {
+  try {
+    return readFileSync(path, 'utf8')
+  } catch (error) {
+    return messageOf(error) // a variable may override this path
+  }
 }

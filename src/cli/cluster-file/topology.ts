@@ -219,7 +219,10 @@ function readFeed(
   const options = optionsIn(document, 'feed')
   const { kafka, embedded, generation } = options
   for (const [flag, { source }] of Object.entries(options))
-    if (flag !== 'accept-history-loss' && /^(kafka|generation$)/.test(flag) !== (kafka !== undefined))
+    if (
+      !/^(accept-history-loss|generation)$/.test(flag) &&
+      flag.startsWith('kafka') !== (kafka !== undefined)
+    )
       report(source, `feed.${keyOf(flag)} ${kafka ? 'cannot be combined with' : 'requires'} feed.kafka`)
   if (kafka !== undefined) {
     checkAddresses(kafka, 'feed.kafka', report)

@@ -1,4 +1,5 @@
 /** Starts a member of the control store, either for `drover control serve` or embedded in another process. */
+import { secretsIn } from '#net/handshake-codec.ts'
 import { flushCompileCache } from 'node:module'
 import { createRuntime, type Runtime } from '#cli/shared/runtime.ts'
 import { loadSecretFile } from '#cli/shared/secret.ts'
@@ -111,7 +112,7 @@ function readControlToken(
   secret: string | undefined,
 ): string | undefined {
   const token = loadSecretFile('control-token-file', controlTokenPath)
-  if (token !== undefined && token === secret)
+  if (token !== undefined && secretsIn(secret).includes(token))
     throw controlOptionError(
       'the token in --control-token-file must differ from the cluster secret, because it is sent over plain HTTP',
     )

@@ -28,7 +28,7 @@ export const controlOptions = {
     type: 'text',
     value: 'dir',
     group: 'Control store',
-    help: "Cache of the control store's members and settings (default: $STATE_DIRECTORY or ~/.local/state/drover)",
+    help: "Cache of the control store's members and settings, and a gateway's state in its group (default: $STATE_DIRECTORY or ~/.local/state/drover)",
   },
   etcdCaPath: {
     flag: 'etcd-ca',

@@ -1,7 +1,8 @@
 /** `drover feed serve` hosts the embedded feed; `drover feed inspect` shows the records of a feed. */
+import { secretsIn } from '#net/handshake-codec.ts'
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
-import { resolveChainId, feedOpener, feedOptions } from '#cli/shared/feed.ts'
+import { resolveChainId, feedOpener, generationName, feedOptions } from '#cli/shared/feed.ts'
 import { createRuntime } from '#cli/shared/runtime.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
@@ -72,7 +73,7 @@ export const feedServeCommand = defineCommand({
     const join = prepareJoin(values, runtime)
     const openPort = preparePort({ kind: 'feed', name: 'the feed host', services: ['feed'] }, values, runtime)
     const trimSecret = resolveTrimSecret(values)
-    if (secret !== undefined && secret === trimSecret)
+    if (secret !== undefined && secretsIn(secret).some((one) => secretsIn(trimSecret).includes(one)))
       throw new Fault(
         'options/secret',
         '--trim-secret must differ from --secret, or every process of the cluster could trim the feed',
@@ -85,8 +86,15 @@ export const feedServeCommand = defineCommand({
       scope.spawn('write the log', (signal) => segments.untilBroken(signal))
       const port = await openPort()
       await serveReports(port, { name: 'feed', role: 'feed', cluster, disk: values }, runtime)
+      // A control store gives each generation an address of its own.
+      const { control, controlGeneration = 1 } = values as { control?: string; controlGeneration?: number }
       const host = await startFeedHost(
-        { listen: port, secret, trimSecret },
+        {
+          listen: port,
+          secret,
+          trimSecret,
+          cluster: control ? undefined : generationName(controlGeneration),
+        },
         { log: segments, transport, clock, random, logger: log, meter },
       )
       scope.defer(() => host.close())

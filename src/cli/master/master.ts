@@ -75,6 +75,7 @@ import type { RepositoryOptions } from '#snapshot/options.ts'
 import { locationKind } from '#cli/snapshot/support/locations.ts'
 import { createLocalStoreHost } from './local-store.ts'
 import { localStoreOptions, masterSnapshotOptions } from './options.ts'
+import { previousTraceFormat } from './previous-generation.ts'
 import { ConnectionPool } from '#master/client/connection-pool.ts'
 import { clearSpools, openSpools } from '#cli/shared/spools.ts'
 
@@ -339,6 +340,7 @@ function followerOptions(values: MasterOptions & FeedSettings): FollowerOptions 
     datadirKey: directoryKey(values.dataPath),
     cluster: resolveCluster(values),
     generation: resolveGeneration(values),
+    traceFormat: previousTraceFormat(values.dataPath, resolveGeneration(values)),
     agree: values.agree,
     heartbeatMs: HEARTBEAT_MS,
     clientId: resolveClientId(values),

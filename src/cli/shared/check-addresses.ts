@@ -104,6 +104,8 @@ export async function checkAddresses(
 function addressesIn(value: string | readonly string[] | undefined, kind: AddressKind): readonly string[] {
   const items = [value ?? []].flat()
   switch (kind) {
+    case 'feed':
+      return items.map((item) => item.replace(/\?.*/, ''))
     case 'control':
       return items.flatMap((item) => (item.includes('://') ? [] : item.split(',')))
     case 'control-members':

@@ -120,12 +120,10 @@ export async function readSources(
       throw new Fault('options/invalid', '--machine requires a cluster file: add --config')
     return { args, environment }
   }
-  const { openCluster, optionsFor } = await import('#cli/cluster-file/machine.ts')
+  const { optionsFor } = await import('#cli/cluster-file/machine.ts')
   const { findForeignAddress, withoutOverridden } = await import('#cli/cluster-file/overrides.ts')
-  const cluster = await openCluster(
-    { path, machine: flags['machine'] ?? environment['DROVER_MACHINE'] },
-    environment,
-  )
+  const { openClusterFor } = await import('#cli/cluster-file/accepted.ts')
+  const cluster = await openClusterFor(command.name, { path, flags }, environment)
   const file = optionsFor(command.name, cluster)
   // Commands can share an environment, so a variable counts only if this one has its option.
   const given = Object.fromEntries(

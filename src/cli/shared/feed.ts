@@ -24,6 +24,9 @@ import { readChainId } from './expected-chain.ts'
 import { resolveSecret, secretOptions, resolveTrimSecret, type TrimSecretSettings } from './secret.ts'
 import { tlsOptions, transportFor } from './tls.ts'
 
+/** Ends the address of a feed, unless that is of generation 1. */
+const GENERATION = /\?generation=(\d+)$/
+
 /** Options of every command that opens a feed, in addition to `--feed`. */
 export const feedOptions = {
   ...secretOptions,
@@ -99,9 +102,10 @@ export function feedOpener(
   if (!isKafkaAddress(address)) {
     const service = trimSecret === undefined ? 'feed' : 'trim'
     const secret = trimSecret ?? resolveSecret(settings)
-    const call = { role, name: `${hostname()}/${process.pid}`, service, secret } as const
+    const cluster = generationName(resolveGeneration({ feed: address }))
+    const call = { role, cluster, name: `${hostname()}/${process.pid}`, service, secret } as const
     const deps = { transport: transportFor(settings), clock: createClock(), random: createRandom(), peers }
-    return () => openRemoteRecordLog(address, call, deps)
+    return () => openRemoteRecordLog(address.replace(GENERATION, ''), call, deps)
   }
   const kafka = parseKafkaAddress(address)
   const topic = topicOf(kafka, chainId)
@@ -180,7 +184,7 @@ export function resolveChainId({
 }
 
 /**
- * Returns the generation number for a new feed: the configured one, else the one in a Kafka address, else 1.
+ * Returns the generation number for a new feed: the configured one, else the one in the address, else 1.
  */
 export function resolveGeneration({
   feed,
@@ -189,7 +193,15 @@ export function resolveGeneration({
   readonly feed: string
   readonly controlGeneration?: number | undefined
 }): number {
-  return controlGeneration ?? (isKafkaAddress(feed) ? parseKafkaAddress(feed).generation : 1)
+  return (
+    controlGeneration ??
+    (isKafkaAddress(feed) ? parseKafkaAddress(feed).generation : Number(GENERATION.exec(feed)?.[1] ?? 1))
+  )
+}
+
+/** Names an embedded feed in the handshake, because its generations follow each other at one address. */
+export function generationName(generation: number): string {
+  return `generation ${generation}`
 }
 
 /** Returns the cluster name in a Kafka address, or undefined for an embedded feed. */

@@ -4,6 +4,7 @@
  */
 import { readFileSync } from 'node:fs'
 import { Fault, messageOf } from '#lib/fault.ts'
+import { secretsIn } from '#net/handshake-codec.ts'
 import type { OptionTable } from '#lib/options.ts'
 
 /** An attacker who captures one handshake could guess a shorter secret. */
@@ -24,7 +25,7 @@ export const secretOptions = {
     type: 'text',
     value: 'file',
     group: 'Security',
-    help: 'File with the secret shared by all members',
+    help: 'File with the secret shared by all members. Secrets on further lines are accepted too, for a rotation',
   },
 } as const satisfies OptionTable
 
@@ -87,9 +88,10 @@ export function loadSecretFile(flag: string, path: string | undefined): string |
 }
 
 function checkLength(flag: string, secret: string): string {
-  if (secret.length >= SECRET_CHARACTERS_MIN) return secret
+  const length = Math.min(...secretsIn(secret).map((one) => one.length))
+  if (length >= SECRET_CHARACTERS_MIN) return secret
   throw secretFault(
-    `--${flag} has only ${secret.length} characters: use at least ${SECRET_CHARACTERS_MIN}, for example from openssl rand -hex 32`,
+    `--${flag} has only ${length} characters: use at least ${SECRET_CHARACTERS_MIN}, for example from openssl rand -hex 32`,
   )
 }
 

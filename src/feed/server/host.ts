@@ -36,6 +36,8 @@ const CLIENTS_MAX = feedHostLimits.feedConnectionsMax.value
 const TAILS_PER_CONNECTION_MAX = 16
 
 export interface FeedHostOptions {
+  /** A caller that names another one in its handshake is rejected. */
+  readonly cluster?: string | undefined
   readonly listen: ListenAt
   /** The secret of callers that append and read; undefined if all are on this machine. */
   readonly secret: string | undefined
@@ -104,10 +106,14 @@ export async function startFeedHost(
   }
 }
 
-function serverIdentityOf({ secret, trimSecret }: FeedHostOptions, log: SegmentedLog): ServerIdentity {
+function serverIdentityOf(
+  { secret, trimSecret, cluster }: FeedHostOptions,
+  log: SegmentedLog,
+): ServerIdentity {
   const trim = trimSecret === undefined ? undefined : { versions: FEED_HOST_VERSIONS, secret: trimSecret }
   return {
     name: 'the feed host',
+    cluster,
     services: { feed: { versions: FEED_HOST_VERSIONS, secret }, ...(trim && { trim }) },
     about: () => utf8(log.identity()),
   }

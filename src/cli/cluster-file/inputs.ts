@@ -1,0 +1,59 @@
+/** Checks the variables and files that the cluster file refers to, which differ between machines. */
+import { accessSync, constants } from 'node:fs'
+import { environmentName, type FileOptions } from '#cli/shared/options/parse.ts'
+import { loadSecretFile } from '#cli/shared/secret.ts'
+import { loadCertificate, loadIdentity } from '#cli/shared/tls.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import { type Machine, mistakesFault } from './cluster-file.ts'
+import { type ClusterContext, requireMachine } from './machine.ts'
+
+/** The files that a process reads at its start. */
+const INPUT_FILES = /^(.*-(file|cert|key|ca)|genesis|engine-jwt|keys)$/
+
+/**
+ * Returns this machine with the processes that `--roles` selects, after checking their variables and files.
+ *
+ * @throws Fault options/machine, options/config-file
+ */
+export function checkMachine(cluster: ClusterContext, roles = 'all'): Machine {
+  const machine = requireMachine(cluster)
+  const processes = machine.processes.filter(
+    ({ role }) => roles === 'all' || (role === 'master') === (roles === 'master'),
+  )
+  checkInputs(processes.map(({ options }) => options))
+  return { ...machine, processes }
+}
+
+/** Checks that processes with these options have what they need to start. @throws Fault options/config-file */
+export function checkInputs(processes: readonly FileOptions[]): void {
+  const mistakes = new Set<string>()
+  for (const options of processes)
+    for (const [flag, { source, unset }] of Object.entries(options)) {
+      if (process.env[environmentName(flag)] !== undefined) continue
+      try {
+        if (unset !== undefined) mistakes.add(`${source}: the variable ${unset} is not set`)
+        else checkFile(flag, options)
+      } catch (error) {
+        mistakes.add(
+          `${source}: ${error instanceof Fault ? '' : 'cannot read this file: '}${messageOf(error)}`,
+        )
+      }
+    }
+  if (mistakes.size > 0) throw mistakesFault([...mistakes])
+}
+
+function checkFile(flag: string, options: FileOptions): void {
+  const pathOf = (one: string) => process.env[environmentName(one)] ?? options[one]?.text
+  const path = pathOf(flag) ?? ''
+  if (
+    !INPUT_FILES.test(flag) ||
+    path === 'control' ||
+    process.env[environmentName(flag.replace(/-file$/, ''))]
+  )
+    return
+  accessSync(path, constants.R_OK)
+  if (/(secret|token)-file$/.test(flag)) loadSecretFile(flag, path)
+  if (flag === 'tls-key')
+    loadIdentity({ tlsCertPath: pathOf('tls-cert'), tlsKeyPath: path, tlsCaPath: pathOf('tls-ca') })
+  if (flag === 'https-key') loadCertificate(pathOf('https-cert'), path)
+}
