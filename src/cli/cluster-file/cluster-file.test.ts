@@ -14,6 +14,7 @@ import { registry } from '#cli/commands.ts'
 import { loadCommands, readSources } from '#cli/shared/command.ts'
 import { type Environment, environmentName, parseOptions } from '#cli/shared/options/parse.ts'
 import { Fault } from '#lib/fault.ts'
+import { acceptedName } from './accepted.ts'
 import { createCertificates } from './certificates.ts'
 import { parseClusterFile } from './cluster-file.ts'
 import { renderClusterFile } from './init.ts'
@@ -556,5 +557,7 @@ test('after any rejected edit, services and the status use the last accepted fil
       assert.equal(await textFor(name), good, `${name}: ${mistake}`)
   }
   await assert.rejects(textFor('run', '--dry-run'), /replcia/)
+  const ofChild = { args: ['--config', path], environment: { [acceptedName(path)]: good } }
+  assert.equal((await readSources(maintainCommand, ofChild, registry)).cluster?.file.text, good)
   await assert.rejects(textFor('doctor'), /replcia/)
 })

@@ -64,7 +64,7 @@ export class CoordinatorTerm {
     this.#ceiling = settings.ceiling
     this.#switcher = new FeedSwitcher(this.state, settings, deps)
     deps.feeds.readEndsAgain()
-    deps.log.info('became coordinator of the gateway group', { term: term.term })
+    deps.log.info('became coordinator of the gateway group', { term: Math.floor(term.term) })
     deps.metrics.isCoordinator.set(1)
     this.#updateAuthority()
     this.followers.sendHeartbeats()
@@ -201,7 +201,7 @@ export class CoordinatorTerm {
 
   end(): void {
     const { log, metrics, connections } = this.#deps
-    log.info('stepped down as coordinator of the gateway group', { term: this.state.round.term })
+    log.info('stepped down as coordinator of the gateway group', { term: Math.floor(this.state.round.term) })
     metrics.isCoordinator.set(0)
     connections.closeAccepted()
   }

@@ -113,11 +113,6 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
       'Math.max(endMs, candidate.forgottenUntilMs)',
       'endMs',
     ],
-    [
-      'a voter that has lost its disk promises for its predecessor',
-      'promises.get(id)?.untilMs ?? -Infinity',
-      'Math.max(...[...promises.values()].map((one) => (nameOf(one.id) === nameOf(id) ? one.untilMs : -Infinity)))',
-    ],
     ['one promise is enough', 'Math.min(...promisersOf(authority)', 'Math.max(...promisersOf(authority)'],
     [
       'a voter that is being added need not promise',
@@ -139,7 +134,6 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
     ['a gateway promises to a term that it has replaced', 'term >= candidate.known.term && ', ''],
     ['a claim does not stop promises to a transferred term', 'Math.floor(term) > (', 'term > ('],
     ['a restart forgets a claim', 'term }, claim, withdrawn }', 'term }, withdrawn }'],
-    ['a restart forgets a withdrawal', 'term }, claim, withdrawn }', 'term }, claim }'],
     [
       'a gateway withdraws after its claim',
       'if (!maySupport(candidate, term)) return undefined\n  candidate.withdrawn',
@@ -192,6 +186,16 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
     'a successor waits only for its own lease duration',
     'Math.max(old?.leaseMsMax ?? 0, this.#settings.leaseDurationMs)',
     'this.#settings.leaseDurationMs',
+  ]),
+  forAvailability('has left starts no term', 'head/leases/authority', [
+    'a restart forgets a withdrawal',
+    'term }, claim, withdrawn }',
+    'term }, claim }',
+  ]),
+  forAvailability('has filled up', 'head/leases/authority', [
+    'a voter that has lost its disk promises for its predecessor',
+    'promises.get(id)?.untilMs ?? -Infinity',
+    'Math.max(...[...promises.values()].map((one) => (nameOf(one.id) === nameOf(id) ? one.untilMs : -Infinity)))',
   ]),
   forAvailability('has filled up', 'group/hard-state', [
     'a hard state that cannot be updated is kept',
