@@ -113,6 +113,11 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
       'Math.max(endMs, candidate.forgottenUntilMs)',
       'endMs',
     ],
+    [
+      'a voter that has lost its disk promises for its predecessor',
+      'promises.get(id)?.untilMs ?? -Infinity',
+      'Math.max(...[...promises.values()].map((one) => (nameOf(one.id) === nameOf(id) ? one.untilMs : -Infinity)))',
+    ],
     ['one promise is enough', 'Math.min(...promisersOf(authority)', 'Math.max(...promisersOf(authority)'],
     [
       'a voter that is being added need not promise',
@@ -191,11 +196,6 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
     'a restart forgets a withdrawal',
     'term }, claim, withdrawn }',
     'term }, claim }',
-  ]),
-  forAvailability('has filled up', 'head/leases/authority', [
-    'a voter that has lost its disk promises for its predecessor',
-    'promises.get(id)?.untilMs ?? -Infinity',
-    'Math.max(...[...promises.values()].map((one) => (nameOf(one.id) === nameOf(id) ? one.untilMs : -Infinity)))',
   ]),
   forAvailability('has filled up', 'group/hard-state', [
     'a hard state that cannot be updated is kept',
