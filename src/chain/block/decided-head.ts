@@ -4,6 +4,9 @@
  */
 import { type BlockRef, sameBlock } from './block-ref.ts'
 
+/** Steps grow with the block number, so that they also exceed those of a predecessor whose last head is unknown. */
+const STEPS_PER_BLOCK = 1_024
+
 export interface DecidedHead {
   readonly position: number
   /**
@@ -41,4 +44,23 @@ export function sameHead(a: DecidedHead, b: DecidedHead): boolean {
     sameBlock(a.safe, b.safe) &&
     sameBlock(a.finalized, b.finalized)
   )
+}
+
+/**
+ * Returns true if `next` may follow `served`, when either is a node head. Feed positions then say nothing about
+ * the blocks, so only the direct successor, which was chosen with `served` in view, may have a lower one.
+ */
+export function mayFollowNodeHead(served: DecidedHead, next: DecidedHead): boolean {
+  const isSamePosition = next.position === served.position
+  if (isSamePosition && next.step === stepAfter(served, next.head)) return true
+  const isLater = isSamePosition ? (next.step ?? 0) > (served.step ?? 0) : next.position > served.position
+  const isAsHigh = isNodeHead(next)
+    ? next.head.number === served.head.number
+    : sameBlock(next.head, served.head)
+  return isLater && (isAsHigh || next.head.number > served.head.number)
+}
+
+/** Returns the step of a node head at this block that directly follows `served`. */
+export function stepAfter(served: DecidedHead, { number }: BlockRef): number {
+  return Math.max(served.step ?? 0, STEPS_PER_BLOCK * served.head.number + 1, STEPS_PER_BLOCK * number) + 1
 }

@@ -17,6 +17,11 @@ const RESPONSE_CHARACTERS_MAX = 1024 * 1024
 /** Returns the function that makes the identical calls to one source share their responses. */
 export function coalesceForwards(responses: Responses, clock: Clock): (source: string, ask: Ask) => Ask {
   let newest: HeadContext | undefined
+  const moveTo = (head: HeadContext): void => {
+    if (newest !== undefined && compareHeads(head, newest) <= 0) return
+    responses.clear()
+    newest = head
+  }
   const flights = new Map<string, SingleFlight<Reply<ForwardResponse>>>()
   const coalesce =
     (source: string, ask: Ask): Ask =>
@@ -26,14 +31,7 @@ export function coalesceForwards(responses: Responses, clock: Clock): (source: s
       if ((at ?? held) === undefined || call.reportHeadFrom !== undefined || hasTrait(method, 'readsPool'))
         return ask(call, limits)
       const key = JSON.stringify([method, params, at, call.isTrusted, call.mayStream])
-      if (
-        call.isCacheable &&
-        head !== undefined &&
-        (newest === undefined || compareHeads(head, newest) > 0)
-      ) {
-        responses.clear()
-        newest = head
-      }
+      if (call.isCacheable && head !== undefined) moveTo(head)
       const cached = call.isCacheable ? responses.get(key) : undefined
       if (cached !== undefined && !('rest' in cached)) {
         limits.caller.explain?.("from the cache of the execution client's responses")

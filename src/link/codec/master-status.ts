@@ -7,7 +7,8 @@ import { fromHex, type Hex } from '#lib/bytes.ts'
 import type { ErrorKind } from '#rpc/dialect/error-table.ts'
 import { type LinkReader, type LinkWriter, malformed } from './bytes.ts'
 import { type LinkHead, readHead, readPassedHeads, writeHead, writePassedHeads } from './head.ts'
-import { type ClientChain, readClientChain, writeClientChain } from './client-chain.ts'
+import type { ClientChain } from '#chain/block/client-chain.ts'
+import { readClientChain, writeClientChain } from './client-chain.ts'
 import { TRACE_FORMATS, type TraceFormat } from '#chain/trace-format.ts'
 
 /** Asks a master for its execution client's current head, which becomes the block of the response. */

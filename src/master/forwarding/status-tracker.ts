@@ -12,7 +12,7 @@ import type { Finality } from '#master/session/shared-finality.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import type { ChainView } from './sent-transactions.ts'
 import { isOtherClient } from '#master/profile/remedies.ts'
-import { type ClientChain, hasBlock } from '#link/codec/client-chain.ts'
+import { type ClientChain, hasBlock } from '#chain/block/client-chain.ts'
 import type { TraceFormat } from '#chain/trace-format.ts'
 
 export interface MasterStatusSource {

@@ -25,7 +25,7 @@ import type { DisputeReport, StopReport, UntrustedRules } from '#link/codec/mast
 import type { RulesTracker } from '#master/source/chain-config.ts'
 import type { SettingsTracker } from '#master/profile/settings-tracker.ts'
 import type { SharedFinality } from './shared-finality.ts'
-import type { ClientChain } from '#link/codec/client-chain.ts'
+import type { ClientChain } from '#chain/block/client-chain.ts'
 
 export interface FollowerOptions {
   readonly id: string

@@ -4,7 +4,7 @@
  * Inputs are always recorded, but nothing is sent or decided without authority. All times are readings of the
  * coordinator's monotonic clock.
  */
-import { isNodeHead, sameHead } from '#chain/block/decided-head.ts'
+import { isNodeHead, mayFollowNodeHead, sameHead } from '#chain/block/decided-head.ts'
 import {
   compareRounds,
   continues,
@@ -17,7 +17,6 @@ import {
   type ToCoordinator,
   type ToHolder,
 } from './messages.ts'
-import { mayFollowNodeHead } from '#gateway/head/machine/follow-node.ts'
 
 /** Clock drift bound. Safety requires that no clock runs faster than another by more than this factor. */
 export const CLOCK_RATIO_MAX = 1.05

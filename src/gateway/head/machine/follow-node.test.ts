@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { type DecidedHead, isNodeHead } from '#chain/block/decided-head.ts'
 import { chainAt } from '#gateway/testing/client-chain.ts'
 import { block, headAt } from '#gateway/testing/stub-replica.ts'
-import type { ClientChain } from '#link/codec/client-chain.ts'
+import type { ClientChain } from '#chain/block/client-chain.ts'
 import { FollowNode, type FollowPolicy } from './follow-node.ts'
 
 /** What stays the same for a while. Each field keeps its value until a later phase changes it. */

@@ -5,8 +5,14 @@
  * Invariant: every head that is returned may follow the served one (`mayFollowNodeHead`).
  */
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
-import { type DecidedHead, isNodeHead, sameHead } from '#chain/block/decided-head.ts'
-import { type ClientChain, hasBlock } from '#link/codec/client-chain.ts'
+import {
+  type DecidedHead,
+  isNodeHead,
+  mayFollowNodeHead,
+  sameHead,
+  stepAfter,
+} from '#chain/block/decided-head.ts'
+import { type ClientChain, hasBlock } from '#chain/block/client-chain.ts'
 
 export const FOLLOW_POLICIES = ['auto', 'always', 'never'] as const
 export type FollowPolicy = (typeof FOLLOW_POLICIES)[number]
@@ -21,8 +27,6 @@ const VERDICT_WAIT_MS = 1_000
 const LOAD_SHARE = 1 / 2
 /** N1: the lead that another branch needs while a node stays on the served one, as in fork choice. */
 const BRANCH_LEAD_BLOCKS = 2
-/** Steps grow with the block number, so that they also exceed those of a predecessor whose last head is unknown. */
-const STEPS_PER_BLOCK = 1_024
 
 export interface Node extends ClientChain {
   /** True if it can serve calls now. Otherwise only its veto counts. */
@@ -303,28 +307,10 @@ export class FollowNode {
   }
 }
 
-/**
- * N7: returns true if `next` may follow `served`, when either is a node head. Feed positions then say nothing about
- * the blocks, so only the direct successor, which was chosen with `served` in view, may have a lower one.
- */
-export function mayFollowNodeHead(served: DecidedHead, next: DecidedHead): boolean {
-  const isSamePosition = next.position === served.position
-  if (isSamePosition && next.step === stepAfter(served, next.head)) return true
-  const isLater = isSamePosition ? (next.step ?? 0) > (served.step ?? 0) : next.position > served.position
-  const isAsHigh = isNodeHead(next)
-    ? next.head.number === served.head.number
-    : sameBlock(next.head, served.head)
-  return isLater && (isAsHigh || next.head.number > served.head.number)
-}
-
 /** Returns true if a report ends a veto: the feed has gone on after a dispute, or that node's chain is proven after all. */
 function lifts({ clientId, blocks, provenNumber, veto }: Node, vetoing: Node): boolean {
   const isProven = clientId === vetoing.clientId && blocks.some(({ number }) => number === provenNumber)
   return veto === 'none' && provenNumber > vetoing.provenNumber && (vetoing.veto === 'disputed' || isProven)
-}
-
-function stepAfter(served: DecidedHead, { number }: BlockRef): number {
-  return Math.max(served.step ?? 0, STEPS_PER_BLOCK * served.head.number + 1, STEPS_PER_BLOCK * number) + 1
 }
 
 /** Builds a node head. A node that has restarted reports older safe and finalized blocks, which are ignored. */

@@ -1,0 +1,38 @@
+/** What a master reports of its execution client's chain, so that gateways can follow it without the feed. */
+import type { BlockRef } from './block-ref.ts'
+
+/** The number of recent blocks that a master reports. */
+export const RECENT_BLOCKS = 32
+export const VETOES = ['none', 'disproved', 'disputed'] as const
+
+/** An execution client's canonical chain, as its master has last polled it. */
+export interface ClientChain {
+  /** The same for all masters of one client. */
+  readonly clientId: string
+  /** The head and its nearest ancestors, newest first. */
+  readonly blocks: readonly [head: BlockRef, ...ancestors: BlockRef[]]
+  readonly safe: BlockRef
+  readonly finalized: BlockRef
+  /** 0 if unknown. */
+  readonly blockTimeMs: number
+  /** The number of the newest block that the master has proven, or has read from the feed, unless `blocks` contradict it. */
+  readonly provenNumber: number
+  /**
+   * - `disproved`: this chain has an invalid block, the one after `provenNumber`.
+   * - `disputed`: masters have derived different states, so no chain can be trusted.
+   */
+  readonly veto: (typeof VETOES)[number]
+  /** The feed's `--master-quorum`. */
+  readonly quorum: number
+  /** The master's cap on forwarded calls. */
+  readonly callsMax: number
+}
+
+/** Returns whether a block is on a client's chain, or undefined if the reported blocks do not reach its height. */
+export function hasBlock(
+  { blocks }: Pick<ClientChain, 'blocks'>,
+  { number, hash }: BlockRef,
+): boolean | undefined {
+  const own = blocks[blocks[0].number - number]
+  return own && own.hash === hash
+}
