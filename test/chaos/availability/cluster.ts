@@ -42,12 +42,17 @@ const POLL_MS = 200
 const STEP_MS = 40_000
 /** Where a connection's preamble has the length and the name of its service. */
 const SERVICE_OFFSET = 6
-/** Runs first in each child of `drover run`: waits while the role is kept from starting, and then records the process ID. */
+/**
+ * Runs first in each child of `drover run`: waits while the role is kept from starting, and then records the process ID.
+ * A gateway also gets a larger share of the CPU where Linux allows it. Callers may wait for its restart, which takes
+ * several times as long if it competes with the processes of all three machines.
+ */
 const PRELOAD = `const fs = require('node:fs')
 const role = process.argv[2]
 if (/^(gateway|replica|master|feed)$/.test(role) && require('node:worker_threads').isMainThread) {
   while (fs.existsSync(role + '.down')) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100)
   fs.writeFileSync(role + '.pid', String(process.pid))
+  if (role === 'gateway') fs.writeFile('/proc/self/autogroup', '-10', () => {})
 }`
 
 export type Role = 'gateway' | 'replica' | 'master' | 'feed'
