@@ -11,6 +11,7 @@ import {
   createServerHandshake,
   type ServerIdentity,
 } from './handshake-machine.ts'
+import { encodeHandshake } from './handshake-codec.ts'
 
 const SECRET = 'what only the cluster knows'
 const call: ServiceRequest = {
@@ -143,4 +144,13 @@ test('the handshake fails if any byte of any message is altered', () => {
     }),
     { numRuns: 500 },
   )
+})
+
+test('either end reports why its peer gave up, at every step', () => {
+  const rejection = encodeHandshake({ kind: 'rejected', code: 'net/timeout', message: 'timed out' })
+  for (const step of runHandshake().messages.keys())
+    assert.throws(() => runHandshake({}, (message, index) => (index === step ? rejection : message)), {
+      code: 'net/timeout',
+      message: /timed out/,
+    })
 })

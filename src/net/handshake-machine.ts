@@ -159,6 +159,7 @@ export function createServerHandshake(find: FindServer, nonce: Uint8Array): Hand
   return {
     take(bytes) {
       const message = decodeHandshake(bytes)
+      if (message.kind === 'rejected') throw rejectionFrom(message)
       if (message.kind === 'hello' && started === undefined) {
         const { server, config } = offerOf(message.service, find)
         const version = newestCommon(message, config.versions, server.name)
