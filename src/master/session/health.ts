@@ -35,7 +35,7 @@ export async function watchHealth(session: Session, signal: AbortSignal): Promis
     checkReachable(session, lateMs)
     // The head of a client that does not respond is unknown.
     const isKnown = client.connected() && (client.silentMs?.() ?? 0) <= STALL_MS
-    const behind = session.phase === 'serving' ? (session.clusterHead() ?? 0) - clientNumber(session) : 0
+    const behind = clientLag(session)
     if (behind <= BEHIND_BLOCKS_MAX || !isKnown) inSyncAtMs = clock.nowMs()
     const isBehind = clock.nowMs() - inSyncAtMs > BEHIND_MS_MAX
     if (conditions.has('master/client-unreachable')) conditions.withdraw('master/client-behind')
@@ -69,16 +69,17 @@ function checkReachable({ conditions, deps: { client } }: Session, pausedMs: num
 export function reportProfile({ profile, conditions }: Session): void {
   if (profile === undefined) return
   const now = profile.now()
-  if (profile.isSufficient() || now.notReadyReason !== undefined)
-    conditions.set('master/client-unsupported', false)
+  if (profile.isSufficient()) conditions.set('master/client-unsupported', false)
+  else if (now.notReadyReason !== undefined) conditions.withdraw('master/client-unsupported')
   else {
     const { problem, remedy } = explainNoState(now)
     conditions.set('master/client-unsupported', true, { reason: problem, remedy })
   }
 }
 
-function clientNumber({ clientHead }: Session): number {
-  return clientHead?.number ?? 0
+/** Returns how far the client is behind the cluster, in any phase: a client that has rewound ends `serving`. */
+function clientLag({ clientHead, polledNumber = 0, clusterHead }: Session): number {
+  return clientHead === undefined ? 0 : (clusterHead() ?? 0) - Math.max(clientHead.number, polledNumber)
 }
 
 /** Returns the body of a 503 response to `/ready`, or undefined if this master's client can receive calls. */

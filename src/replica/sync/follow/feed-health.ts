@@ -137,6 +137,7 @@ function createEndWatch(deps: FeedHealthDeps, onRecords: () => void) {
     measuredMs = nowMs
     const records = Math.max(0, end - position)
     metrics.feedLag.set(records)
+    if (isExplained) conditions.withdraw('replica/behind')
     conditions.set('replica/behind', sharedStatus.isReady() && behindMs > BEHIND_MS_MAX, { records })
   }
   return (nowMs: number): void => {
