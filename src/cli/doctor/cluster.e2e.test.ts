@@ -63,7 +63,7 @@ async function diagnose(text: string): Promise<string> {
 test('doctor passes a cluster that has not started, and says what the built-in feed and store do not survive', async () => {
   const report = await diagnose(FILE)
   assert.doesNotMatch(report, /^failed/m)
-  assert.equal(report.match(/^ok \w-\w+: not started yet/gm)?.length, 9, report)
+  assert.equal(report.match(/^(ok a|unknown [bc])-\w+: not started yet/gm)?.length, 9, report)
   assert.match(report, /^limited file: The feed is on b alone/m)
   assert.match(report, /^ok control: .*While two are down/m)
 })
@@ -110,7 +110,7 @@ test('doctor tells a port that another program holds from a proxy without a back
   assert.match(report, /^failed a-gateway: cannot listen on \S+:8545/m)
   assert.match(report, /^failed a-replica: cannot listen on \S+:8556/m)
   assert.match(report, /^failed b-replica: \S+ is an HTTP port/m)
-  assert.match(report, /^ok c-replica: not started yet/m)
+  assert.match(report, /^unknown c-replica: not started yet/m)
 })
 
 test('doctor reports a mistake in the file, and a node that is down, as JSON with exit code 1', async () => {

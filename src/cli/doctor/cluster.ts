@@ -16,7 +16,7 @@ import type { OptionTable, OptionValues } from '#lib/options.ts'
 import type { Finding } from '#master/profile/findings.ts'
 import { checkCertificates } from './certificates.ts'
 import { checkMachineResources } from './machine.ts'
-import { checkPeer, type PeerDeps } from './peers.ts'
+import { checkPeer, type PeerDeps, suspectOwnNetwork } from './peers.ts'
 import { checkOwnProcess } from './ports.ts'
 import { attempt } from './report.ts'
 import { checkBrokers, checkControlStore, checkSnapshots, type ValuesOf } from './services.ts'
@@ -95,5 +95,7 @@ async function checkProcesses({ file, machine }: ClusterContext, valuesOf: Value
       }),
     ),
   ]
-  return (await Promise.all(checks)).flat()
+  const findings = (await Promise.all(checks)).flat()
+  const own = machine?.processes.map(({ options }) => options['id']?.text) ?? []
+  return [...suspectOwnNetwork(findings.filter(({ topic }) => !own.includes(topic))), ...findings]
 }

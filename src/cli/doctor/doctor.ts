@@ -60,6 +60,12 @@ const VERDICTS = [
     client: 'Drover works with this client, with the limits above.',
     cluster: 'Nothing has failed, but review the limits above.',
   },
+  {
+    status: 'unknown',
+    exitCode: 0,
+    client: 'Drover works with this client, but some checks could not run.',
+    cluster: 'Nothing has failed, but some checks could not run. Repeat them once every machine is up.',
+  },
   { status: 'ok', exitCode: 0, client: 'Drover works with this client.', cluster: 'All checks have passed.' },
 ] as const
 
@@ -148,7 +154,7 @@ function print(
   { title, findings, json }: { title: string; findings: readonly Finding[]; json: boolean },
   fields: object,
 ): void {
-  const verdict = VERDICTS.find((one) => findings.some(({ status }) => status === one.status)) ?? VERDICTS[3]
+  const verdict = VERDICTS.find((one) => findings.some(({ status }) => status === one.status)) ?? VERDICTS[4]
   process.stdout.write(
     json
       ? `${JSON.stringify({ status: verdict.status, findings, ...fields }, null, 2)}\n`

@@ -55,7 +55,7 @@ export async function checkPeerPort(
     if (error.code === 'peer/full')
       return {
         topic,
-        status: 'limited',
+        status: 'unknown',
         text: 'not checked, because the client has no free peer slot; a master asks it to admit a replica',
       }
     return onDemand(error.code === 'peer/address' ? 'the client has no open P2P port' : error.message)

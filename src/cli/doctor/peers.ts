@@ -1,6 +1,6 @@
 /**
- * Checks another process of the cluster with a handshake on its `status` service. A process that has not started is no
- * failure, because machines start in any order. One that runs and rejects this machine is.
+ * Checks another process of the cluster with a handshake on its `status` service. A process that has not started is
+ * unknown, and no failure, because machines start in any order. One that runs and rejects this machine is.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ClusterFile, Machine } from '#cli/cluster-file/cluster-file.ts'
@@ -29,6 +29,10 @@ const RESET_PAUSE_MS = 1_000
 /** Consistency does not depend on clocks, but the age of the head and the schedule of snapshots do. */
 const CLOCK_OFFSET_MS_MAX = 2_000
 
+const SILENT = 'net/unreachable'
+
+type PeerFinding = Finding & { readonly code?: string }
+
 /** A seed in a file without machines has only an address. */
 export interface Peer {
   readonly address: string
@@ -53,7 +57,7 @@ export interface Greeting {
 }
 
 /** Returns the finding about a process on another machine. */
-export async function checkPeer(peer: Peer, deps: PeerDeps): Promise<Finding> {
+export async function checkPeer(peer: Peer, deps: PeerDeps): Promise<PeerFinding> {
   const { address, id = 'seed', machine } = peer
   const host = splitAddress(address)?.host ?? ''
   const [isHidden, outcome] = await Promise.all([
@@ -65,6 +69,13 @@ export async function checkPeer(peer: Peer, deps: PeerDeps): Promise<Finding> {
     return { topic: id, status: 'failed', text, remedy: 'correct /etc/hosts or DNS' }
   }
   return outcome instanceof Fault ? explainFailure(peer, outcome) : judgeGreeting(peer, outcome, deps)
+}
+
+/** Returns a finding about this machine if none of several processes elsewhere has even refused a connection. */
+export function suspectOwnNetwork(others: readonly PeerFinding[]): Finding[] {
+  if (others.length < 2 || others.some(({ code }) => code !== SILENT)) return []
+  const remedy = "check this machine's own network and firewall first"
+  return [{ topic: 'network', status: 'limited', text: 'this machine reaches no other machine', remedy }]
 }
 
 /** The doctor on another machine listens on its ports for a moment, and resets a connection once. A firewall keeps doing so. */
@@ -151,7 +162,7 @@ export function isStarting({ code, detail }: Fault): boolean {
   return code === 'net/unreachable' && detail['stage'] === 'handshake'
 }
 
-async function explainFailure({ address, id, machine }: Peer, fault: Fault): Promise<Finding> {
+async function explainFailure({ address, id, machine }: Peer, fault: Fault): Promise<PeerFinding> {
   const { code, message } = fault
   const found = (status: Finding['status'], text: string, remedy?: string): Finding => ({
     topic: id ?? 'seed',
@@ -167,21 +178,25 @@ async function explainFailure({ address, id, machine }: Peer, fault: Fault): Pro
     return found('failed', `${address} is an HTTP port`, 'correct the address or the port mapping')
   if (/^handshake\/(secret|tls)$/.test(code)) return found('failed', rejection, sameFiles)
   if (code.startsWith('handshake/')) return found('failed', rejection)
-  if (errnoOf(fault) === 'ECONNREFUSED') return found('ok', `not started yet: ${address} refuses connections`)
-  if (isStarting(fault)) return found('ok', `starting or stopping at ${address}`)
+  if (errnoOf(fault) === 'ECONNREFUSED')
+    return found('unknown', `not started yet: ${address} refuses connections`)
+  if (isStarting(fault)) return found('unknown', `starting or stopping at ${address}`)
   // Under an orchestrator, a name may exist only while its process does.
   if (DNS_ERRNO.test(errnoOf(fault)))
-    return found(machine ? 'failed' : 'limited', message, 'correct the address, or add the name to DNS')
+    return found(machine ? 'failed' : 'unknown', message, 'correct the address, or add the name to DNS')
   if (code === 'net/timeout' || isUnreachable)
-    return found(
-      'limited',
-      message,
-      `if that machine is up, open port ${splitAddress(address)?.port} in the firewall`,
-    )
+    return {
+      ...found(
+        'unknown',
+        message,
+        `if that machine is up, open port ${splitAddress(address)?.port} in the firewall`,
+      ),
+      code: SILENT,
+    }
   // The connection was accepted and closed. Docker's proxy does that for a port on which nothing listens.
   return server === 'internal'
     ? found('failed', rejection, sameFiles)
-    : found('ok', `not started yet: ${address} closes connections, as a proxy would`)
+    : found('unknown', `not started yet: ${address} closes connections, as a proxy would`)
 }
 
 /** Finds out, without credentials, what listens at an address. Returns undefined if that is unknown. */

@@ -43,7 +43,7 @@ export async function checkOwnProcess(
   if (internal instanceof Error) {
     const [local, advertised] = await Promise.all([greet(localAddressOf(listen), deps), greet(address, deps)])
     if (local instanceof Fault && isStarting(local))
-      return [{ topic, status: 'ok', text: `starting or stopping at ${listen}` }]
+      return [{ topic, status: 'unknown', text: `starting or stopping at ${listen}` }]
     if (local instanceof Fault)
       return /^handshake\/(secret|tls)$/.test(local.code) &&
         (await identifyServer(localAddressOf(listen))) !== 'http'

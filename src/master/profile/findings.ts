@@ -13,8 +13,11 @@ import type { ClientSettings } from '#chain/client-settings.ts'
 
 export interface Finding {
   readonly topic: string
-  /** With `limited`, Drover works but is slower or does less. With `waiting`, a master waits for the client. */
-  readonly status: 'ok' | 'limited' | 'waiting' | 'failed'
+  /**
+   * With `limited`, Drover works but is slower or does less. With `waiting`, a master waits for the client. With
+   * `unknown`, the check could not run.
+   */
+  readonly status: 'ok' | 'limited' | 'unknown' | 'waiting' | 'failed'
   readonly text: string
   readonly remedy?: string | undefined
 }
@@ -65,7 +68,7 @@ export function changeSourcesFinding(
   if (found.isStateUnchanged)
     return {
       topic,
-      status: 'limited',
+      status: 'unknown',
       text: 'not checked, because the latest block changes no state',
       remedy: 'run drover doctor again after a block with a transaction',
     }
@@ -122,7 +125,7 @@ function verification(profile: ClientProfile, hasChangeSource: boolean): Finding
   if (witness.kind === 'unknown')
     return {
       topic,
-      status: 'limited',
+      status: 'unknown',
       text: `probably with witnesses, but none could be fetched: ${witness.reason}`,
     }
   const text = `with eth_getProof, which is slower and loads the client more than witnesses (${witness.reason})`

@@ -97,7 +97,7 @@ test('the production guide starts three machines, one behind mapped ports, on th
   await succeed(node1, COPY)
 
   for (const report of await Promise.all(machines.map((host) => succeed(host, DOCTOR)))) {
-    assert.equal(report.match(/^ok +node\d-\w+ +not started yet/gm)?.length, 9, report)
+    assert.equal(report.match(/^(ok|unknown) +node\d-\w+ +not started yet/gm)?.length, 9, report)
     assert.equal(report.match(/^ok +(broker|etcd|feed|snapshots|tls) /gm)?.length, 9, report)
   }
 
