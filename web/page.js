@@ -16,7 +16,7 @@ import { renderTimeline } from './timeline.js'
 /** The server sends an update at least once a second. */
 const STREAM_TIMEOUT_MS = 3_000
 const SECOND_MS = 1_000
-const TITLE_PREFIXES = { ok: '', warning: '▲ ', critical: '■ ' }
+const TITLE_PREFIXES = { ok: '', warning: '▲ ', critical: '■ ', unknown: '? ' }
 
 /** @type {ClusterStatus | undefined} */
 let status
@@ -32,7 +32,7 @@ const isGatewayDown = () =>
 
 /** Replaces the last verdict, because a stale "healthy" is worse than none. @returns {Verdict} */
 const disconnectedVerdict = () => ({
-  level: 'critical',
+  level: 'unknown',
   title: 'Disconnected from the dashboard server',
   effect: `The data below was last updated at ${formatTime(receivedAt)}.`,
   since: receivedAt + clockOffsetMs,

@@ -30,7 +30,6 @@ const title = (status: GatewayReport): string => statusOfGateway(status, AT_MS).
 
 test('the report of one gateway is enough for a verdict', () => {
   assert.equal(title(report()), 'Healthy')
-  assert.equal(title(report({ head: null })), 'Waiting for the first block')
   const unreachable = replica('r2', { phase: 'unreachable', routable: false, phaseSeconds: 30 })
   assert.equal(title(report({ replicas: [replica('r1'), unreachable] })), 'Replica r2 is down')
   assert.equal(title(report({ masters: [master('m1', { client: 'unlinked' })] })), 'Master is down')
@@ -114,7 +113,7 @@ const FAULTS: readonly (readonly [string, CutCluster, side: string, title: strin
       'the coordinator from all replicas and masters',
       { isCut: between('g1', '[rm]') },
       'g2',
-      'critical: Gateway g1 refuses reads',
+      'warning: Gateway g1 refuses reads',
       'g1 cannot reach m1, m2, r1 and 2 more',
     ],
     [
@@ -178,7 +177,7 @@ const FAULTS: readonly (readonly [string, CutCluster, side: string, title: strin
       'a host, seen from that host',
       { isExternal: true, isCut: hostCut(3) },
       'g3',
-      'critical: Gateway g3 serves finalized blocks only',
+      'unknown: Host 10.0.0.3 reaches no other host',
       'Host 10.0.0.1 is unreachable, with g1, r1, m1, etcd member 10.0.0.1:2379 and broker 10.0.0.1:9092',
       'Host 10.0.0.2 is unreachable, with g2, r2, m2, etcd member 10.0.0.2:2379 and broker 10.0.0.2:9092',
     ],
@@ -186,7 +185,7 @@ const FAULTS: readonly (readonly [string, CutCluster, side: string, title: strin
       "a bridge: the coordinator's host from one other host",
       { isCut: between('1$', '3$') },
       'g1',
-      'critical: Gateway g3 serves finalized blocks only',
+      'warning: Gateway g3 serves finalized blocks only',
       'g1 cannot reach control member 10.0.0.3:8610 and r3',
       'g3 cannot reach control member 10.0.0.1:8610, g1, m1 and r1',
       'r3 cannot reach the feed host 10.0.0.1:8650',
@@ -195,7 +194,7 @@ const FAULTS: readonly (readonly [string, CutCluster, side: string, title: strin
       'the coordinator from both other gateways',
       { isExternal: true, isCut: between('g1', 'g[23]') },
       'g1',
-      'critical: Gateways g2 and g3 serve finalized blocks only',
+      'warning: Gateways g2 and g3 serve finalized blocks only',
       'g2 and g3 cannot reach g1',
     ],
     [
@@ -218,14 +217,14 @@ const FAULTS: readonly (readonly [string, CutCluster, side: string, title: strin
       "the feed's process",
       { stopped: ['f1'] },
       'g2',
-      'critical: Feed stalled',
+      'warning: Feed stalled',
       'The feed host 10.0.0.1:8650 is unreachable from m1, m2, r1 and 2 more',
     ],
     [
       "the feed's host, which is also the coordinator's",
       { isCut: hostCut(1) },
       'g2',
-      'critical: Gateways g2 and g3 serve finalized blocks only',
+      'unknown: Gateways g2 and g3 serve finalized blocks only',
       'Host 10.0.0.1 is unreachable, with g1, r1, m1, the feed host 10.0.0.1:8650 and control member 10.0.0.1:8610',
     ],
     [
@@ -239,7 +238,7 @@ const FAULTS: readonly (readonly [string, CutCluster, side: string, title: strin
       'all brokers',
       { isExternal: true, stopped: ['k1', 'k2', 'k3'] },
       'g2',
-      'critical: Feed stalled',
+      'warning: Feed stalled',
       'Broker 10.0.0.1:9092, broker 10.0.0.2:9092 and broker 10.0.0.3:9092 are unreachable from m1, m2, r1 and 2 more',
     ],
     [
@@ -251,7 +250,12 @@ const FAULTS: readonly (readonly [string, CutCluster, side: string, title: strin
     ],
     [
       'a gateway from all replicas, once its head lags',
-      { isCut: between('g2', 'r'), gateways: { g2: { conditions: ['gateway/head-behind'] } } },
+      {
+        isCut: between('g2', 'r'),
+        gateways: {
+          g2: { syncing: { currentBlock: 7, highestBlock: 20 }, conditions: ['gateway/head-behind'] },
+        },
+      },
       'g1',
       'critical: Gateway g2 serves an old head',
       'g2 cannot reach r1, r2 and r3',
@@ -272,7 +276,7 @@ const FAULTS: readonly (readonly [string, CutCluster, side: string, title: strin
     ],
     [
       'a gateway that nobody dials',
-      { isExternal: true, stopped: ['g3'] },
+      { isExternal: true, stopped: ['g3'], refuses: true },
       'g1',
       'warning: Gateway g3 is down',
       'g3 is unreachable from g1, g2, here and r3',
@@ -349,8 +353,12 @@ test('under random cuts, the status lists only real ones and all that were repor
       assert.equal(status.gateways.length, gateways.length)
       if (gateways.some((one) => !heard.includes(one) || serviceOf(one) !== 'serving') || listed.length > 0)
         assert.notEqual(status.verdict.level, 'ok')
-      if (heard.some((one) => gateways.includes(one) && /refusing|finalized/.test(serviceOf(one))))
-        assert.equal(status.verdict.level, 'critical')
+      const ready = gateways.filter(
+        (one) => !cluster.stopped.includes(one) && !/refusing|finalized/.test(serviceOf(one)),
+      )
+      const canSend = (one: string) => [1, 2].some((i) => reaches(one, `m${i}`) && reaches(`m${i}`, `n${i}`))
+      if (ready.length === 0) assert.match(status.verdict.level, /critical|unknown/)
+      else if (ready.every(canSend)) assert.notEqual(status.verdict.level, 'critical')
 
       for (const from of heard)
         for (const [to, role] of dialsOf(from)) {

@@ -99,6 +99,10 @@ export interface Gateway {
   readonly requestsPerSecond: number | null
   /** True if more than a stray request has failed in the last few seconds. */
   readonly isFailingRequests: boolean
+  /** The methods whose latest calls have all failed. */
+  readonly failingMethods: readonly string[]
+  /** The ways in which it fails callers although it is ready, so that no load balancer avoids it. */
+  readonly failures: readonly ('stale reads' | 'transactions' | 'most requests')[]
   /** Null if it knows no master. */
   readonly reachesMaster: boolean | null
 }
@@ -119,7 +123,11 @@ export interface Independence {
   readonly needsClient: readonly string[]
 }
 
-export type Level = 'ok' | 'warning' | 'critical'
+/**
+ * In a verdict, `critical` means that callers behind a load balancer are affected, `warning` that they are served
+ * although something is wrong, and `unknown` that the reports which arrived do not show which is the case.
+ */
+export type Level = 'ok' | 'warning' | 'critical' | 'unknown'
 
 export interface Verdict {
   readonly level: Level
@@ -153,7 +161,7 @@ export type MemberState =
   | 'fenced'
   /** A gateway that serves no reads at the head. */
   | 'refusing'
-  /** Others reach it, but its report did not arrive. */
+  /** Its report did not arrive, but it may be working. */
   | 'unknown'
   | 'stalled'
   | 'starting'
@@ -173,6 +181,8 @@ export interface MemberSummary {
   readonly active: boolean
   /** Codes of its active conditions (telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
+  /** Present unless it has reported that it is ready. */
+  readonly notReadyReason?: string | undefined
 }
 
 export interface Member extends MemberSummary {

@@ -16,6 +16,7 @@ export interface GatewayReport {
   readonly notReadyReason?: string | undefined
   readonly isDraining?: boolean | undefined
   readonly recent: { readonly requests: number; readonly failed: number }
+  readonly failingMethods?: readonly string[]
   readonly group?: { readonly isCoordinator: boolean; readonly noLeaseReason?: string | null } | undefined
   readonly upSeconds: number
   readonly cluster: string | null
@@ -91,9 +92,12 @@ export function hasPartialState({ replicas }: Pick<GatewayReport, 'replicas'>): 
   return replicas.some(lacksState)
 }
 
-/** Returns true if some replica reports that the chain is stalled. */
-export function isStalled({ replicas }: Pick<GatewayReport, 'replicas'>): boolean {
-  return replicas.some(({ conditions }) => conditions.includes('chain/stalled'))
+/** Returns true if a replica at the served head reports that the chain is stalled. */
+export function isStalled({ replicas, head: served }: Pick<GatewayReport, 'replicas' | 'head'>): boolean {
+  return replicas.some(
+    ({ conditions, head }) =>
+      conditions.includes('chain/stalled') && (head ?? Infinity) >= (served?.number ?? 0),
+  )
 }
 
 /** Returns the mean interval between the latest served heads in milliseconds, or null if it is unknown. */

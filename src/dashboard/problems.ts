@@ -3,12 +3,12 @@
  *
  * The dashboard, `drover status` and the Prometheus alerts all read this table, so an operator sees the same
  * wording everywhere. Values are passed as strings, because an alert passes Prometheus templates in their
- * place.
+ * place. The level is that of the alert: a verdict's level follows from what callers get (verdict.ts).
  */
 import type { Source } from '#chain/block/frame.ts'
 import type { DisputeReport } from '#link/codec/master-status.ts'
 import { CONDITIONS } from '#telemetry/condition-table.ts'
-import type { Verdict } from './contract.ts'
+import type { Level, Verdict } from './contract.ts'
 import type { RulesReport } from './gateway-report.ts'
 import type { DifferenceReport } from '#link/self-check-report.ts'
 
@@ -24,11 +24,6 @@ export interface ProblemValues {
   readonly left: string | null
   /** Describes which requests fail while no execution client is reachable. */
   readonly rejected: string
-  /**
-   * Describes which reads fail once the execution client is far ahead. Empty unless replicas have partial
-   * state.
-   */
-  readonly missingState: string
   /**
    * A condition's texts from telemetry/condition-table.ts: `the disk is full`, `block writes are paused`,
    * `free disk space …`.
@@ -46,13 +41,17 @@ export interface ProblemValues {
   readonly rules?: RulesReport | undefined
   /** What callers get at each gateway: `g2 refuses reads. g1 and g3 are serving.` Absent in an alert. */
   readonly callers?: string
+  /** How callers are affected, or that they are served. Absent in an alert. */
+  readonly outcome?: string
+  /** True if a load balancer has a gateway to send callers to. */
+  readonly isAnyReady?: boolean
   /** The first things that are unreachable, or else a gateway's own explanation. Absent in an alert. */
   readonly cause?: string
   /** The title of a problem that is named after what was found: `g1 cannot reach r2`. */
   readonly finding?: string
 }
 
-export type ProblemText = Omit<Verdict, 'since'>
+export type ProblemText = Omit<Verdict, 'since' | 'level'> & { readonly level: Exclude<Level, 'unknown'> }
 
 const CHECK_NETWORK =
   'Check that both ends are running, the network and firewall between them, and the advertised address.'
@@ -60,14 +59,29 @@ const CHECK_NETWORK =
 const FREE_SPACE =
   'Free disk space or, if no node shares the volume, lower --min-free-disk. Writing resumes automatically.'
 
+const UNLESS_FOLLOWING = 'Unless the gateways follow the node, reads are stale and receipts do not arrive.'
+
 export const PROBLEMS = {
+  isolated: ({ finding = '', callers = '' }) => ({
+    level: 'critical',
+    title: finding,
+    effect: sentences('The rest of the cluster may be serving.', callers),
+    advice: 'Check this host’s own network first, and run drover status on another machine.',
+  }),
+  gatewaysUnheard: () => ({
+    level: 'critical',
+    title: 'No gateway has reported',
+    effect:
+      'What callers get is unknown: a gateway that is busy, or unreachable from here, may be serving them.',
+    advice: 'Check this machine’s network first, then request /ready through the load balancer.',
+  }),
   gatewayDown: ({ isDev, isOne }) => ({
     level: 'critical',
-    title: isOne ? 'Gateway is down' : 'No gateway responds',
+    title: isOne ? 'Gateway is down' : 'All gateways are down',
     effect: `Requests to ${isOne ? 'it' : 'them'} fail. The replicas still serve at their own addresses.`,
     advice: isOne
       ? `${isDev ? 'No action needed: it restarts automatically.' : 'Restart it.'} It needs no stored data.`
-      : 'Check that the gateways are running, and that this machine can reach them.',
+      : 'Restart them, and check their logs.',
   }),
   noBlockYet: () => ({
     level: 'warning',
@@ -88,12 +102,11 @@ export const PROBLEMS = {
         ? 'Check the first replica’s log. In a new cluster, replicas wait until the execution client has synced.'
         : 'Check the first replica’s log: one cause often stops all replicas.',
   }),
-  gatewayRefuses: ({ finding = '', cause = '', callers = '' }) => ({
+  gatewayRefuses: ({ isAnyReady, finding = '', cause = '', callers = '' }) => ({
     level: 'critical',
     title: finding,
     effect: sentences(cause, callers),
-    advice:
-      'Send callers to the gateways that are ready, and restore what is unreachable. Gateways recover automatically.',
+    advice: `${isAnyReady ? 'Send callers to the gateways that are ready, and' : 'No gateway reports that it is ready:'} restore what is unreachable. Gateways recover automatically.`,
   }),
   mastersDiffer: ({ head, dispute }) => ({
     level: 'critical',
@@ -113,13 +126,10 @@ export const PROBLEMS = {
     effect: `Reads are served at ${head}. Drover is working, but the execution client has no newer block.`,
     advice: 'Check the execution client and its consensus client.',
   }),
-  feedStalled: ({ finding, head, missingState }) => ({
+  feedStalled: ({ finding, outcome = UNLESS_FOLLOWING }) => ({
     level: 'critical',
     title: finding || 'Feed stalled',
-    effect: sentences(
-      `Reads are served at ${head}, which is falling behind. A running master still accepts transactions.`,
-      missingState,
-    ),
+    effect: outcome,
     advice: finding
       ? FREE_SPACE
       : 'Check the feed host or the brokers: they may be down or out of disk space.',
@@ -132,28 +142,22 @@ export const PROBLEMS = {
       ? 'If this lasts, check the masters’ logs.'
       : 'Start a master. It resumes from the end of the feed.',
   }),
-  allImpaired: ({ who, head, condition: { message, detail, remedy } }) => ({
+  allImpaired: ({ who, outcome = '', condition: { message, detail, remedy } }) => ({
     level: 'critical',
     title: `${who}: ${message}`,
-    effect: sentences(sentence(detail), `Reads are served at ${head}, which may fall behind.`),
+    effect: sentences(sentence(detail), outcome),
     advice: sentence(remedy),
   }),
-  mastersStalled: ({ isOne, head, missingState }) => ({
+  mastersStalled: ({ isOne, outcome = UNLESS_FOLLOWING }) => ({
     level: 'critical',
     title: isOne ? 'Master stalled' : 'Masters stalled',
-    effect: sentences(
-      `Reads are served at ${head}, which is falling behind. Transactions still reach the execution client.`,
-      missingState,
-    ),
+    effect: outcome,
     advice: 'A block may not match its header, or the feed is slow. Check the masters’ logs.',
   }),
-  mastersCatchUp: ({ head, ahead, left, missingState }) => ({
+  mastersCatchUp: ({ ahead, left, outcome = UNLESS_FOLLOWING }) => ({
     level: 'warning',
     title: `Masters are catching up${timeLeft(left)}`,
-    effect: sentences(
-      `Reads are served at ${head}, and the execution client is ${ahead} ahead.`,
-      missingState,
-    ),
+    effect: `The execution client is ${ahead} ahead of the feed. ${outcome}`,
     advice: 'Wait. If the lag grows, the masters’ machine is too slow.',
   }),
   headBehind: ({ head }) => ({
@@ -191,6 +195,12 @@ export const PROBLEMS = {
     title: finding,
     effect: sentences(callers, failures, cause),
     advice: 'Check the machine, its network, and that Drover is running on it.',
+  }),
+  hostIdle: ({ finding = '', callers = '', failures }) => ({
+    level: 'warning',
+    title: finding,
+    effect: sentences(callers, failures),
+    advice: 'The host is up. If this lasts, start Drover there or check its log.',
   }),
   noQuorum: ({ cause = '', callers = '' }) => ({
     level: 'warning',
@@ -285,6 +295,12 @@ export const PROBLEMS = {
     title: finding,
     effect: sentences(cause, callers, failures),
     advice: 'Check that gateway’s log, and the reasons in drover_rpc_retryable_errors_total.',
+  }),
+  notReady: ({ who, isOne, cause = '', failures }) => ({
+    level: 'warning',
+    title: `${who} ${isOne ? 'has' : 'have'} not reported ready`,
+    effect: sentences(cause, failures),
+    advice: 'If this lasts, check /ready and the log there.',
   }),
   diskLow: () => ({
     level: 'warning',

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import type { MemberRole, MemberState, MemberSummary, Verdict } from './contract.ts'
+import type { Gateway, MemberRole, MemberState, MemberSummary, Verdict } from './contract.ts'
 import { computeVerdict, type VerdictInput } from './verdict.ts'
 
 const member = (id: string, role: MemberRole, more: Partial<MemberSummary> = {}): MemberSummary => {
@@ -8,6 +8,23 @@ const member = (id: string, role: MemberRole, more: Partial<MemberSummary> = {})
   const active = state === 'at head' && (role !== 'master' || id === 'm1')
   return { id, role, state, since: 1_000, behind: 0, catchUpMs: null, active, conditions: [], ...more }
 }
+
+const GATEWAY: Gateway = {
+  id: 'gateway',
+  host: null,
+  service: 'serving',
+  isReady: true,
+  reason: null,
+  isCoordinator: false,
+  head: 5_166,
+  requestsPerSecond: 0,
+  isFailingRequests: false,
+  failingMethods: [],
+  failures: [],
+  reachesMaster: true,
+}
+const STALE = { gateways: [{ ...GATEWAY, service: 'stale head', failures: ['stale reads'] }] } as const
+const NO_SENDS = { gateways: [{ ...GATEWAY, failures: ['transactions'] }] } as const
 
 /**
  * Builds a cluster of two masters and three replicas at block 5,166. @param changed overrides, by member id
@@ -22,7 +39,9 @@ const cluster = (
     ...['r1', 'r2', 'r3'].map((id) => member(id, 'replica', changed[id])),
     member('gateway', 'gateway', changed['gateway']),
   ],
-  gateways: [],
+  gateways: [
+    changed['gateway']?.state === 'down' ? { ...GATEWAY, service: 'unknown', isReady: null } : GATEWAY,
+  ],
   network: {
     lostHosts: [],
     feed: null,
@@ -108,17 +127,17 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   ],
   [
     'a cluster before its first block',
-    cluster({}, { served: null }),
+    cluster({}, { served: null, isNew: true }),
     'warning: Waiting for the first block. Requests are served as soon as one replica has it. → If this lasts, check the master’s log: it begins a feed only after its execution client has synced.',
   ],
   [
     'a cluster without replicas',
     cluster({ r1: down(), r2: down(), r3: lagging() }),
-    'critical: No replica is available. Reads go to an execution client if one has the served head, and otherwise fail. → Check the first replica’s log: one cause often stops all replicas.',
+    'warning: No replica is available. The gateway is serving. → Check the first replica’s log: one cause often stops all replicas.',
   ],
   [
     'an execution client that is down',
-    cluster({ client: down() }),
+    cluster({ client: down() }, NO_SENDS),
     'critical: Execution client is down. Reads are served at block 5,166. No new blocks arrive. Transactions are rejected. → Restart the execution client. The masters resume automatically.',
   ],
   [
@@ -128,23 +147,23 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   ],
   [
     'an execution client that is down while replicas have partial state',
-    cluster({ client: down() }, ATTACHED),
+    cluster({ client: down() }, { ...ATTACHED, ...NO_SENDS }),
     'critical: Execution client is down. Reads are served at block 5,166. No new blocks arrive. Transactions are rejected, and so are reads that need the execution client. → Restart the execution client. The masters resume automatically.',
   ],
   [
     'an attached cluster without masters',
-    cluster({ m1: down(), m2: down() }, ATTACHED),
+    cluster({ m1: down(), m2: down() }, { ...ATTACHED, ...NO_SENDS }),
     'critical: All masters are down. Reads are served at block 5,166, which is falling behind. Transactions are rejected, and so are reads that need the execution client. → Start a master. It resumes from the end of the feed.',
   ],
   [
     'an attached cluster whose masters are far behind',
-    cluster({ m1: lagging({ active: true }) }, ATTACHED),
-    'warning: Masters are catching up. Reads are served at block 5,166, and the execution client is 1,200 blocks ahead. State that no replica has stays readable until the execution client prunes it. → Wait. If the lag grows, the masters’ machine is too slow.',
+    cluster({ m1: lagging({ active: true }) }, { ...ATTACHED, ...STALE }),
+    'critical: Masters are catching up. The execution client is 1,200 blocks ahead of the feed. Reads are served at block 5,166, which is falling behind, and receipts do not arrive. State that no replica has stays readable until the execution client prunes it. → Wait. If the lag grows, the masters’ machine is too slow.',
   ],
   [
     'a feed that no master can reach',
-    cluster({ m1: has('feed/unreachable'), m2: down() }),
-    'critical: Feed stalled. Reads are served at block 5,166, which is falling behind. A running master still accepts transactions. → Check the feed host or the brokers: they may be down or out of disk space.',
+    cluster({ m1: has('feed/unreachable'), m2: down() }, STALE),
+    'critical: Feed stalled. Reads are served at block 5,166, which is falling behind, and receipts do not arrive. → Check the feed host or the brokers: they may be down or out of disk space.',
   ],
   [
     'a full disk',
@@ -153,8 +172,8 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   ],
   [
     'full disks on all replicas',
-    cluster({ r1: has('store/disk-low'), r2: has('store/disk-low'), r3: down() }),
-    'critical: r1 and r2: the disk is full. Block writes are paused. Reads are served at block 5,166, which may fall behind. → Free disk space; writing resumes automatically.',
+    cluster({ r1: has('store/disk-low'), r2: has('store/disk-low'), r3: down() }, STALE),
+    'critical: r1 and r2: the disk is full. Block writes are paused. Reads are served at block 5,166, which is falling behind, and receipts do not arrive. → Free disk space; writing resumes automatically.',
   ],
   [
     'one of two execution clients being down',
@@ -164,17 +183,17 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   [
     'a master that cannot reach its execution client',
     cluster({}, clientCut()),
-    'warning: m2 cannot reach its execution client. No request failed in the last minute. → Start the execution client, or run drover doctor on that machine. The master resumes automatically.',
+    'warning: m2 cannot reach its execution client. The gateway is serving. No request failed in the last minute. → Start the execution client, or run drover doctor on that machine. The master resumes automatically.',
   ],
   [
     'an execution client that is down for maintenance',
     cluster({ m2: { state: 'maintaining' } }, clientCut()),
-    'warning: The execution client of m2 is under maintenance. No request failed in the last minute. → Wait until it has ended. drover maintain --status shows the lease and its reason.',
+    'warning: The execution client of m2 is under maintenance. The gateway is serving. No request failed in the last minute. → Wait until it has ended. drover maintain --status shows the lease and its reason.',
   ],
   [
     'a stalled served head',
-    cluster({ gateway: has('gateway/head-stalled') }),
-    'critical: gateway: the served head is stalled although a newer head exists. Reads are served at block 5,166, which may fall behind. → Compare the releases and options of the replicas; see the gateway log for the reason.',
+    cluster({ gateway: has('gateway/head-stalled') }, STALE),
+    'critical: gateway: the served head is stalled although a newer head exists. Reads are served at block 5,166, which is falling behind, and receipts do not arrive. → Compare the releases and options of the replicas; see the gateway log for the reason.',
   ],
   [
     'a condition that another problem covers, and an unknown condition',
@@ -183,18 +202,18 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   ],
   [
     'a cluster without masters',
-    cluster({ m1: down(), m2: down() }),
+    cluster({ m1: down(), m2: down() }, NO_SENDS),
     'critical: All masters are down. Reads are served at block 5,166, which is falling behind. Transactions are rejected. → Start a master. It resumes from the end of the feed.',
   ],
   [
     'masters that reject a block',
-    cluster({ m1: { state: 'stalled' }, m2: down() }),
-    'critical: Masters stalled. Reads are served at block 5,166, which is falling behind. Transactions still reach the execution client. → A block may not match its header, or the feed is slow. Check the masters’ logs.',
+    cluster({ m1: { state: 'stalled' }, m2: down() }, STALE),
+    'critical: Masters stalled. Reads are served at block 5,166, which is falling behind, and receipts do not arrive. → A block may not match its header, or the feed is slow. Check the masters’ logs.',
   ],
   [
     'masters that are catching up',
     cluster({ m1: lagging({ active: true, catchUpMs: 240_000 }) }),
-    'warning: Masters are catching up: about 4 min left. Reads are served at block 5,166, and the execution client is 1,200 blocks ahead. → Wait. If the lag grows, the masters’ machine is too slow.',
+    'warning: Masters are catching up: about 4 min left. The execution client is 1,200 blocks ahead of the feed. The gateway is serving. → Wait. If the lag grows, the masters’ machine is too slow.',
   ],
   [
     'a replica that is down',
@@ -241,7 +260,7 @@ test('maintenance hides neither another cut nor that it is overdue', () => {
 test('working replicas are not blamed while the gateways wait for a feed that was replaced', () => {
   const gateway = has('gateway/feed-missing')
   const verdictWith = (replica: Partial<MemberSummary>) =>
-    computeVerdict(cluster({ gateway, r1: replica, r2: replica, r3: replica }))
+    computeVerdict(cluster({ gateway, r1: replica, r2: replica, r3: replica }, STALE))
   assert.equal(verdictWith({ active: false }).level, 'critical')
   assert.match(verdictWith({ active: false }).advice ?? '', /drover switch --force/)
   assert.equal(verdictWith(lagging()).title, 'No replica is available')

@@ -2,12 +2,21 @@
  * Computes the cluster's verdict: the most severe problem, its effect on users, and the action to take.
  *
  * The verdict is a pure function of the members' reports, so the dashboard and `drover status` show the same
- * text (problems.ts). It follows from what callers get at all gateways: it is healthy only if each of them has
- * reported that it is serving, and no path is cut.
+ * text (problems.ts). The problems only name the cause. The level follows from what callers get at the gateways, so a lost
+ * feed or replica is no outage by itself, and a report that did not arrive is neither good nor bad news. The verdict is
+ * healthy only if every member has reported that it is ready, and no path is cut.
  */
 import { type Condition, conditionOf } from '#telemetry/condition-table.ts'
 import type { DisputeReport, StopReport } from '#link/codec/master-status.ts'
-import type { DevCapabilities, Gateway, MemberRole, MemberSummary, Network, Verdict } from './contract.ts'
+import type {
+  DevCapabilities,
+  Gateway,
+  Level,
+  MemberRole,
+  MemberSummary,
+  Network,
+  Verdict,
+} from './contract.ts'
 import type { RulesReport } from './gateway-report.ts'
 import type { MemberReport } from './reports/member-report.ts'
 import {
@@ -27,6 +36,8 @@ export interface VerdictInput {
   readonly gateways: readonly Gateway[]
   readonly network: NetworkFacts
   readonly served: { readonly number: number } | null
+  /** True if the cluster is known never to have served. */
+  readonly isNew?: boolean
   readonly traffic: { readonly failed: number | null }
   /** A dev cluster restarts processes that exit, unless its dashboard has stopped them. */
   readonly dev: Pick<DevCapabilities, 'stopped'> | null
@@ -39,6 +50,8 @@ export interface VerdictInput {
 /** What is unreachable. The lists hold sentences without full stops. */
 export interface NetworkFacts extends Pick<Network, 'lostHosts' | 'feed' | 'control'> {
   readonly hosts: readonly string[]
+  readonly idleHosts?: readonly string[]
+  readonly isolatedHost?: string | undefined
   /** Paths that are cut although both ends are up. */
   readonly cuts: readonly string[]
   /** Those of `cuts` that are between a master and its execution client. */
@@ -99,14 +112,17 @@ export function computeVerdict(
 }
 
 const RULES = {
-  gatewayDown: ({ gatewayMembers }) =>
-    gatewayMembers.every(isUnheard) ? nonEmpty(gatewayMembers) : undefined,
-  noBlockYet: ({ served, gatewayMembers, replicas }) =>
-    served === null && !replicas.every(isDown) ? gatewayMembers : undefined,
-  noReplica({ serving, replicas, gatewayMembers, network }) {
-    // Working replicas are not the cause if a path is cut, or if the gateways wait for another feed.
+  isolated: ({ network }) => (network.isolatedHost === undefined ? undefined : []),
+  gatewaysUnheard: ({ gatewayMembers }) =>
+    gatewayMembers.every(isUnheard) ? notDown(gatewayMembers) : undefined,
+  gatewayDown: ({ gatewayMembers }) => (gatewayMembers.every(isDown) ? nonEmpty(gatewayMembers) : undefined),
+  noBlockYet: ({ served, isNew, gatewayMembers }) => (served === null && isNew ? gatewayMembers : undefined),
+  noReplica({ serving, replicas, gatewayMembers, gateways, network }) {
+    // Working replicas are not the cause if a path is cut, if the feed has stalled, or if the gateways cannot use them.
     const hasOtherCause =
-      network.cuts.length > 0 ||
+      network.cuts.length + network.services.length > 0 ||
+      gateways.some(({ service }) => service === 'finalized blocks only') ||
+      gatewayMembers.some(followsNode) ||
       notDown(gatewayMembers)?.every(({ conditions }) => conditions.includes('gateway/feed-missing'))
     return serving.length === 0 && !(hasOtherCause && replicas.some(({ state }) => state === 'at head'))
       ? replicas
@@ -155,11 +171,14 @@ const RULES = {
     return heard.every(isBehind) ? nonEmpty(heard) : undefined
   },
   gatewayLags: ({ gatewayMembers }) => nonEmpty(gatewayMembers.filter(isBehind)),
-  headStale: ({ serving }) =>
-    serving.every(({ conditions }) => conditions.includes('head/stale')) ? nonEmpty(serving) : undefined,
+  headStale: ({ serving, gatewayMembers }) =>
+    !gatewayMembers.some(followsNode) && serving.every(({ conditions }) => conditions.includes('head/stale'))
+      ? nonEmpty(serving)
+      : undefined,
   noMasterReachable: (facts) => gatewaysWhere(facts, ({ reachesMaster }) => reachesMaster === false),
   replicaDiffers: ({ selfCheck }) => (selfCheck?.differences[0]?.replicas.length ? [] : undefined),
   hostLost: ({ network }) => (network.lostHosts.length > 0 ? [] : undefined),
+  hostIdle: ({ network }) => (network.idleHosts?.length ? [] : undefined),
   noQuorum: ({ network }) => (network.control?.hasQuorum === false ? [] : undefined),
   oneGatewayDown: ({ gatewayMembers }) =>
     nonEmpty(gatewayMembers.filter(({ state }) => state === 'down' || state === 'unknown')),
@@ -188,6 +207,7 @@ const RULES = {
   masterStarts: ({ masters }) => nonEmpty(masters.filter(isJoining)),
   missing: ({ members }) => nonEmpty(members.filter(({ state }) => state === 'missing')),
   gatewayDegraded: (facts) => gatewaysWhere(facts, isDegraded),
+  notReady: ({ members }) => nonEmpty(members.filter(({ notReadyReason }) => notReadyReason !== undefined)),
   diskLow: ({ network }) => (network.lowDisks.length > 0 ? [] : undefined),
   // These can last for months, so they must not hide another problem.
   differsFromNode: ({ selfCheck }) => (selfCheck?.differences.length ? [] : undefined),
@@ -217,12 +237,16 @@ function isBehind({ conditions }: MemberSummary): boolean {
   return conditions.includes('gateway/head-behind')
 }
 
+function followsNode({ conditions }: MemberSummary): boolean {
+  return conditions.includes('gateway/following-node')
+}
+
 function refuses({ service }: Gateway): boolean {
   return service === 'refusing' || service === 'finalized blocks only'
 }
 
-function isDegraded({ service, isFailingRequests }: Gateway): boolean {
-  return service !== 'serving' || isFailingRequests
+function isDegraded({ service, isFailingRequests, failures }: Gateway): boolean {
+  return service !== 'serving' || isFailingRequests || failures.length > 0
 }
 
 function gatewaysWhere(
@@ -249,6 +273,7 @@ const BY_CONDITION: readonly Problem[] = [
   'noMasterReachable',
   'impaired',
   'gatewayDegraded',
+  'notReady',
   'noRules',
   'noStateSource',
 ]
@@ -284,9 +309,13 @@ function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Fac
   const [message = '', detail = ''] = condition?.message.split(': ') ?? []
   const stop = condition === conditionOf('fork/stopped') ? facts.stopped : undefined
   const times = about.map(({ catchUpMs }) => catchUpMs)
-  const [finding, cause] = findingOf(problem, about, facts)
+  const [finding, cause] = hostFindingOf(problem, facts.network) ?? findingOf(problem, about, facts)
   const callers = describeCallers(facts.gateways, finding)
+  const level = levelOf(problem, facts)
+  const harm = describeHarm(facts)
   const text = PROBLEMS[problem]({
+    outcome: sentences(...harm) || callers,
+    isAnyReady: facts.gateways.some(({ isReady }) => isReady),
     finding,
     cause,
     ...(callers !== '' && { callers }),
@@ -297,7 +326,6 @@ function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Fac
     ahead: blocks(about[0]?.behind ?? 0),
     left: times.includes(null) ? null : timeLeft(Math.max(...times.map((ms) => ms ?? 0))),
     rejected: describeRejectedRequests(chain.hasPartialState),
-    missingState: describeMissingState(chain.hasPartialState),
     condition: { message, detail, remedy: stop?.text ?? condition?.remedy ?? '' },
     dispute: facts.dispute,
     rules: facts.rules,
@@ -312,13 +340,51 @@ function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Fac
   const more = [
     ...(isUneven ? [callers] : []),
     ...(text.level === 'critical' && problem !== 'clientDown' ? [cause] : []),
+    ...(DESCRIBES_HARM.includes(problem) ? [] : harm),
     ...describeLowDisks(facts.network),
   ]
   return {
     ...text,
+    level,
     effect: sentences(text.effect, ...more.filter((one) => !text.effect.includes(one))),
     since: BY_CONDITION.includes(problem) ? null : latest(about),
   }
+}
+
+/** Problems that affect callers although every gateway answers at its node's head. */
+const UNSEEN_BY_GATEWAYS: readonly Problem[] = [
+  'mastersDiffer',
+  'replicaDiffers',
+  'chainStalled',
+  'headStale',
+]
+const DESCRIBES_HARM: readonly Problem[] = ['clientDown', 'noMaster', 'noMasterReachable', 'chainStalled']
+
+/** Judges what callers get behind a load balancer, which uses the gateways that are ready. */
+function levelOf(problem: Problem, facts: Facts): Level {
+  const { gateways, gatewayMembers } = facts
+  if (problem === 'isolated') return 'unknown'
+  if (problem === 'noBlockYet') return 'warning'
+  if (!gateways.some(({ isReady }) => isReady))
+    return gatewayMembers.some(({ state }) => state === 'unknown') ? 'unknown' : 'critical'
+  const isFailing = gateways.some(({ failures }) => failures.length > 0)
+  return isFailing || UNSEEN_BY_GATEWAYS.some((one) => RULES[one](facts)) ? 'critical' : 'warning'
+}
+
+/** Describes how the gateways that are ready fail their callers. */
+function describeHarm({ gateways, chain: { hasPartialState } }: Facts): string[] {
+  const stale = gateways.find(({ failures }) => failures.includes('stale reads'))
+  const methods = [
+    ...new Set(gateways.flatMap(({ isReady, failingMethods }) => (isReady ? failingMethods : []))),
+  ]
+  return [
+    stale &&
+      `Reads are served at block ${count(stale.head ?? 0)}, which is falling behind, and receipts do not arrive.`,
+    stale && describeMissingState(hasPartialState),
+    gateways.some(({ failures }) => failures.includes('transactions')) &&
+      describeRejectedRequests(hasPartialState),
+    methods.length > 0 && `Calls of ${listNames(methods)} fail.`,
+  ].flatMap((text) => text || [])
 }
 
 /** Names the feed's disk and those with the least space. They may be the cause of any problem, even of an execution client's exit. */
@@ -338,7 +404,7 @@ function findingOf(
   about: readonly MemberSummary[],
   facts: Facts,
 ): [finding: string, cause: string] {
-  const { lostHosts, hosts, cuts, services, control } = facts.network
+  const { hosts, cuts, services, control } = facts.network
   const isOne = about.length === 1
   const who = `${isOne ? 'Gateway' : 'Gateways'} ${names(about)}`
   const affected = facts.gateways.filter(({ id }) => about.some((member) => member.id === id))
@@ -347,11 +413,7 @@ function findingOf(
   const causes = [...hosts, ...cuts.filter(isAbout), ...services, ...cuts.filter((cut) => !isAbout(cut))]
   const explain = (all: readonly string[]): string =>
     sentences(...all.slice(0, CAUSES_MAX).map((one) => `${one}.`))
-  if (problem === 'hostLost')
-    return [
-      `${lostHosts.length === 1 ? 'Host' : 'Hosts'} ${listNames(lostHosts)} ${lostHosts.length === 1 ? 'is' : 'are'} unreachable`,
-      explain(control?.hasQuorum === false ? [NO_QUORUM] : []),
-    ]
+  if (problem === 'notReady') return ['', sentence(about[0]?.notReadyReason ?? '')]
   if (problem === 'unreachable' || problem === 'oneClientDown') return [[...cuts, ...services][0] ?? '', '']
   if (
     problem === 'feedStalled' &&
@@ -379,6 +441,22 @@ function findingOf(
       : `${worst.length > 1 ? 'Gateways' : 'Gateway'} ${listNames(worst.map(({ id }) => id))}`
   const all = [...(control?.hasQuorum === false ? [NO_QUORUM] : []), ...causes]
   return [`${subject} ${verb}`, all.length > 0 ? explain(all) : sentence(worst[0]?.reason ?? '')]
+}
+
+function hostFindingOf(
+  problem: Problem,
+  network: NetworkFacts,
+): [finding: string, cause: string] | undefined {
+  const { lostHosts, idleHosts = [], isolatedHost, control } = network
+  if (problem === 'isolated') return [`Host ${isolatedHost} reaches no other host`, '']
+  if (problem === 'hostIdle') return [`Drover is starting or stopped on ${listNames(idleHosts)}`, '']
+  if (problem !== 'hostLost') return undefined
+  return [
+    lostHosts.length === 1
+      ? `Host ${lostHosts[0]} is unreachable`
+      : `Hosts ${listNames(lostHosts)} are unreachable`,
+    control?.hasQuorum === false ? sentence(NO_QUORUM) : '',
+  ]
 }
 
 const CAUSES_MAX = 2

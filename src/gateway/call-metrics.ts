@@ -20,6 +20,8 @@ const METHOD_LABELS: ReadonlySet<string> = new Set([...Object.keys(METHODS), ...
 const CODE_LABELS: ReadonlySet<string> = new Set([...Object.values(CODE).map(String), OTHER])
 /** A read that failed with one of these codes was not served by anyone. */
 const UNSERVED: readonly unknown[] = [CODE.limit, CODE.timeout, CODE.internal]
+/** A method is failing if this many of its calls in a row were not served, the last of them this recently. */
+const FAILING = { calls: 3, withinMs: 15_000 }
 
 /** The labels of one method, source and reason. Reusing the objects keeps the series lookup cheap. */
 interface CallKind extends ReadKind {
@@ -37,6 +39,8 @@ export class CallMetrics {
   readonly #metrics: ReturnType<typeof declareMetrics>
   readonly #kinds = new Map<string, CallKind[]>([...METHOD_LABELS].map((method) => [method, []]))
   readonly #reads = new RecentReads()
+  /** The methods whose latest call was not served. */
+  readonly #failures = new Map<string, { readonly calls: number; readonly atMs: number }>()
 
   constructor(meter: Meter) {
     this.#metrics = declareMetrics(meter)
@@ -55,6 +59,19 @@ export class CallMetrics {
     if (usage !== undefined && kind.forwardLabels !== undefined) usage.forwarded++
     if (usage !== undefined && code !== undefined) usage.errors++
     if (kind.isRead && (code === undefined || !UNSERVED.includes(code))) this.#reads.count(kind, endMs)
+    if (outcome.retryLater || code === CODE.timeout)
+      this.#failures.set(kind.method, {
+        calls: (this.#failures.get(kind.method)?.calls ?? 0) + 1,
+        atMs: endMs,
+      })
+    else if (this.#failures.size > 0) this.#failures.delete(kind.method)
+  }
+
+  /** Lists the methods that keep failing. A share of all requests would hide a wallet's few calls among the reads. */
+  failingMethods(nowMs: number): string[] {
+    return [...this.#failures].flatMap(([method, { calls, atMs }]) =>
+      calls >= FAILING.calls && nowMs - atMs < FAILING.withinMs ? method : [],
+    )
   }
 
   recentReads(nowMs: number): ReadsSummary {

@@ -689,6 +689,7 @@ function statusOf({ options: { id }, deps, monitoring }: Context, layers: Layers
       requestsPerSecond: rate.perSecond(),
       failedInLastMinute: failures.inLastMinute(),
       recent: { requests: rate.recently(), failed: failures.recently() },
+      failingMethods: calls.failingMethods(clock.nowMs()),
       readsInLastMinute: calls.recentReads(clock.nowMs()),
       pendingTransactions: transactions.waitingCount(),
       ...(selfCheck && { selfCheck: selfCheck.report() }),

@@ -5,7 +5,6 @@
  */
 import { CONDITIONS, type ConditionCode } from '#telemetry/condition-table.ts'
 import {
-  describeMissingState,
   type ProblemValues,
   describeRejectedRequests,
   sentence,
@@ -167,6 +166,10 @@ type CoveredProblem =
   | 'oneClientDown'
   | 'maintenance'
   | 'noMasterReachable'
+  | 'isolated'
+  | 'gatewaysUnheard'
+  | 'hostIdle'
+  | 'notReady'
   | 'hostLost'
   | 'noQuorum'
   | 'gatewayLags'
@@ -199,7 +202,7 @@ const TEMPLATES: ProblemValues = {
   failures: '',
   // Prometheus does not know whether the cluster is attached to a running node.
   rejected: `${describeRejectedRequests(false)} If attached to a running node: ${describeRejectedRequests(true)}`,
-  missingState: `If attached to a running node: ${describeMissingState(true)}`,
+
   condition: { message: '', detail: '', remedy: '' },
   head: `{{ with ${queryOf('max(drover_gateway_head_block{cluster=%q})')} }}block ${NUMBER}{{ else }}the latest block of the replicas{{ end }}`,
   ahead: '{{ $value }} blocks',

@@ -13,7 +13,7 @@ import type { HttpClient } from '#io/net/http.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import type { ClusterDeps, ClusterSettings } from '#dashboard/follow.ts'
 import type { ClusterOptions } from '#dashboard/options.ts'
-import { type MemberAddress, REPORTING_ROLES } from '#dashboard/reports/member-report.ts'
+import { type ExpectedMember, REPORTING_ROLES } from '#dashboard/reports/member-report.ts'
 import { createExecutionClient } from '#master/client/client.ts'
 
 const CLIENT_TIMEOUT_MS = 2_000
@@ -28,13 +28,13 @@ export const clusterConnectionOptions = {
 export type KnownMembers = Pick<ClusterSettings, 'seeds' | 'expected'>
 
 /** Lists the members that a cluster file describes. */
-export function expectedMembers(cluster: ClusterContext | undefined): MemberAddress[] {
-  return (cluster?.file.machines ?? []).flatMap(({ processes }) =>
-    processes.flatMap(({ role: given, address, options }) => {
+export function expectedMembers(cluster: ClusterContext | undefined): ExpectedMember[] {
+  return (cluster?.file.machines ?? []).flatMap((machine) =>
+    machine.processes.flatMap(({ role: given, address, options }) => {
       const role = REPORTING_ROLES.find((each) => each === given)
       return role === undefined || address === undefined
         ? []
-        : { name: options['id']?.text ?? role, role, address }
+        : { name: options['id']?.text ?? role, role, address, isLocal: machine === cluster?.machine }
     }),
   )
 }

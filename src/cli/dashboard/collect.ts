@@ -31,9 +31,12 @@ export async function obtainReports(
   const collected = await collectReports({ seeds }, { clock, request: createReportRequester(deps) })
   if (collected.reports.length > 0) return collected
   const [first] = collected.unheard
+  const advice = collected.unheard.every(({ isRefused }) => isRefused)
+    ? 'Check that the cluster is running'
+    : "The cluster's state is unknown. Check this machine's network, secret and certificates first, and then that the cluster is running"
   throw new Fault(
     'status/no-member',
-    `no member responded${seeds.length > 1 ? ` at any of ${seeds.length} addresses` : ''}; ${first?.address}: ${first?.failures[0]?.error}. Check that the cluster is running, and that this machine can reach its internal ports`,
+    `no member responded${seeds.length > 1 ? ` at any of ${seeds.length} addresses` : ''}; ${first?.address}: ${first?.failures[0]?.error}. ${advice}`,
   )
 }
 

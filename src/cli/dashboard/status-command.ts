@@ -15,8 +15,8 @@ import { obtainReports } from './collect.ts'
 import { fetchNextForks, fetchTimestamp, renderMasters, renderStatus } from './status.ts'
 import { watchCluster, watchOptions } from './watch.ts'
 
-/** The exit code for a critical verdict. Codes 1 and 2 mean that the command failed. */
-const EXIT_CRITICAL = 3
+/** An unknown verdict has the code of a command that failed, as when no member responds. */
+const EXIT_CODES = { ok: 0, warning: 0, unknown: 1, critical: 3 }
 
 const options = {
   watch: { flag: 'watch', type: 'switch', help: 'Show a live view in the terminal; press q to quit' },
@@ -35,7 +35,7 @@ const options = {
 export const statusCommand = defineCommand({
   name: 'status',
   description:
-    'Prints what callers get at every gateway, and what is unreachable from where. It asks the members in the cluster file or in --join, and otherwise has --gateway ask them. The exit code is 3 if the verdict is critical, but 0 for a warning. --master adds the feed position that each master needs to restart. --snapshots and --feed add how long new members can still join.',
+    'Prints what callers get at every gateway, and what is unreachable from where. It asks the members in the cluster file or in --join, and otherwise has --gateway ask them. The exit code is 3 if callers are affected, 1 if that is unknown, and otherwise 0. --master adds the feed position that each master needs to restart. --snapshots and --feed add how long new members can still join.',
   examples: [
     'drover status',
     'drover status --gateway http://127.0.0.1:8545 --master http://127.0.0.1:8640',
@@ -89,7 +89,7 @@ async function printStatus(values: OptionValues<typeof options> & KnownMembers):
   // A gateway that has not answered the first call would delay the status again.
   const headTimestamp =
     report?.head && nextForks ? await fetchTimestamp(gatewayUrl, report.head.hash) : undefined
-  if (status.verdict.level === 'critical') process.exitCode = EXIT_CRITICAL
+  process.exitCode = EXIT_CODES[status.verdict.level]
   const json = {
     ...status,
     headTimestamp,

@@ -6,7 +6,10 @@ import type { ClusterStatus, ResourceUsage, Independence, Level, Member, Reads }
 import { describeDifference } from '#dashboard/problems.ts'
 
 /** A symbol for each health level. As on the dashboard, the shape conveys the level even without colour. */
-export const LEVEL_SYMBOLS = { ok: '●', warning: '▲', critical: '■' } as const satisfies Record<Level, string>
+export const LEVEL_SYMBOLS = { ok: '●', warning: '▲', critical: '■', unknown: '?' } as const satisfies Record<
+  Level,
+  string
+>
 const UNKNOWN = '–'
 
 /**

@@ -77,6 +77,7 @@ import { createLocalStoreHost } from './local-store.ts'
 import { localStoreOptions, masterSnapshotOptions } from './options.ts'
 import { ConnectionPool } from '#master/client/connection-pool.ts'
 import { clearSpools, openSpools } from '#cli/shared/spools.ts'
+import { describeMaster } from '#master/report.ts'
 
 const JWT_SECRET_BYTES = 32
 /** Shutdown timeout. Most of it is for flushing a local store to disk, without which a reboot loses it. */
@@ -163,11 +164,7 @@ export const masterCommand = defineCommand({
         scope.signal,
       )
       let started: Follower | undefined
-      const describe = () => ({
-        conditions: started?.conditions() ?? [],
-        head: started?.statusSource.now()?.clientNumber,
-        fenced: started?.statusSource.now()?.fenced,
-      })
+      const describe = () => describeMaster(started)
       await serveReports(port, { name: values.id, role: 'master', describe, cluster, disk: values }, runtime)
       requireSecretUnlessLocal(`${values.host}:${values.port}`, secret, 'master')
       const adminHandler = createAdminHandler(secret, {

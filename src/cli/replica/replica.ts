@@ -46,7 +46,7 @@ import { rpcLimits } from '#rpc/limits.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { lockLocalChunks, locationKind, usesSnapshots } from '#cli/snapshot/support/locations.ts'
 import { baseOptions, GOSSIP_LOCATION } from '#snapshot/options.ts'
-import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
+import { createSharedStatus, describeReplica, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import { clientVersionOf } from '#rpc/dialect/geth-version.ts'
 
 /** Shutdown timeout. Most of it is for flushing the store to disk, without which a reboot loses the store. */
@@ -130,8 +130,9 @@ export const replicaCommand = defineCommand({
       scope.defer(() => claim.release())
       const port = await openPort()
       const status = createSharedStatus(sharedStatus)
+      let draining = false
       const describe = () => ({
-        conditions: [...status.conditions(), ...(status.isReady() ? [] : ['replica/catching-up'])],
+        ...describeReplica(status, { draining }),
         head: runtime.meter.threadTotal('drover_replica_head_block'),
       })
       await serveReports(port, { name: values.id, role: 'replica', describe, cluster, disk: values }, runtime)
@@ -166,6 +167,7 @@ export const replicaCommand = defineCommand({
       reduceGcFrequency(processMemory) // only after the threads have loaded, because a V8 flag invalidates the compile cache
       void lowerPriority(V8_HELPERS, HELPERS_NICE)
       const drain = async (): Promise<void> => {
+        draining = true
         await threads.drain(values.drainNoticeMs)
         void scope.close().catch(() => {}) // the caller that awaits the service gets the error
       }

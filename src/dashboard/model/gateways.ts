@@ -3,32 +3,89 @@ import type { Gateway } from '#dashboard/contract.ts'
 import type { GatewayReport, MasterReport, ReplicaReport } from '#dashboard/gateway-report.ts'
 import { compare, hostOfPeer, type Peer, type Reachability } from './reachability.ts'
 import { sumSelfChecks } from '#link/self-check-report.ts'
+import { COLLECT_TIMEOUT_MS } from '#dashboard/reports/collect.ts'
 
 /** A gateway counts as failing requests if this many, and this share, have failed in the last few seconds. */
 const FAILURES_MIN = { count: 2, share: 0.01 }
+const MOST_FAILURES_MIN = { count: 10, share: 0.5 }
 const FORWARDED_MAX = 5
 
 /** Lists the gateways by name. One without a current status is `unknown`. */
 export function describeGateways({ peers }: Reachability): Gateway[] {
+  const statuses = peers.flatMap(({ gateway }) => gateway?.status ?? [])
   return gatewaysIn(peers).map((peer) => {
+    const identity = { id: peer.id, host: hostOfPeer(peer) }
     const status = peer.gateway?.status
-    const { requests = 0, failed = 0 } = status?.recent ?? {}
+    if (status === undefined) return { ...identity, ...UNHEARD, ...(peer.report && STARTING) }
+    const { service, notReadyReason, group, masters, requestsPerSecond, failingMethods = [] } = status
     return {
-      id: peer.id,
-      host: hostOfPeer(peer),
-      service: status?.service ?? 'unknown',
-      isReady: status === undefined ? null : status.notReadyReason === undefined,
-      reason: status?.group?.noLeaseReason ?? status?.notReadyReason ?? null,
-      isCoordinator: status?.group?.isCoordinator === true,
-      head: status?.head?.number ?? null,
-      requestsPerSecond: status?.requestsPerSecond ?? null,
-      isFailingRequests: failed >= Math.max(FAILURES_MIN.count, FAILURES_MIN.share * requests),
-      reachesMaster:
-        status === undefined || status.masters.length === 0
-          ? null
-          : status.masters.some(({ client }) => client !== 'unlinked'),
+      ...identity,
+      service,
+      isReady: notReadyReason === undefined,
+      reason: group?.noLeaseReason ?? notReadyReason ?? null,
+      isCoordinator: group?.isCoordinator === true,
+      head: currentHead(status, statuses),
+      requestsPerSecond,
+      isFailingRequests: fails(status, FAILURES_MIN) || failingMethods.length > 0,
+      failingMethods,
+      failures: notReadyReason === undefined ? failuresOf(status) : [],
+      reachesMaster: masters.length === 0 ? null : masters.some(({ client }) => client !== 'unlinked'),
     }
   })
+}
+
+const UNHEARD = {
+  service: 'unknown',
+  isReady: null,
+  reason: null,
+  isCoordinator: false,
+  head: null,
+  requestsPerSecond: null,
+  isFailingRequests: false,
+  failingMethods: [],
+  failures: [],
+  reachesMaster: null,
+} as const
+const STARTING = { service: 'refusing', isReady: false, reason: 'this gateway is starting' } as const
+
+function failuresOf(status: GatewayReport): Gateway['failures'] {
+  const { syncing, conditions, masters } = status
+  const isUsable = ({ client, conditions: own = [] }: MasterReport): boolean =>
+    (client === 'connected' || client === 'maintenance') && !own.includes('master/client-behind')
+  const found = [
+    (syncing !== undefined || conditions.includes('gateway/head-held')) && 'stale reads',
+    masters.length > 0 && !masters.some(isUsable) && 'transactions',
+    fails(status, MOST_FAILURES_MIN) && 'most requests',
+  ] as const
+  return found.filter((failure) => failure !== false)
+}
+
+function fails({ recent }: GatewayReport, { count, share }: typeof FAILURES_MIN): boolean {
+  return recent.failed >= Math.max(count, share * recent.requests)
+}
+
+/**
+ * Returns a gateway's head as of the latest report. The gateways of a group switch heads together, but report at
+ * different moments. One that lacks a head from before the collection really lags.
+ */
+function currentHead(
+  { head, group, notReadyReason }: GatewayReport,
+  all: readonly GatewayReport[],
+): number | null {
+  if (head === null || group === undefined || notReadyReason !== undefined) return head?.number ?? null
+  const later = all.flatMap((other) =>
+    other.group
+      ? other.heads.slice(
+          0,
+          Math.max(
+            0,
+            other.heads.findIndex(({ hash }) => hash === head.hash),
+          ),
+        )
+      : [],
+  )
+  const lags = later.some(({ ageMs }) => ageMs > COLLECT_TIMEOUT_MS)
+  return lags ? head.number : Math.max(head.number, ...later.map(({ number }) => number))
 }
 
 /** Returns the gateways among `peers`, sorted by name. */

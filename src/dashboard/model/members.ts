@@ -100,10 +100,19 @@ export function describeMembers(facts: MemberInputs, deps: MemberDeps): readonly
     return {
       ...rest,
       ...member,
+      notReadyReason:
+        one.role === 'client'
+          ? undefined
+          : whyNotReady(reachability.find(one.role, one.address ?? '', one.id)),
       ...deps.eventLog.observe(one, facts.at),
       cost: deps.costOf(one.id) ?? (one.role === 'gateway' && one.active ? deps.costOf('gateway') : null),
     }
   })
+}
+
+function whyNotReady(peer: Peer | undefined): string | undefined {
+  if (peer?.unheard !== undefined) return 'its report did not arrive, so its state is unknown'
+  return peer?.report?.notReadyReason ?? peer?.gateway?.status.notReadyReason
 }
 
 function client(facts: MemberInputs, { timelines, statuses }: MemberDeps): MemberRow {
@@ -269,7 +278,7 @@ function gateways(facts: MemberInputs): MemberRow[] {
     if (gateway === undefined)
       return {
         ...shown,
-        state: state === 'up' ? 'unknown' : state,
+        state: stateWithoutStatus(peer),
         began: state === 'down' ? (downSince ?? undefined) : undefined,
       }
     const { service, head, conditions, upSeconds, isDraining } = gateway.status
@@ -282,6 +291,12 @@ function gateways(facts: MemberInputs): MemberRow[] {
       knownSince: isRefusing || isDraining ? null : gateway.at - 1_000 * upSeconds,
     }
   })
+}
+
+/** Callers use another port and often another network, so a gateway that is silent here may be serving them. */
+function stateWithoutStatus({ report, state, unheard }: Peer): MemberState {
+  if (report !== undefined) return 'starting'
+  return state === 'up' || unheard === 'silent' ? 'unknown' : state
 }
 
 /**

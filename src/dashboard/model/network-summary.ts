@@ -8,7 +8,7 @@ const SENTENCES_MAX = 8
 
 /** Describes the lost hosts, then the paths that are cut although both ends are up, then the peers that are down. */
 export function summarizeNetwork(reachability: Reachability): NetworkFacts & { readonly summary: string[] } {
-  const { peers, unreachable, targets, lostHosts, feed, control } = reachability
+  const { peers, unreachable, targets, lostHosts, idleHosts, isolatedHost, feed, control } = reachability
   const label = (role: Role, id: string): string => {
     if (role === 'client') return 'its execution client'
     if (role === 'control') return `${control?.kind === 'etcd' ? 'etcd' : 'control'} member ${id}`
@@ -52,6 +52,8 @@ export function summarizeNetwork(reachability: Reachability): NetworkFacts & { r
   const more = all.length - SENTENCES_MAX
   return {
     lostHosts,
+    idleHosts,
+    isolatedHost,
     feed,
     control,
     hosts,

@@ -11,6 +11,7 @@ import { hostOf } from '#dashboard/reports/collect.ts'
 import {
   type ClusterReports,
   EXTERNAL_SERVICES,
+  type ExpectedMember,
   type MemberAddress,
   type MemberReport,
   OCCASIONAL_SERVICES,
@@ -33,7 +34,7 @@ export interface Observations {
     | { readonly status: GatewayReport; readonly at: number; readonly isLost: boolean }
     | undefined
   /** The members that the cluster file lists. */
-  readonly expected: readonly MemberAddress[]
+  readonly expected: readonly ExpectedMember[]
   /** Returns the time of the latest status on the observer's own link to a member, if that link is up. */
   readonly linkedAt: (address: string) => number | undefined
 }
@@ -51,6 +52,8 @@ export interface Peer {
   gateway?: { readonly status: GatewayReport; readonly at: number } | undefined
   /** `missing`: the cluster file lists it, but no member has ever seen it. */
   state: 'up' | 'down' | 'missing'
+  /** Why its report did not arrive. Only `refused` shows that it is not running. */
+  unheard?: 'refused' | 'silent'
   aliveAt: number
   failedAt: number
   /** When the first path to it failed, if known. */
@@ -59,6 +62,10 @@ export interface Peer {
 
 export interface Reachability extends Omit<Network, 'summary'> {
   readonly peers: readonly Peer[]
+  /** Hosts that are up, but on which none of several members serves. */
+  readonly idleHosts: readonly string[]
+  /** The only host that responds, if several others do not. */
+  readonly isolatedHost: string | undefined
   /** The peer at the end of each unreachable path, unless that is an execution client. */
   readonly targets: ReadonlyMap<UnreachablePath, Peer>
   find(role: Peer['role'], address: string, name?: string): Peer | undefined
@@ -78,7 +85,10 @@ export function assessReachability(observations: Observations): Reachability {
   const directory = listPeers(observations)
   const { peers } = directory
   const paths = peers.flatMap((peer) => pathsFrom(peer, directory, observations))
+  const unheard = new Map(observations.collected?.unheard.map((one) => [one.address, one]))
   for (const peer of peers) {
+    const request = peer.report ? undefined : unheard.get(peer.address ?? '')
+    if (request !== undefined) peer.unheard = request.isRefused ? 'refused' : 'silent'
     // A member of the built-in control store runs in the gateway at its address.
     if (peer.role === 'gateway') sawAlive(peer, directory.find('control', peer.address)?.aliveAt ?? NEVER)
     if (peer.address !== null) sawAlive(peer, observations.linkedAt(peer.address) ?? NEVER)
@@ -100,7 +110,7 @@ export function assessReachability(observations: Observations): Reachability {
     targets,
     find: directory.find,
     unreachable: unreachable.sort((a, b) => compare(a.from, b.from) || compare(a.to, b.to)),
-    lostHosts: lostHostsOf(peers),
+    ...assessHosts(peers, observations.expected),
     feed: feedOf(peers),
     control: controlOf(peers),
     roundTrips: roundTripsOf(peers),
@@ -161,7 +171,7 @@ function listPeers({ collected, isOutdated, followed, expected }: Observations):
     else Object.assign(peer, { gateway: followed, aliveAt: Math.max(peer.aliveAt, followed.at) })
   }
   const known = reports.flatMap(({ members }) => members)
-  for (const { role, address, name, hasLeft } of known) if (!hasLeft) directory.ensure(role, address, name)
+  for (const { role, address, name } of withoutRemoved(known, expected)) directory.ensure(role, address, name)
   // While the followed gateway is lost, its replicas and masters stay listed.
   for (const { address, id } of followed?.status.replicas ?? []) directory.ensure('replica', address, id)
   for (const { address, id } of followed?.status.masters ?? []) directory.ensure('master', address, id)
@@ -175,6 +185,21 @@ function listPeers({ collected, isOutdated, followed, expected }: Observations):
     if (isNew) peer.state = 'missing'
   }
   return directory
+}
+
+/**
+ * Drops the members that were removed. Some remember a member long after it has left, because they missed its last
+ * message or still have it as a voter. One that responds, or that another still dials, is listed anyway.
+ */
+function withoutRemoved(
+  known: MemberReport['members'],
+  expected: readonly ExpectedMember[],
+): MemberAddress[] {
+  const left = new Set(known.flatMap(({ address, hasLeft }) => (hasLeft ? address : [])))
+  const listed = new Set(expected.flatMap(({ name, address }) => [name, address]))
+  return known.filter(({ name, address }) =>
+    listed.size > 0 ? listed.has(name) || listed.has(address) : !left.has(address),
+  )
 }
 
 /** Lists the paths that a peer reports, and notes what they show about the peers at their ends. */
@@ -299,14 +324,34 @@ export function hostOfPeer(peer: Peer | undefined): string | null {
   return peer?.address == null ? null : hostOf(peer.address)
 }
 
-/** Lists the hosts of several processes that are all down. One process that is down says nothing about its host. */
-function lostHostsOf(peers: readonly Peer[]): string[] {
-  const hosts = Map.groupBy(peers, hostOfPeer)
-  hosts.delete(null)
-  const isLost = (all: readonly Peer[]): boolean =>
-    new Set(all.map(({ address }) => address)).size > 1 && all.every(({ state }) => state !== 'up')
-  const lost = [...hosts].flatMap(([host, all]) => (host !== null && isLost(all) ? host : []))
-  return lost.length === hosts.size ? [] : lost.sort(compare)
+/** Finds the hosts of several processes that are all down. One process that is down says nothing about its host. */
+function assessHosts(
+  peers: readonly Peer[],
+  expected: readonly ExpectedMember[],
+): Pick<Reachability, 'lostHosts' | 'idleHosts' | 'isolatedHost'> {
+  const own = expected.flatMap(({ address, isLocal }) => (isLocal ? hostOf(address) : []))
+  const hosts = [...Map.groupBy(peers, hostOfPeer)].flatMap(([host, all]) =>
+    host === null
+      ? []
+      : {
+          host,
+          responds:
+            own.includes(host) || all.some(({ state, unheard }) => state === 'up' || unheard === 'refused'),
+          isDown:
+            new Set(all.map(({ address }) => address)).size > 1 && all.every(({ state }) => state !== 'up'),
+        },
+  )
+  const namesOf = (test: (host: (typeof hosts)[number]) => boolean): string[] =>
+    hosts
+      .filter(test)
+      .map(({ host }) => host)
+      .sort(compare)
+  const responding = namesOf(({ responds }) => responds)
+  return {
+    lostHosts: namesOf(({ isDown, responds }) => isDown && !responds && responding.length > 0),
+    idleHosts: namesOf(({ isDown, responds }) => isDown && responds),
+    isolatedHost: responding.length === 1 && hosts.length > 2 ? responding[0] : undefined,
+  }
 }
 
 function endpointsOf(peers: readonly Peer[], role: Role): { members: Endpoint[]; isExternal: boolean } {

@@ -34,7 +34,7 @@ export class VerdictTracker {
     const cause = this.#cause
     const { problem, ...verdict } = computeVerdict(input, cause?.problem)
     const isSymptom = problem !== undefined && problem !== cause?.problem && SYMPTOMS.includes(problem)
-    if (cause !== undefined && isSymptom && at - cause.lastAt < RECOVERY_MS) {
+    if (cause !== undefined && isSymptom && verdict.level === 'critical' && at - cause.lastAt < RECOVERY_MS) {
       const effect = `Reads are served at block ${input.served?.number.toLocaleString('en')} until new blocks arrive.`
       return { level: verdict.level, title: 'Recovering', effect, since: cause.since, advice: null }
     }

@@ -9,7 +9,7 @@ import type { Status } from '#link/client.ts'
 import type { FeedRecord } from '#feed/records/records.ts'
 import type { ClusterStatus, ResourceUsage, DevCapabilities } from '#dashboard/contract.ts'
 import { type GatewayReport, hasPartialState, meanBlockTimeMs } from '#dashboard/gateway-report.ts'
-import type { ClusterReports, MemberAddress } from '#dashboard/reports/member-report.ts'
+import type { ClusterReports, ExpectedMember } from '#dashboard/reports/member-report.ts'
 import { createClockOffsets } from './clock-offsets.ts'
 import { createEventLog, type EventLog, historyKey } from './event-log.ts'
 import { createMemberStatuses } from './member-statuses.ts'
@@ -54,7 +54,7 @@ export class ViewModel {
   readonly #routableAt = new Map<string, number>()
   readonly #listedAt = new Map<string, number>()
   #measured: MetricsSummary | undefined
-  readonly #expected: readonly MemberAddress[]
+  readonly #expected: readonly ExpectedMember[]
   readonly #verdicts = new VerdictTracker()
   #followed: { readonly status: GatewayReport; readonly at: number } | undefined
   #collected: Observations['collected']
@@ -68,7 +68,11 @@ export class ViewModel {
   #feedHead: number | undefined
   #perSecond: readonly number[] = []
 
-  constructor(dev: () => DevCapabilities | null, startedAt: number, expected: readonly MemberAddress[] = []) {
+  constructor(
+    dev: () => DevCapabilities | null,
+    startedAt: number,
+    expected: readonly ExpectedMember[] = [],
+  ) {
     this.#dev = dev
     this.#startedAt = startedAt
     this.#expected = expected
@@ -209,6 +213,7 @@ export class ViewModel {
       {
         ...input,
         network,
+        isNew: reachability.peers.some(({ report }) => report?.isFeedNew),
         dispute: this.#report?.dispute,
         stopped: this.#report?.stopped,
         rules: this.#report?.rules,
@@ -324,7 +329,7 @@ export class ViewModel {
 export function statusFromReports(
   reports: ClusterReports,
   at: number,
-  expected: readonly MemberAddress[] = [],
+  expected: readonly ExpectedMember[] = [],
 ): { readonly status: ClusterStatus; readonly report: GatewayReport | undefined } {
   const model = new ViewModel(() => null, Number.NEGATIVE_INFINITY, expected)
   model.onReports(reports, at)

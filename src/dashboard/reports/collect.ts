@@ -15,6 +15,7 @@ import {
   type MemberReport,
   MEMBERS_MAX,
 } from './member-report.ts'
+import { errnoOf } from '#lib/network-error.ts'
 
 /** Time for which reports are collected; a member that has not responded by then counts as unheard. */
 export const COLLECT_TIMEOUT_MS = 3_500
@@ -51,6 +52,7 @@ export async function collectReports(
   /** For each address without a report, the error of each attempt by its origin. */
   const pending = new Map<string, Map<string | null, string>>()
   const asked = new Set<string>(own && [own.address])
+  const refused = new Set<string>()
   const over = new AbortController()
   const signal = stop === undefined ? over.signal : anySignal(stop, over.signal)
   let running = 1
@@ -89,6 +91,7 @@ export async function collectReports(
         arrived.resolve()
       } catch (error) {
         if (!(error instanceof Fault)) throw error
+        if (via === undefined && isRefusal(error)) refused.add(address)
         if (!signal.aborted) failures.set(from, error.message)
       }
     }
@@ -113,9 +116,16 @@ export async function collectReports(
       .filter(([address]) => !reports.has(address))
       .map(([address, failures]) => ({
         address,
+        isRefused: refused.has(address),
         failures: [...failures].map(([from, error]) => ({ from, error })),
       })),
   }
+}
+
+/** Returns true if nothing listens at the address, or a process that is starting or stopping. */
+function isRefusal(fault: Fault): boolean {
+  const isStarting = fault.code === 'net/unreachable' && fault.detail['stage'] === 'handshake'
+  return isStarting || ['ECONNREFUSED', 'ENOENT'].includes(errnoOf(fault))
 }
 
 /** Lists the addresses of the members that a report mentions. */

@@ -26,6 +26,12 @@ export interface MemberAddress {
   readonly address: string
 }
 
+/** A member that the cluster file lists. */
+export interface ExpectedMember extends MemberAddress {
+  /** True if it belongs on the observer's own machine. */
+  readonly isLocal?: boolean
+}
+
 export interface MemberReport extends Omit<MemberAddress, 'role'> {
   /** A dashboard reports only whom it knows, so that a collection can start there. */
   readonly role: ReportingRole | 'dashboard'
@@ -33,6 +39,10 @@ export interface MemberReport extends Omit<MemberAddress, 'role'> {
   readonly aliases?: readonly string[] | undefined
   /** Codes of its active conditions (telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
+  /** Present while the `/ready` of a master or replica fails. */
+  readonly notReadyReason?: string | undefined
+  /** True if a master knows that its feed has never had a block to serve. */
+  readonly isFeedNew?: boolean | undefined
   /** Present while its data directory has less than `--min-free-disk` free. It is full below half of that. */
   readonly lowDisk?:
     | { readonly path: string; readonly freeBytes: number; readonly isFull: boolean }
@@ -51,7 +61,10 @@ export interface MemberReport extends Omit<MemberAddress, 'role'> {
 
 /** Returns what one component of a process knows. The lists of all components are joined. */
 export type ReportPart = () => Partial<
-  Pick<MemberReport, 'conditions' | 'head' | 'fenced' | 'members' | 'gateway' | 'control'>
+  Pick<
+    MemberReport,
+    'conditions' | 'notReadyReason' | 'isFeedNew' | 'head' | 'fenced' | 'members' | 'gateway' | 'control'
+  >
 > & {
   readonly peers?: readonly PeerStatus[]
 }
@@ -75,6 +88,8 @@ export interface ClusterReports {
   /** The addresses from which no report arrived. */
   readonly unheard: readonly {
     readonly address: string
+    /** True if its host responded that nothing serves there. Otherwise the member may be working. */
+    readonly isRefused?: boolean | undefined
     /** The attempts. `from` is the address of a member, or null for a collector that is not one. */
     readonly failures: readonly { readonly from: string | null; readonly error: string }[]
   }[]
@@ -94,6 +109,8 @@ const memberReport: Schema<MemberReport> = v.object({
   role: v.picklist([...REPORTING_ROLES, 'dashboard']),
   aliases: v.optional(list(text)),
   conditions: list(text),
+  notReadyReason: v.optional(text),
+  isFeedNew: v.optional(v.boolean()),
   lowDisk: v.optional(v.object({ path: text, freeBytes: v.number(), isFull: v.boolean() })),
   head: v.optional(integer()),
   fenced: v.optional(list(text)),
@@ -117,7 +134,11 @@ const memberReport: Schema<MemberReport> = v.object({
 const clusterReports: Schema<ClusterReports> = v.object({
   reports: list(memberReport),
   unheard: list(
-    v.object({ address: text, failures: list(v.object({ from: v.nullable(text), error: text })) }),
+    v.object({
+      address: text,
+      isRefused: v.optional(v.boolean()),
+      failures: list(v.object({ from: v.nullable(text), error: text })),
+    }),
   ),
 })
 

@@ -28,6 +28,8 @@ export interface CutCluster {
   /** Returns true if `from` cannot open a connection to `to`. */
   readonly isCut?: (from: string, to: string) => boolean
   readonly stopped?: readonly string[]
+  /** Hosts refuse connections to their stopped processes, instead of dropping the packets. */
+  readonly refuses?: boolean
   /** Listed in the cluster file, but never started. */
   readonly missing?: readonly string[]
   /** Running, but without a link until it has joined the feed. */
@@ -160,6 +162,13 @@ export async function statusFrom(cluster: CutCluster, side: string, entry: 'file
     const [to = '', relay] = [address, via].map((one) => names.find((name) => addressOf(name) === one))
     const isOpen =
       to !== '' && (relay === undefined ? reaches(side, to) : reaches(side, relay) && reaches(relay, to))
+    if (cluster.refuses && cluster.stopped?.includes(to))
+      throw new Fault(
+        'net/unreachable',
+        'refused',
+        {},
+        { cause: Object.assign(new Error(), { code: 'ECONNREFUSED' }) },
+      )
     // Packets are dropped silently, and a request takes five round trips on each leg.
     if (!isOpen) await aborted(signal)
     await clock.sleep((relay === undefined ? 5 : 10) * (cluster.roundTripMs ?? 1), signal).catch(() => {})

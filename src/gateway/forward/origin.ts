@@ -28,7 +28,10 @@ export function originOfItem(item: ResponseItem, isCached?: true): Origin {
 
 /** Returns the origin of a forwarded call. Without a response, the call still counts as one for the node. */
 export function originOfForward(reason: ForwardReason, response?: ForwardResponse): Origin {
-  return response?.isShared ? CACHE : { source: response?.isUpstream ? 'upstream' : 'node', reason }
+  // While the head stands still, the cache would hide that every answer came from the node.
+  return response?.isShared && reason !== 'stand_in'
+    ? CACHE
+    : { source: response?.isUpstream ? 'upstream' : 'node', reason }
 }
 
 /** Returns the origin of a call that goes straight to a master. A private relay counts as an upstream. */

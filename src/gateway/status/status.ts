@@ -75,6 +75,8 @@ export interface GatewayStatus {
   readonly failedInLastMinute: number
   /** All requests of the last five seconds, and those of them that failed. */
   readonly recent: { readonly requests: number; readonly failed: number }
+  /** The methods whose latest calls were all rejected or timed out. */
+  readonly failingMethods?: readonly string[]
   /** Who served the reads. Absent in the status of an older release. */
   readonly readsInLastMinute?: ReadsSummary
   /** Transactions that the gateway tracks until a block includes them. */
@@ -166,6 +168,7 @@ export interface StatusInputs
     | 'requestsPerSecond'
     | 'failedInLastMinute'
     | 'recent'
+    | 'failingMethods'
     | 'readsInLastMinute'
     | 'pendingTransactions'
     | 'selfCheck'

@@ -10,7 +10,15 @@ export interface Totals {
   /** The fields that replace those of a worker's own status. */
   readonly fields: Pick<
     GatewayStatus,
-    Summed | 'id' | 'recent' | 'upSeconds' | 'conditions' | 'readsInLastMinute' | 'selfCheck' | 'workers'
+    | Summed
+    | 'id'
+    | 'recent'
+    | 'failingMethods'
+    | 'upSeconds'
+    | 'conditions'
+    | 'readsInLastMinute'
+    | 'selfCheck'
+    | 'workers'
   >
   /** Requests in flight, by the address of the replica or master. */
   readonly inFlight: ReadonlyMap<string, number>
@@ -45,6 +53,7 @@ export function sumStatuses(
       failed: statuses.reduce((total, { recent }) => total + recent.failed, 0),
     },
     conditions: [...new Set(statuses.flatMap(({ conditions }) => conditions))],
+    failingMethods: [...new Set(statuses.flatMap(({ failingMethods = [] }) => failingMethods))],
     selfCheck: sumSelfChecks(statuses),
     readsInLastMinute: sumReads(statuses.flatMap(({ readsInLastMinute }) => readsInLastMinute ?? [])),
   }

@@ -146,6 +146,14 @@ export function replicaNotReadyReason(
   )
 }
 
+/** Describes the replica's health for the cluster's status. */
+export function describeReplica(sharedStatus: SharedStatus, { draining }: { readonly draining: boolean }) {
+  return {
+    conditions: [...sharedStatus.conditions(), ...(sharedStatus.isReady() ? [] : ['replica/catching-up'])],
+    notReadyReason: replicaNotReadyReason(sharedStatus, { draining, opened: true }),
+  }
+}
+
 /** Reports whether the replica's base snapshot is known to have wrong values, so that no peer may receive it. */
 export function hasWrongBase(sharedStatus: SharedStatus): boolean {
   return sharedStatus.conditions().some((code) => code === 'trie/mismatch' || code === 'snapshot/wrong-state')

@@ -148,7 +148,6 @@ const CHAIN_STALLED = PROBLEMS.chainStalled({
   left: null,
   failures: '',
   rejected: '',
-  missingState: '',
   condition: { message: '', detail: '', remedy: '' },
   serving: '',
   isDev: false,
