@@ -25,7 +25,7 @@ export const allowedImports: Record<string, readonly string[]> = {
   replica: [...ROLE, 'devp2p', 'evm', 'feed', 'rpc', 'store'],
   gateway: [...ROLE, 'control', 'rpc'],
   dashboard: [...ROLE, 'feed'],
-  sim: [...ROLE, ...ROLES, 'control', 'devp2p', 'evm', 'feed', 'gossip', 'rpc', 'store'],
+  sim: [...ROLE, ...ROLES, 'control', 'dashboard', 'devp2p', 'evm', 'feed', 'gossip', 'rpc', 'store'],
   cli: [...ROLE, ...ROLES, 'control', 'dashboard', 'devp2p', 'feed', 'gossip', 'rpc', 'snapshot', 'store'],
 }
 

@@ -14,7 +14,7 @@
  *   --mutants [--only T]   applies one deliberate bug after another, and fails if no seed detects it; --skip N skips the first N
  *   gossip …               simulates thousands of gossip nodes instead (tools/gossip/command.ts)
  */
-import { HOST_FAULTS } from '#sim/fault/host-faults.ts'
+import { STATUS_FAULTS } from '#sim/fault/status-faults.ts'
 import { SCENARIOS, type ScenarioName } from '#sim/fault/probabilities.ts'
 import notable from '#sim/notable-seeds.json' with { type: 'json' }
 import { defaultOptions, type ScenarioOptions } from '#sim/scenario/options.ts'
@@ -65,8 +65,11 @@ const options: ScenarioOptions = {
   users: integerFlag(values, 'users', defaultOptions.users, 0),
   faultsMs: integerFlag(values, 'faults-ms', defaultOptions.faultsMs, 0),
 }
-if (values.fault !== undefined && !Object.hasOwn(HOST_FAULTS, values.fault))
-  exitWithError('sim', `--fault: expected one of ${Object.keys(HOST_FAULTS).join(', ')}, got ${values.fault}`)
+if (values.fault !== undefined && !Object.hasOwn(STATUS_FAULTS, values.fault))
+  exitWithError(
+    'sim',
+    `--fault: expected one of ${Object.keys(STATUS_FAULTS).join(', ')}, got ${values.fault}`,
+  )
 // Mutants must be caught reproducibly, and `head-switch-search` numbers its searches from 1.
 const isFixed =
   values.mutants || values.notable || values.seed !== undefined || values.scenario === 'head-switch-search'

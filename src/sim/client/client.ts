@@ -65,6 +65,7 @@ export class SimClient {
   }
   readonly #index: number
   readonly #deps: SimClientDeps
+  #isRewound = false
   readonly #known = new Set<string>()
   readonly #received = new Set<string>()
   readonly #unannounced = new Set<BuiltBlock>()
@@ -128,6 +129,18 @@ export class SimClient {
     )
   }
 
+  /** Moves the head back and imports no blocks, like a node that lost data in a crash, until the result is called. */
+  rewind(blocks: number): () => void {
+    const { head, finalized } = this.#view
+    const back = ancestor(head, Math.min(blocks, head.number))
+    const settled = finalized.number < back.number ? finalized : back
+    for (const hash of this.#known)
+      if ((this.#deps.consensus.block(hash)?.number ?? 0) > back.number) this.#known.delete(hash)
+    this.#view = { head: back, safe: settled, finalized: settled }
+    this.#isRewound = true
+    return () => void (this.#isRewound = false)
+  }
+
   readonly program: Program = (incarnation) => {
     if (incarnation.number > 1 && this.#deps.random.chance(this.faults.loseBlocksChance))
       this.#loseBlocks(incarnation)
@@ -142,6 +155,7 @@ export class SimClient {
   #followConsensus(incarnation: Incarnation, subscribers: ReadonlySet<ConnectionEnd<string>>): void {
     const { consensus, random } = this.#deps
     const update = (): void => {
+      if (this.#isRewound) return
       const before = this.#view
       const next = consensus.view(this.#index)
       if (next.head === before.head && next.safe === before.safe && next.finalized === before.finalized)

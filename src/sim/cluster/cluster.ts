@@ -26,6 +26,7 @@ import type { Tries } from '#sim/scenario/options.ts'
 import { replicaProgram } from './replica.ts'
 import { createCorruption, type Corruption } from './faulty-replica.ts'
 import type { Dishonesty } from '#sim/fault/dishonest-master.ts'
+import type { MemberHealth } from './health.ts'
 
 export interface Cluster {
   readonly feed: SimProcess
@@ -39,6 +40,8 @@ export interface Cluster {
   readonly clients: readonly { readonly process: SimProcess; readonly client: SimClient }[]
   /** All processes except the auditor. */
   readonly processes: readonly SimProcess[]
+  /** The latest incarnation of each master and replica, by name. */
+  readonly health: Map<string, MemberHealth>
   readonly feedDisk: SimDisk
   readonly monitor: FeedMonitor
   /** Number of RPC threads per replica. */
@@ -123,8 +126,9 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
     })
     return { client, process: new SimProcess(`client-${i}`, world, client.program) }
   })
-  const masters = createMasters(options, { ...deps, clients, monitor })
-  const replicas = createReplicas(options, { ...deps, masters })
+  const health = new Map<string, MemberHealth>()
+  const masters = createMasters(options, { ...deps, clients, monitor, health })
+  const replicas = createReplicas(options, { ...deps, masters, health })
   const running: Gateway[] = []
   const store = new SimStore(world)
   const { isProduction } = options
@@ -167,6 +171,7 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
     replicas,
     clients,
     processes,
+    health,
     feedDisk,
     monitor,
     streams: options.streams,
@@ -183,7 +188,7 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
 
 function createMasters(
   options: ClusterOptions,
-  deps: ClusterDeps & Pick<Cluster, 'clients' | 'monitor'>,
+  deps: ClusterDeps & Pick<Cluster, 'clients' | 'monitor' | 'health'>,
 ): Master[] {
   const { world, network, consensus, builder, clients, monitor } = deps
   const genesis = options.isAttached ? undefined : builder.genesis
@@ -195,6 +200,7 @@ function createMasters(
     const local = options.localStores[i] ? createLocalStoreDisk() : undefined
     const made = createStatefulProcess(`master-${i}`, { world, trie }, (disk, faults) =>
       masterProgram({
+        health: deps.health,
         trie,
         settings,
         client: clientOf(i),
@@ -224,7 +230,10 @@ function createMasters(
   })
 }
 
-function createReplicas(options: ClusterOptions, deps: ClusterDeps & Pick<Cluster, 'masters'>): Replica[] {
+function createReplicas(
+  options: ClusterOptions,
+  deps: ClusterDeps & Pick<Cluster, 'masters' | 'health'>,
+): Replica[] {
   const { world, network, builder, masters } = deps
   const genesis = options.isAttached ? undefined : builder.genesis
   return times(options.replicas, (i) => {
@@ -234,6 +243,7 @@ function createReplicas(options: ClusterOptions, deps: ClusterDeps & Pick<Cluste
     if (options.isAttached && world.random.child(`old base ${i}`).chance(0.5)) seedStaleBase(base)
     const made = createStatefulProcess(`replica-${i}`, { world, trie }, (disk, faults) =>
       replicaProgram({
+        health: deps.health,
         corruption,
         trie,
         base,

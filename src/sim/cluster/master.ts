@@ -30,6 +30,8 @@ import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
 import { FEED, masterLinkAddress, OPERATOR_PORT, SECRET } from './addresses.ts'
 import { createInlineFollower } from './inline-follower.ts'
 import { hostLocalStore, type LocalStoreDeps, replaceCorruptStore } from './local-store.ts'
+import type { MemberHealth } from './health.ts'
+import { describeMaster } from '#master/report.ts'
 
 /** What operators, faults and checkers may change. A master reads all but `onNextFrame` when it starts. */
 export interface MasterSettings {
@@ -45,6 +47,8 @@ export interface MasterSettings {
 export interface MasterDeps {
   readonly settings: MasterSettings
   readonly client: SimClient
+  /** Each incarnation registers here, under the name of its process. */
+  readonly health: Map<string, MemberHealth>
   readonly clientId: string
   readonly agree: number | undefined
   /** Number of the first block to forge, or undefined for an honest master. */
@@ -88,6 +92,10 @@ export function masterProgram(deps: MasterDeps): Program {
       )
     const client = watchClient(connect(), clock)
     let started: Follower | undefined
+    deps.health.set(id, {
+      describe: () => describeMaster(started),
+      isReady: () => started !== undefined && started.maintenance.notReadyReason() === undefined,
+    })
     const operators = createAdminHandler(SECRET, {
       random,
       renderMetrics: () => '',

@@ -12,6 +12,8 @@ import {
   type ApplierNotification,
   SHARED_STATUS_BYTES,
   createSharedStatus,
+  describeReplica,
+  replicaNotReadyReason,
 } from '#store/progress/shared-status.ts'
 import { followFeed } from '#replica/sync/follow/follow-feed.ts'
 import { startRpcService } from '#replica/rpc/server/rpc-service.ts'
@@ -30,6 +32,7 @@ import { FEED, linkAddress, SECRET } from './addresses.ts'
 import { startStateFetch } from './state-fetch.ts'
 import { aborted } from '#lib/abort.ts'
 import { type Corruption, corruptingTransport } from './faulty-replica.ts'
+import type { MemberHealth } from './health.ts'
 
 export interface ReplicaDeps {
   /** True if the store maintains a state trie. */
@@ -46,6 +49,8 @@ export interface ReplicaDeps {
   readonly disk: StoreDisk
   readonly faults: StoreFaults
   readonly random: Prng
+  /** Each incarnation registers here, under the name of its process. */
+  readonly health: Map<string, MemberHealth>
   readonly corruption: Corruption
 }
 
@@ -68,6 +73,10 @@ export function replicaProgram(deps: ReplicaDeps): Program {
     const transport = createTransport(incarnation, network)
     const kv = deps.disk.open(incarnation, deps.faults, deps.random)
     const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+    deps.health.set(id, {
+      describe: () => describeReplica(sharedStatus, { draining: false }),
+      isReady: () => replicaNotReadyReason(sharedStatus, { draining: false, opened: true }) === undefined,
+    })
     const rpcThreads = createRpcThreadMux()
     const stateFetch =
       genesis === undefined

@@ -253,12 +253,14 @@ function replace({ network }: Stage, side: Side): Heal {
   return both(() => side.forEach(({ name }) => network.plugIn(name)), kill(side))
 }
 
-function kill(side: Side): Heal {
+/** Kills processes until the fault is healed. */
+export function kill(side: Side): Heal {
   for (const process of side) process.kill('is killed')
   return () => side.forEach((process) => process.start())
 }
 
-function pause(side: Side): Heal {
+/** Pauses processes until the fault is healed. */
+export function pause(side: Side): Heal {
   for (const process of side) process.pause()
   return () => side.forEach((process) => process.resume())
 }
@@ -282,13 +284,15 @@ function asDialled(packet: Packet): Packet {
 
 type Role = 'gateways' | 'replicas' | 'masters' | 'clients' | 'control' | 'feed'
 
-function all({ cluster }: Stage, role: Role): Side {
+/** Returns the processes of a role. */
+export function all({ cluster }: Stage, role: Role): Side {
   if (role === 'feed') return [cluster.feed]
   if (role === 'control') return cluster.control.members
   return role === 'gateways' ? cluster.gateways : cluster[role].map(({ process }) => process)
 }
 
-function one(stage: Stage, role: Role): Side {
+/** Draws one process of a role. */
+export function one(stage: Stage, role: Role): Side {
   return [stage.random.pick(all(stage, role))]
 }
 

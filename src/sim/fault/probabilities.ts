@@ -40,6 +40,7 @@ export const SCENARIOS = [
   'unknown-forks',
   'zones',
   'hosts',
+  'status',
 ] as const
 export type ScenarioName = (typeof SCENARIOS)[number]
 
@@ -85,6 +86,7 @@ const SCENARIO_FAULTS: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways
   calm: [],
   zones: [],
   hosts: ['reorg'],
+  status: [],
   crashes: ['kill', 'stop', 'killAtCommit', 'powerLoss', 'clientRestart', 'reorg'],
   network: ['breakConnection', 'partition', 'isolate', 'slowNetwork', 'pause', 'reorg'],
   disk: ['powerLoss', 'slowDisk', 'fullDisk', 'failingDisk', 'fullStore', 'kill'],

@@ -117,8 +117,15 @@ export function createNetwork(world: World): Network {
     },
     connect<M>(incarnation: Incarnation, address: string, timeoutMs: number): Promise<ConnectionEnd<M>> {
       const { promise, resolve, reject } = Promise.withResolvers<ConnectionEnd<M>>()
-      const fail = (reason: string): void =>
-        reject(new Fault('net/unreachable', `${address} cannot be reached: ${reason}`, { address }))
+      const fail = (reason: string, code = 'ETIMEDOUT'): void =>
+        reject(
+          new Fault(
+            'net/unreachable',
+            `${address} cannot be reached: ${reason}`,
+            { address },
+            { cause: Object.assign(new Error(reason), { code }) },
+          ),
+        )
       const target = listeners.get(address)?.incarnation.name ?? ''
       const syn = { from: incarnation.name, to: target, isReply: false }
       const synAck = reversed(syn)
@@ -131,7 +138,8 @@ export function createNetwork(world: World): Network {
         const listener = listeners.get(address)
         if (unplugged.has(incarnation.name) || unplugged.has(owners.get(address) ?? ''))
           return void incarnation.after(timeoutMs, () => fail('connection timed out'))
-        if (listener === undefined || !listener.incarnation.isAlive()) return fail('connection refused')
+        if (listener === undefined || !listener.incarnation.isAlive())
+          return fail('connection refused', 'ECONNREFUSED')
         const peer = listener.incarnation.name
         if (isCut(incarnation.name, peer)) {
           incarnation.after(timeoutMs, () => fail('connection timed out'))

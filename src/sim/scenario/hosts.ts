@@ -25,7 +25,7 @@ export interface OutageSummary extends OutageCost {
   readonly roundTripMs: number
 }
 
-interface Runner {
+export interface Runner {
   runUntil(untilMs: number): Promise<void>
   runWhile(shouldContinue: () => boolean, fromMs: number, maxMs: number, stepMs?: number): Promise<void>
 }

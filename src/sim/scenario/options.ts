@@ -20,7 +20,7 @@ export interface ScenarioOptions {
   readonly lossPercent?: number | undefined
   /** In `zones`: the load on the first zone's gateway. */
   readonly readsPerSecond?: number | undefined
-  /** In `hosts`: a key of `HOST_FAULTS`. */
+  /** In `hosts`: a key of `HOST_FAULTS`. In `status`: one of `STATUS_FAULTS`. */
   readonly fault?: string | undefined
 }
 
@@ -84,6 +84,7 @@ const ATTACHED_CHANCE: Partial<Record<ScenarioName, number>> = {
   'unknown-forks': 0.7,
   zones: 0,
   hosts: 0,
+  status: 0,
 }
 const DEFAULT_ATTACHED_CHANCE = 0.5
 /** Maximum number of blocks that execution clients have before a cluster attaches to them. */
@@ -174,7 +175,7 @@ export function drawSizes(options: ScenarioOptions, random: Prng): Sizes {
     streams: random.between(1, 2),
     partBytesMax: random.pick([600, 1_100, 900_000]),
   }
-  if (scenario === 'zones' || scenario === 'hosts') Object.assign(sizes, ZONES_SIZES)
+  if (['zones', 'hosts', 'status'].includes(scenario)) Object.assign(sizes, ZONES_SIZES)
   const paced = isMaintenance ? { ...sizes, blockMs: random.pick(MAINTENANCE_BLOCK_MS) } : sizes
   return blockMs === undefined ? paced : { ...paced, blockMs }
 }

@@ -42,6 +42,7 @@ import {
   type ScenarioOptions,
 } from './options.ts'
 import { createZones, type ReadSummary } from './zones.ts'
+import { createStatusScenario } from './status.ts'
 
 /**
  * Drives the simulation by calling `turn` until it returns false. The promises of each turn must settle
@@ -166,7 +167,7 @@ function createSimulation(options: ScenarioOptions, world: World) {
   const builder = builderOf((tries ?? forkPlan) === undefined && !isAttached ? 'fake' : 'true')
   const probabilities = probabilitiesOf(options.scenario, world.random.child('scenario'))
   const network = createNetwork(world)
-  const hasHosts = options.scenario === 'hosts'
+  const hasHosts = ['hosts', 'status'].includes(options.scenario)
   const hasZones = options.scenario === 'zones' || hasHosts
   const isDeep = options.scenario === 'deep-reorgs'
   const consensus = new Consensus(
@@ -210,7 +211,9 @@ function createSimulation(options: ScenarioOptions, world: World) {
   const operators = createOperators(options, { world, network, cluster })
   const callerDeps = { world, network, consensus, cluster, onExchange: checkers.onExchange }
   const zones = options.scenario === 'zones' ? createZones(options, callerDeps) : undefined
-  const hosts = hasHosts ? createHosts(options, callerDeps) : undefined
+  const hosts = hasHosts
+    ? (options.scenario === 'status' ? createStatusScenario : createHosts)(options, callerDeps)
+    : undefined
   const summary = `${options.scenario}, ${sizes.masters} masters, ${sizes.replicas} replicas, a block every ${sizes.blockMs} ms${tries === undefined ? '' : ', state tries'}${isAttached ? `, attached to clients with ${blocksBefore} blocks` : ''}${forkPlan?.describe() ?? ''}`
   return { world, consensus, cluster, checkers, faults, users, operators, zones, hosts, summary }
 }
@@ -229,7 +232,8 @@ function depthsOf(
   blocksBefore: number | undefined,
 ): ConsensusOptions['depths'] {
   if (blocksBefore !== undefined) return { ...SHORT_HISTORY, initialBlocks: blocksBefore }
-  if (scenario === 'hosts') return { ...SHORT_HISTORY, initialBlocks: HOSTS_INITIAL_BLOCKS }
+  if (scenario === 'hosts' || scenario === 'status')
+    return { ...SHORT_HISTORY, initialBlocks: HOSTS_INITIAL_BLOCKS }
   return scenario === 'deep-reorgs' ? DEEP : SHALLOW
 }
 

@@ -14,6 +14,7 @@ export type Invariant =
   | 'P8'
   | 'P10'
   | 'control'
+  | 'status'
   | 'live'
   | 'bug'
 

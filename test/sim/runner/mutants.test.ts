@@ -10,6 +10,7 @@ import { mutants } from './mutants.ts'
 import { headSwitchMutants } from './head-switch-mutants.ts'
 import { snapshotMutants } from './snapshot-mutants.ts'
 import { storeMutants } from './store-mutants.ts'
+import { statusMutants } from './status-mutants.ts'
 
 const root = join(import.meta.dirname, '..', '..', '..')
 const all = [
@@ -20,6 +21,7 @@ const all = [
   ...storeMutants,
   ...snapshotMutants,
   ...forkMutants,
+  ...statusMutants,
 ]
 const read = (file: string): string => readFileSync(join(root, file), 'utf8')
 

@@ -31,6 +31,7 @@ export const SLOW_SCENARIOS: readonly ScenarioName[] = [
   'gateways',
   'zones',
   'hosts',
+  'status',
 ]
 /** The scenarios of `all`. Their seeds take about equally long. */
 const ALL = SCENARIOS.filter((name) => !SLOW_SCENARIOS.includes(name))

@@ -16,6 +16,7 @@ import { type Mutant, mutants, type TestedMutant } from './mutants.ts'
 import { headSwitchMutants } from './head-switch-mutants.ts'
 import { snapshotMutants } from './snapshot-mutants.ts'
 import { storeMutants } from './store-mutants.ts'
+import { statusMutants } from './status-mutants.ts'
 
 const root = join(import.meta.dirname, '..', '..', '..')
 const COPIED = [
@@ -57,6 +58,7 @@ export async function runMutants(
     ...storeMutants,
     ...snapshotMutants,
     ...forkMutants,
+    ...statusMutants,
   ]
     .filter(({ name }) => only === undefined || name.includes(only))
     .slice(skip)
