@@ -61,8 +61,7 @@ const OTHERS = {
   steps: `segmented-log:GROUP_BYTES_MAX trace-output:CHECK_EVERY_BYTES large-responses:CHECK_EVERY_BYTES
     dump-file:PIECE_BYTES_MAX prepare-range:RANGE_BYTES_MAX build:CLEAR_BYTES_MAX`,
   cluster: `membersMax controlPutsMax controlRequestBytesMax controlListMax controlListBytesMax
-    controlMembersMax http-request:RESPONSE_LENGTH_MAX gateway:DOCUMENT_BYTES_MAX
-    gateway:SCRAPE_BYTES_MAX`,
+    controlMembersMax http-request:RESPONSE_LENGTH_MAX gateway:DOCUMENT_BYTES_MAX`,
 }
 const UNITS = ['bytes', 'blocks', 'calls', 'gas', 'logs', 'records', 'transactions', 'values']
 const LARGE_CONSTANT =

@@ -24,7 +24,7 @@ export const allowedImports: Record<string, readonly string[]> = {
   master: [...ROLE, 'devp2p', 'evm', 'feed', 'rpc', 'store'],
   replica: [...ROLE, 'devp2p', 'evm', 'feed', 'rpc', 'store'],
   gateway: [...ROLE, 'control', 'rpc'],
-  dashboard: [...ROLE, 'feed'],
+  dashboard: ROLE,
   sim: [...ROLE, ...ROLES, 'control', 'dashboard', 'devp2p', 'evm', 'feed', 'gossip', 'rpc', 'store'],
   cli: [...ROLE, ...ROLES, 'control', 'dashboard', 'devp2p', 'feed', 'gossip', 'rpc', 'snapshot', 'store'],
 }

@@ -18,7 +18,6 @@ export const clientName = (version) => (version ?? '').replace(/\/v?/, ' ').spli
  */
 export function renderMemberLabels(members, gateways) {
   const serving = gateways.filter(({ state }) => state === 'at head').length
-  // The leader is only known if the dashboard reads the feed or the masters' metrics.
   const isLeaderKnown = members.some(({ role, active }) => role === 'master' && active)
   const rows = members.map((member, i) => {
     const isShared = member.role === 'gateway' && gateways.length > 1

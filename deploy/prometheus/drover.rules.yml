@@ -63,7 +63,7 @@ groups:
           severity: critical
         annotations:
           summary: Feed stalled
-          description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which is falling behind. A running master still accepts transactions. If attached to a running node: State that no replica has stays readable until the execution client prunes it. Check the feed host or the brokers: they may be down or out of disk space.'
+          description: "Unless the gateways follow the node, reads are stale and receipts do not arrive. Check the feed host or the brokers: they may be down or out of disk space."
           runbook: docs/operations/runbooks.md#droverfeedstalled
       - alert: DroverDiskLow
         expr: drover_datadir_spare_bytes < 0
@@ -90,7 +90,7 @@ groups:
           severity: critical
         annotations:
           summary: Masters stalled
-          description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which is falling behind. Transactions still reach the execution client. If attached to a running node: State that no replica has stays readable until the execution client prunes it. A block may not match its header, or the feed is slow. Check the masters’ logs.'
+          description: Unless the gateways follow the node, reads are stale and receipts do not arrive. A block may not match its header, or the feed is slow. Check the masters’ logs.
           runbook: docs/operations/runbooks.md#drovermastersstalled
       - alert: DroverMastersBehind
         expr: max by (cluster) (drover_master_client_head_block) - max by (cluster) (drover_master_head_block) > 3 and on (cluster) sum by (cluster) (increase(drover_master_frames_published_total[1m])) > 0
@@ -99,7 +99,7 @@ groups:
           severity: warning
         annotations:
           summary: Masters are catching up
-          description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, and the execution client is {{ $value }} blocks ahead. If attached to a running node: State that no replica has stays readable until the execution client prunes it. Wait. If the lag grows, the masters’ machine is too slow.'
+          description: The execution client is {{ $value }} blocks ahead of the feed. Unless the gateways follow the node, reads are stale and receipts do not arrive. Wait. If the lag grows, the masters’ machine is too slow.
           runbook: docs/operations/runbooks.md#drovermastersbehind
       - alert: DroverServedHeadBehind
         expr: drover_gateway_condition{code="gateway/head-behind"} == 1 or on (cluster) max by (cluster) (drover_master_client_head_block) - on (cluster) max by (cluster) (drover_gateway_head_block) > 10

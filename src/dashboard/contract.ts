@@ -177,7 +177,7 @@ export interface MemberSummary {
   readonly behind: number | null
   /** Estimated time until a lagging member has caught up, at its rate of the last few seconds. */
   readonly catchUpMs: number | null
-  /** For a master: it is the leader. For a replica: a gateway routes requests to it. For a gateway: the dashboard follows it directly. */
+  /** For a master: it is the leader. For a replica: a gateway routes requests to it. For a gateway: it stands for all in the timeline. */
   readonly active: boolean
   /** Codes of its active conditions (telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
@@ -250,7 +250,7 @@ export interface Traffic {
   readonly perSecond: readonly number[]
   /** Load per method over the last minute, busiest first. */
   readonly methods: readonly MethodLoad[]
-  /** Latency at the scraped gateways over the last minute. */
+  /** Latency at all gateways over the last minute. */
   readonly p50Ms: number | null
   readonly p99Ms: number | null
   /** Requests in the last minute that were rejected or received no response. */

@@ -24,9 +24,10 @@ export interface DashboardDeps extends ClusterDeps {
  */
 export function startDashboard(settings: ClusterSettings, deps: DashboardDeps, scope: Scope): HttpHandler {
   const { files, dev, token } = deps
-  const stream = createDocumentStream((): ClusterStatus => document(), deps.clock)
+  const document = (): ClusterStatus => view().status
+  const stream = createDocumentStream(document, deps.clock)
   const capabilities = () => dev()?.capabilities ?? null
-  const document = followCluster(settings, deps, { ...stream, capabilities }, scope)
+  const view = followCluster(settings, deps, { ...stream, capabilities }, scope)
   scope.signal.addEventListener('abort', () => stream.close())
   const login = token === undefined ? undefined : createLogin(token)
   return createPageHandler({ files, document, stream, dev, login })

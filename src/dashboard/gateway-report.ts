@@ -25,6 +25,7 @@ export interface GatewayReport {
   readonly syncing?: { readonly currentBlock: number; readonly highestBlock: number } | undefined
   /** Newest first. */
   readonly heads: readonly { readonly number: number; readonly hash: string; readonly ageMs: number }[]
+  readonly applied?: readonly { readonly hash: string; readonly agesMs: Readonly<Record<string, number>> }[]
   readonly safe: number | null
   readonly finalized: number | null
   readonly verified: number | null

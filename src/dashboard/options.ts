@@ -13,32 +13,6 @@ export const clusterOptions = {
     group: 'Cluster',
     help: "Gateway to query for the cluster's status",
   },
-  feed: {
-    flag: 'feed',
-    type: 'text',
-    address: 'feed',
-    value: 'address',
-    group: 'Cluster',
-    help: 'Feed address, to show which master publishes each block and when',
-  },
-  clientUrl: {
-    flag: 'client',
-    type: 'text',
-    address: 'client',
-    secret: 'url',
-    value: 'url',
-    group: 'Cluster',
-    help: 'Execution client (ipc:PATH, ws:// or http://), to show when it received each block',
-  },
-  metrics: {
-    flag: 'metrics',
-    type: 'list',
-    address: 'metrics',
-    default: '',
-    value: 'name=url,...',
-    group: 'Cluster',
-    help: 'HTTP addresses of replicas, masters and gateways, to show their load and resource use',
-  },
 } as const satisfies OptionTable
 
 export const dashboardOptions = {

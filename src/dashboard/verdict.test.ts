@@ -102,12 +102,12 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   ],
   [
     'a healthy cluster of one replica',
-    { ...cluster(), members: [member('r1', 'replica')] },
+    { ...cluster(), members: [member('g1', 'gateway'), member('r1', 'replica')] },
     'ok: Healthy. r1 is serving the latest block.',
   ],
   [
     'a healthy cluster of two replicas',
-    { ...cluster(), members: [member('r1', 'replica'), member('r2', 'replica')] },
+    { ...cluster(), members: [member('g1', 'gateway'), member('r1', 'replica'), member('r2', 'replica')] },
     'ok: Healthy. Both replicas are serving the latest block.',
   ],
   [

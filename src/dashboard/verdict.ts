@@ -114,7 +114,7 @@ export function computeVerdict(
 const RULES = {
   isolated: ({ network }) => (network.isolatedHost === undefined ? undefined : []),
   gatewaysUnheard: ({ gatewayMembers }) =>
-    gatewayMembers.every(isUnheard) ? notDown(gatewayMembers) : undefined,
+    gatewayMembers.every(isUnheard) && !nonEmpty(gatewayMembers)?.every(isDown) ? gatewayMembers : undefined,
   gatewayDown: ({ gatewayMembers }) => (gatewayMembers.every(isDown) ? nonEmpty(gatewayMembers) : undefined),
   noBlockYet: ({ served, isNew, gatewayMembers }) => (served === null && isNew ? gatewayMembers : undefined),
   noReplica({ serving, replicas, gatewayMembers, gateways, network }) {
@@ -363,7 +363,7 @@ const DESCRIBES_HARM: readonly Problem[] = ['clientDown', 'noMaster', 'noMasterR
 /** Judges what callers get behind a load balancer, which uses the gateways that are ready. */
 function levelOf(problem: Problem, facts: Facts): Level {
   const { gateways, gatewayMembers } = facts
-  if (problem === 'isolated') return 'unknown'
+  if (problem === 'isolated' || problem === 'gatewaysUnheard') return 'unknown'
   if (problem === 'noBlockYet') return 'warning'
   if (!gateways.some(({ isReady }) => isReady))
     return gatewayMembers.some(({ state }) => state === 'unknown') ? 'unknown' : 'critical'

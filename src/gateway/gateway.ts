@@ -17,7 +17,6 @@ import { createHead, type Head, type HeadDeps, type HeadView } from '#gateway/he
 import type { GroupHead } from '#gateway/head/leases/messages.ts'
 import { Health } from '#gateway/status/health.ts'
 import { createRate } from '#gateway/status/rate.ts'
-import { createStatusPush, type StatusPush } from '#gateway/status/status-push.ts'
 import { createStatusTimestamps } from '#gateway/status/status-timestamps.ts'
 import { describeGateway, type GatewayStatus } from '#gateway/status/status.ts'
 import { type Totals, withTotals } from '#gateway/status/totals.ts'
@@ -170,8 +169,6 @@ export interface Gateway {
   resizeSlots(grants: SlotGrants): SlotDemand
   /** Shares the limits of API keys with the gateway group, if there is one. Call it at most once. */
   readonly shareLimits: (limits: GroupLimits) => void
-  /** Subscribes a WebSocket at `/status` to status updates. */
-  readonly pushStatus: StatusPush['add']
   /** True while a replica holds the served head. */
   isReady(): boolean
   /** Makes `/ready` fail from now on. Requests are still served. */
@@ -221,8 +218,6 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
   const layers = { cluster, routing, services, traffic }
   const ownStatus = (): GatewayStatus => statusOf(context, layers)
   const status = (): GatewayStatus => withTotals(ownStatus(), deps.worker?.totals())
-  const push = createStatusPush(status, deps.clock)
-  monitoring.statusChanges.add(push.changed)
   connect(context, layers)
   return {
     ...createHandlers(context, layers, status),
@@ -234,7 +229,6 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
     ownStatus,
     metrics: monitoring.metrics,
     takeUsageSamples: () => traffic.topics.take(),
-    pushStatus: push.add,
     shareLimits: (limits) => cluster.group?.shareLimits(limits, scope),
   }
 }
@@ -258,16 +252,13 @@ function createMonitoring({ meter, clock, log, memory, worker }: GatewayDeps) {
   const metrics = createGatewayMetrics(meter)
   if (worker?.isFirst === false)
     metrics.headUpdates = metrics.headRollbacks = metrics.headMismatches = { add: () => {} }
-  const statusChanges = new Listeners()
   return {
     metrics,
     eventMetrics: createEventMetrics(meter),
     times: createStatusTimestamps(clock),
-    statusChanges,
     conditions: createConditions(GATEWAY_CONDITIONS, {
       log,
       gauge: metrics.condition,
-      changed: () => statusChanges.notify(),
     }),
     publicCondition: createPublicCondition(),
     isShort: (wantedBytes?: number): boolean => memory?.isShort(wantedBytes) === true,
@@ -432,7 +423,6 @@ function connect({ deps, monitoring, scope }: Context, { cluster, routing, servi
   cluster.newHeads.add((decided) => {
     masters.refresh(decided.head.number)
     times.headMoved(decided.head)
-    monitoring.statusChanges.notify()
     events.served(decided)
     services.heads.served(decided)
     services.filterCache.sweep()
@@ -444,6 +434,8 @@ function connect({ deps, monitoring, scope }: Context, { cluster, routing, servi
       masters.refresh()
       for (const each of [standIn, devNodeOverride, settings]) each.onStatus(link, status)
       times.recordMemberState(link.group, status.kind === 'status' ? status.phase : status.client.state)
+      if (status.kind === 'status' && status.phase === 'ready')
+        times.recordApplied(link.member.name, status.head.head.hash, status.headAgeMs ?? 0)
       if (status.kind === 'status') publicCondition.update(link.address, status.conditions)
       else pending.linked(link)
       const input = headInputOf(link, status)

@@ -65,6 +65,7 @@ import { BlockProver } from './block-prover.ts'
 import type { StopReport } from '#link/codec/master-status.ts'
 import { SettingsTracker } from './profile/settings-tracker.ts'
 import { traceFormatField } from '#chain/trace-format.ts'
+import { RecentBlocks } from '#master/session/recent-blocks.ts'
 
 /** How long a stopping master waits for its last records to reach the feed. */
 const SHUTDOWN_FLUSH_MS_MAX = 2_000
@@ -103,6 +104,7 @@ export function createFollower(options: FollowerOptions, given: FollowerDeps): F
     clientCare: createClientCareTracker(given.log),
     conditions,
     clusterHead: () => undefined,
+    recentBlocks: new RecentBlocks(),
     lastRecordAtMs: given.clock.nowMs(),
     phase: 'syncing',
     maintaining: false,
@@ -207,6 +209,7 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
     link,
     readBack,
     work,
+    recentBlocks: session.recentBlocks,
     blockTimeMs: blockTime.ms,
     partBytesMax: options.partBytesMax,
     clientId: options.clientId,

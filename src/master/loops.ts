@@ -80,6 +80,7 @@ export async function followHeads(
       session.polledNumber = undefined
       session.settings?.onHead(latest)
       session.clientHeadAtMs = Math.floor(clock.wallMs())
+      session.recentBlocks?.onHead(latest, clock.wallMs())
       session.statusChanged()
       // The attempt is still made, because a change source may prove the block.
       if (session.conditions.has('master/client-unsupported') && !session.profile?.isSufficient()) {

@@ -10,6 +10,8 @@ export function describeMaster(follower: Follower | undefined) {
     conditions,
     notReadyReason: follower.maintenance.notReadyReason(),
     head: status?.clientNumber,
+    feedHead: status?.chain?.head.number,
+    blocks: status?.recentBlocks?.list,
     fenced: status?.fenced,
     // A master waits for its client to sync only before it begins a feed.
     isFeedNew: status

@@ -9,7 +9,7 @@ import { createBufferPool } from '#lib/buffer-pool.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { openScope } from '#lib/scope.ts'
-import { followMembers } from '#dashboard/source/links.ts'
+
 import { startMember } from '#gossip/member.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
 import { openExchange, serveExchange } from '#net/exchange.ts'
@@ -164,14 +164,8 @@ test("the gateways' connections to a coordinator that keeps running are replaced
   })
 })
 
-test("the dashboard and a replica's master client reconnect to a new address", async (t) => {
+test("a replica's master client reconnects to a new address", async (t) => {
   const { process, move, within, deps, clock } = await startCluster(t)
-  const heard = new Set<string>()
-  const members = [linkAddress('replica-0'), masterLinkAddress('master-0')]
-  followMembers(
-    { ...deps, onStatus: (address) => heard.add(address), onDevNode() {}, onLost() {} },
-    openScope('test'),
-  )(members)
   const call = createMasterClient(
     { name: 'test', masters: [masterLinkAddress('master-0')], secret: SECRET },
     { ...deps, chunks: createBufferPool(CHUNK_BYTES, 1) },
@@ -181,11 +175,10 @@ test("the dashboard and a replica's master client reconnect to a new address", a
     await call('eth_blockNumber', [], { onUnavailable: () => void (hasResponse = false) })
     return hasResponse
   }
-  await within('connected', async () => heard.size === 2 && (await responds()))
+  await within('connected', responds)
   for (const downMs of DOWNTIMES_MS) {
-    await Promise.all([move(process('replica-0'), downMs), move(process('master-0'), downMs)])
-    heard.clear()
-    await within(`reconnected after ${downMs} ms down`, async () => (await responds()) && heard.size === 2)
+    await move(process('master-0'), downMs)
+    await within(`reconnected after ${downMs} ms down`, responds)
     await clock.sleep(1_000)
   }
 })

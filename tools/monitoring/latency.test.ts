@@ -1,16 +1,14 @@
-/** Checks the accuracy of latency quantiles, from the declared histograms through `/metrics` to the dashboard. */
+/** Checks the accuracy of latency quantiles, from the declared histograms through a report to the dashboard. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import { bucketsOf, createMetricsWindow, quantileMs, parseMetrics } from '#dashboard/model/metrics-window.ts'
-import { loadOf } from '#dashboard/model/traffic.ts'
+import { addSample, countersOf, loadOf, quantileMs } from '#dashboard/model/traffic.ts'
 import { createGatewayMetrics } from '#gateway/metrics.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { declareCallMetrics } from '#replica/rpc/call/call-metrics.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { METHODS } from '#rpc/method-table.ts'
 import { createMeterRegistry, type MeterRegistry } from '#telemetry/metrics/meter-registry.ts'
-import { loadPrometheusRenderer } from '#telemetry/node/prometheus.ts'
 import { declaredMetrics } from './metrics.ts'
 import { CallMetrics } from '#gateway/call-metrics.ts'
 
@@ -71,14 +69,6 @@ function assertClose(estimateMs: number | null | undefined, samples: readonly nu
   assert.ok(error <= ERROR_MAX, `p${q * 100} is ${trueMs} ms, but was estimated as ${estimateMs} ms`)
 }
 
-/** Feeds the dashboard an empty scrape, followed by this one. */
-function readingsOf(text: string) {
-  const readings = createMetricsWindow(60_000)
-  readings.add(parseMetrics(''), 0)
-  readings.add(parseMetrics(text), 1_000)
-  return readings
-}
-
 test('the latency tests cover every declared histogram', () => {
   const declared = declaredMetrics().flatMap(({ name, kind }) => (kind === 'histogram' ? name : []))
   assert.deepEqual(Object.keys(HISTOGRAMS), declared)
@@ -90,20 +80,24 @@ for (const [name, declare] of Object.entries(HISTOGRAMS))
       fc.property(latencies, (samples) => {
         const meter = createMeterRegistry()
         samples.forEach(declare(meter))
-        const buckets = bucketsOf(readingsOf(meter.render()).increaseByLabels(`${name}_bucket`))
-        for (const q of [0.5, 0.99]) assertClose(quantileMs(buckets, q), samples, q)
+        const { buckets = [], series = [] } = meter.snapshot().find((metric) => metric.name === name) ?? {}
+        const counts = [...buckets, Infinity].map((_, i) =>
+          series.reduce((sum, one) => sum + (one.counts[i] ?? 0), 0),
+        )
+        for (const q of [0.5, 0.99]) assertClose(quantileMs(buckets, counts, q), samples, q)
       }),
     )
   })
 
-test('loadOf shows gateway and per-method latency within 25 %, from the real exposition', async () => {
-  const render = loadPrometheusRenderer()
+test('loadOf shows gateway and per-method latency within 25 %', async () => {
   await fc.assert(
     fc.asyncProperty(latencies, async (samples) => {
       const gateway = createMeterRegistry()
       samples.forEach(observer(createGatewayMetrics(gateway).requestDuration))
       samples.forEach(observeGatewayCalls(gateway))
-      const load = loadOf([readingsOf(await render([gateway.snapshot()]))])
+      const load = loadOf([
+        addSample(addSample([], countersOf([]), 0), countersOf(gateway.snapshot()), 1_000),
+      ])
       for (const shown of [load, load.methods.find(({ method }) => method === 'eth_call')]) {
         assertClose(shown?.p50Ms, samples, 0.5)
         assertClose(shown?.p99Ms, samples, 0.99)
@@ -118,6 +112,6 @@ test('a replica has a bounded number of series, whichever methods are called', (
   const metrics = declareCallMetrics(meter)
   const invented = Array.from({ length: 2_000 }, (_, i) => `invented_${i}`)
   for (const method of [...Object.keys(METHODS), ...invented]) metrics.count(method, 0.001, undefined)
-  const series = parseMetrics(meter.render()).size
+  const series = meter.render().split('\n').length
   assert.ok(series <= REPLICA_SERIES_MAX, `${series} series`)
 })

@@ -228,20 +228,14 @@ function dashboardDefaults(topology: Topology, host: Host): FileOptions {
   const { 'tls-cert': cert, 'tls-key': key } = optionsIn(topology.document, 'tls')
   const hasToken = written['dashboard-token-file'] !== undefined
   const isPublic = hasToken && (written['https-cert'] ?? cert) !== undefined
-  const reachable = (role: Role) =>
-    topology.hosts
-      .filter(({ roles }) => roles.includes(role))
-      .map((other) => ({ name: other.name, ...urlOf(topology, { host: other, role, from: host }) }))
-      .filter(({ name, isReachable }) => name !== undefined && isReachable)
-  const gateways = reachable('gateway')
-  const metrics = (['master', 'replica'] as const).flatMap((role) =>
-    reachable(role).map(({ name, url }) => `${name}-${role}=${url}`),
-  )
+  const gateways = topology.hosts
+    .filter(({ roles }) => roles.includes('gateway'))
+    .map((other) => ({ name: other.name, ...urlOf(topology, { host: other, role: 'gateway', from: host }) }))
+    .filter(({ name, isReachable }) => name !== undefined && isReachable)
   return {
     ...derived(topology, {
       host: (isPublic ? publicHost(host) : privateHost(host)).replaceAll(/[[\]]/g, ''),
       gateway: (gateways.find(({ name }) => name === host.name) ?? gateways[0])?.url,
-      metrics: metrics.join(),
     }),
     ...(isPublic && !written['https-cert'] && cert && key && { 'https-cert': cert, 'https-key': key }),
   }

@@ -1,7 +1,9 @@
-/** Renders the parts of the cluster's status that `drover status` shows in all its forms. */
+/** Renders the sections of `drover status` that need only the status document. */
 import { formatColumns } from '#cli/shared/options/format.ts'
-import type { ClusterStatus, Endpoint, Gateway, Network } from '#dashboard/contract.ts'
-import { listNames } from '#dashboard/problems.ts'
+import type { ClusterStatus, Endpoint, Gateway, Independence, Network, Reads } from '#dashboard/contract.ts'
+import { describeDifference, listNames } from '#dashboard/problems.ts'
+import { progressBar } from '#cli/shared/progress.ts'
+import { medianMs } from '#chain/header/timestamps.ts'
 
 /** Rows of one table. `--members` lifts the limit. */
 export const ROWS_MAX = 10
@@ -101,3 +103,101 @@ export function limitRows<Row>(
           ],
   }
 }
+
+/** Renders who served the reads of the last minute, followed by an empty line. Returns no lines without reads. */
+export function renderReads(reads: Reads | null): readonly string[] {
+  if (reads?.withoutNode == null) return []
+  const sources = reads.sources.map(({ source, share }) => `${source} ${percent(share)}`).join(', ')
+  const rows = reads.forwarded.map(({ method, reason, share }) => ['', method, percent(share), reason])
+  return [
+    `Reads served without the node: ${percent(reads.withoutNode)} of ${count(reads.total)} in the last minute (${sources})`,
+    ...(reads.compared > 0
+      ? [
+          `  ${percent(reads.compared)} were also compared with the dev node, which can change state without a block`,
+        ]
+      : []),
+    ...(rows.length > 0 ? formatColumns([['', 'forwarded', 'share', 'reason'], ...rows]) : []),
+    '',
+  ]
+}
+
+/** Renders how many answers were checked, and the differences that the verdict does not show. */
+export function renderSelfCheck({ selfCheck, verdict }: ClusterStatus): readonly string[] {
+  if (!selfCheck?.checked) return []
+  const others = selfCheck.differences
+    .map((one) => ({ name: one.name, ...describeDifference(one) }))
+    .filter(({ advice }) => advice !== verdict.advice)
+  return [
+    `Answers checked against the node: ${count(selfCheck.checked)}`,
+    ...others.flatMap(({ name, effect, advice }) => [`  ${name} differs`, `    ${effect}`, `    ${advice}`]),
+    '',
+  ]
+}
+
+/** Formats a share. Only exactly none or all is shown as 0 or 100. */
+function percent(share: number): string {
+  return `${Number.isInteger(share) ? 100 * share : Math.min(99.9, Math.max(0.1, 100 * share)).toFixed(1)} %`
+}
+
+/**
+ * Renders the sync progress of the replicas and lists what the execution client still serves. Returns no
+ * lines for a cluster that started at genesis.
+ */
+export function renderSyncProgress(independence: Independence | null): readonly string[] {
+  if (independence === null) return []
+  const rows = independence.syncProgress.map(({ id, what, share, leftMs }) => [
+    id,
+    what,
+    progressBar(share, 1),
+    leftMs === null ? '' : `about ${durationText(Math.ceil(leftMs / 1_000))} left`,
+  ])
+  return [
+    '',
+    ...(rows.length > 0 ? formatColumns(rows) : []),
+    ...(independence.provingLocally
+      ? [`Proving blocks on a local store: ${independence.provingLocally}.`]
+      : []),
+    `Still served by the execution client: ${independence.needsClient.join('; ')}.`,
+  ]
+}
+
+/** Renders the block propagation time and the latency, if they are known. The latter needs several collections. */
+export function renderTimings({ blocks, traffic: { p50Ms, p99Ms } }: ClusterStatus): readonly string[] {
+  const delaysMs = blocks.flatMap(({ servedAt, firstSeenAt }) =>
+    servedAt === null ? [] : servedAt - firstSeenAt,
+  )
+  const ms = (value: number | null): string => `${Math.max(0, value ?? 0).toFixed(1)} ms`
+  return [
+    ...(delaysMs.length === 0
+      ? []
+      : [`blocks     served after p50 ${ms(medianMs(delaysMs))}, max ${ms(Math.max(...delaysMs))}`]),
+    ...(p50Ms === null ? [] : [`latency    p50 ${ms(p50Ms)}, p99 ${ms(p99Ms)}`]),
+  ]
+}
+
+/** Renders a table of resource usage, once several collections show the CPU usage. */
+export function renderResources({ members }: ClusterStatus): readonly string[] {
+  const size = (bytes: number | null): string =>
+    bytes === null ? '–' : `${count(Math.ceil(bytes / 1e6))} MB`
+  const rows = members.flatMap(({ id, cost }) =>
+    cost?.cores == null
+      ? []
+      : [[id, `${Math.round(100 * cost.cores)} %`, size(cost.memoryBytes), size(cost.diskBytes)]],
+  )
+  return rows.length === 0 ? [] : ['', ...formatColumns([['member', 'CPU', 'memory', 'disk'], ...rows])]
+}
+
+const count = (value: number): string => value.toLocaleString('en')
+
+/** Formats a number of seconds. */
+export function durationText(total: number): string {
+  const unit = UNITS.find(({ seconds }) => total >= 2 * seconds)
+  return unit === undefined ? `${total} s` : `${Math.floor(total / unit.seconds)} ${unit.name}`
+}
+
+/** A unit is used once the value reaches two of it, so that 36 hours are not rounded down to one day. */
+const UNITS = [
+  { name: 'd', seconds: 86_400 },
+  { name: 'h', seconds: 3_600 },
+  { name: 'min', seconds: 60 },
+] as const

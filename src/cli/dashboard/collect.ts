@@ -2,14 +2,16 @@
 import { httpRequest } from '#cli/shared/http-request.ts'
 import { resolveSecret, type SecretSettings } from '#cli/shared/secret.ts'
 import { type TlsSettings, transportFor } from '#cli/shared/tls.ts'
-import { collectReports } from '#dashboard/reports/collect.ts'
+import { COLLECT_TIMEOUT_MS, collectReports } from '#dashboard/reports/collect.ts'
 import { type ClusterReports, parseClusterReports } from '#dashboard/reports/member-report.ts'
 import { createReportRequester } from '#dashboard/reports/service.ts'
-import { GATEWAY_TIMEOUT_MS } from '#dashboard/source/reports.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import { Fault } from '#lib/fault.ts'
 import { noGateway } from './status.ts'
+
+/** Time that a gateway gets to collect the reports and send them. */
+const GATEWAY_TIMEOUT_MS = COLLECT_TIMEOUT_MS + 1_500
 
 /**
  * Asks the members at `seeds`, and all that they know. Without seeds, the gateway does so.

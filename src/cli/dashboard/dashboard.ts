@@ -15,8 +15,11 @@ import { dashboardOptions } from '#dashboard/options.ts'
 import { gossipLimits } from '#gossip/limits.ts'
 import { gossipOptions } from '#gossip/options.ts'
 import { loadAccess, accessOptions } from './access.ts'
-import { clusterConnectionOptions, expectedMembers, prepareClusterMonitor } from './cluster.ts'
+import { clusterDeps, expectedMembers } from './cluster.ts'
 import { readWebFiles } from './web-files.ts'
+import { logOptions } from '#cli/shared/logging.ts'
+import { secretOptions } from '#cli/shared/secret.ts'
+import { tlsOptions } from '#cli/shared/tls.ts'
 
 /** Largest request body that the dashboard accepts. */
 const REQUEST_BYTES_MAX = 1_024
@@ -26,16 +29,14 @@ export const dashboardCommand = defineCommand({
   description:
     "Shows the cluster's health, load and resource use, and follows each block from the node to the gateways. Access from other machines requires TLS and a token.",
   examples: [
-    'drover dashboard --gateway http://127.0.0.1:8545 --feed 127.0.0.1:8650',
+    'drover dashboard --gateway http://127.0.0.1:8545',
     'drover dashboard --host 0.0.0.0 --dashboard-token-file token \\\n    --https-cert cert.pem --https-key key.pem',
   ],
   featured: [
     'host',
     'port',
     'gateway',
-    'feed',
-    'client',
-    'metrics',
+    'join',
     'https-cert',
     'https-key',
     'dashboard-token-file',
@@ -46,17 +47,16 @@ export const dashboardCommand = defineCommand({
     ...accessOptions,
     ...listenOptions('a free port on 127.0.0.1'),
     ...gossipOptions,
-    ...clusterConnectionOptions,
+    ...secretOptions,
+    ...tlsOptions,
+    ...logOptions,
   },
   limits: { ...httpLimits, ...dashboardLimits, ...gossipLimits },
   async run({ values: given, cluster: context }) {
     const values = { ...given, listen: given.listen ?? '127.0.0.1:0' }
     const { token, certificate } = loadAccess(values)
     const runtime = createRuntime('dashboard', values)
-    const cluster = prepareClusterMonitor(
-      { ...values, seeds: values.join, expected: expectedMembers(context) },
-      runtime,
-    )
+    const settings = { seeds: values.join, expected: expectedMembers(context) }
     const join = prepareJoin(values, runtime)
     const openPort = preparePort({ kind: 'gossip', name: 'the dashboard', services: [] }, values, runtime)
     const dev =
@@ -67,8 +67,13 @@ export const dashboardCommand = defineCommand({
       const internal = await openPort()
       await serveReports(internal, { name: 'dashboard', role: 'dashboard', cluster: context }, runtime)
       await join(internal, { name: 'dashboard', role: 'dashboard' })
-      const deps = { ...cluster.deps(), files: readWebFiles(values.gatewayUrl), dev, token }
-      const handler = startDashboard(cluster.settings, deps, runtime.scope)
+      const deps = {
+        ...clusterDeps(values.gatewayUrl, runtime),
+        files: readWebFiles(values.gatewayUrl),
+        dev,
+        token,
+      }
+      const handler = startDashboard(settings, deps, runtime.scope)
       const { host, port } = await runtime.listen(
         {
           kind: 'dashboard',

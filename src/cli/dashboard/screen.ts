@@ -3,7 +3,13 @@
  * terminal on exit.
  */
 import type { Readable } from 'node:stream'
-import { LEVEL_SYMBOLS } from './status-view.ts'
+import type { Level } from '#dashboard/contract.ts'
+
+/** A symbol for each health level. As on the dashboard, the shape conveys the level even without colour. */
+export const LEVEL_SYMBOLS = { ok: '●', warning: '▲', critical: '■', unknown: '?' } as const satisfies Record<
+  Level,
+  string
+>
 
 const ENTER = '\u001b[?1049h\u001b[?25l' // switch to the alternate screen and hide the cursor
 const LEAVE = '\u001b[?25h\u001b[?1049l'

@@ -10,10 +10,13 @@ import { statusFromReports } from '#dashboard/model/view-model.ts'
 import { Fault } from '#lib/fault.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { repositoryOptions } from '#snapshot/options.ts'
-import { expectedMembers, type KnownMembers } from './cluster.ts'
+import { expectedMembers } from './cluster.ts'
 import { obtainReports } from './collect.ts'
 import { fetchNextForks, fetchTimestamp, renderMasters, renderStatus } from './status.ts'
 import { watchCluster, watchOptions } from './watch.ts'
+import type { ClusterSettings } from '#dashboard/follow.ts'
+import { feedChain } from '#cli/feed/address.ts'
+import { feedOptions } from '#cli/shared/feed.ts'
 
 /** An unknown verdict has the code of a command that failed, as when no member responds. */
 const EXIT_CODES = { ok: 0, warning: 0, unknown: 1, critical: 3 }
@@ -28,6 +31,16 @@ const options = {
   json: { flag: 'json', type: 'switch', help: 'Print JSON' },
   ...mastersOptions,
   ...watchOptions,
+  feed: {
+    flag: 'feed',
+    type: 'text',
+    address: 'feed',
+    value: 'address',
+    group: 'Cluster',
+    help: 'With --snapshots, the feed whose retention is checked',
+  },
+  chain: feedChain,
+  ...feedOptions,
   ...memberOptions,
   ...repositoryOptions,
 } as const satisfies OptionTable
@@ -56,27 +69,24 @@ export const statusCommand = defineCommand({
   ],
   options,
   async run({ values: given, origins, cluster }) {
-    const { clientUrl, metrics } = watchOptions
-    rejectFlagsWithout('--watch', given.watch, { options: { clientUrl, metrics }, origins })
     rejectFlagsWithout('--members', given.members, { options: { set: memberOptions.set }, origins })
     if (given.watch && (given.members || given.json))
       throw new Fault('options/invalid', '--watch cannot be combined with --members or --json')
-    // A gateway that the user names may belong to another cluster than the file's members and feed.
+    // A gateway that the user names may belong to another cluster than the file's members.
     const isFromFile = origins.join === 'cluster file'
     const asksGateway = isFromFile && ['flag', 'environment'].includes(origins.gatewayUrl)
     const join = asksGateway ? [] : given.join
-    const feed = asksGateway && given.watch && origins.feed === 'cluster file' ? undefined : given.feed
     if (given.set !== undefined && join.length === 0)
       throw new Fault('options/missing', '--set requires --join with the internal address of any member')
     const expected = isFromFile && !asksGateway ? expectedMembers(cluster) : []
-    const values = { ...given, join, feed, seeds: join, expected }
-    if (values.watch) return watchCluster(values)
+    const values = { ...given, join, seeds: join, expected }
+    if (values.watch && process.stdout.isTTY && process.env['TERM'] !== 'dumb') return watchCluster(values)
     installCommittedWasm() // the handshake needs its hash functions
     return printStatus(values)
   },
 })
 
-async function printStatus(values: OptionValues<typeof options> & KnownMembers): Promise<void> {
+async function printStatus(values: OptionValues<typeof options> & ClusterSettings): Promise<void> {
   const { gatewayUrl, members: showsAll } = values
   const [reports, nextForks, positions, snapshots, gossip] = await Promise.all([
     obtainReports(values, values),

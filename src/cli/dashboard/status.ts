@@ -6,8 +6,19 @@ import type { ClusterStatus } from '#dashboard/contract.ts'
 import type { GatewayReport, MasterReport, ReplicaReport } from '#dashboard/gateway-report.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
 import { httpRequest, jsonOf } from '#cli/shared/http-request.ts'
-import { limitRows, renderGateways, renderServices, renderUnreachable, ROWS_MAX } from './cluster-view.ts'
-import { renderReads, renderSelfCheck, renderSyncProgress } from './status-view.ts'
+import {
+  durationText,
+  limitRows,
+  renderReads,
+  renderResources,
+  renderSelfCheck,
+  renderSyncProgress,
+  renderTimings,
+  renderGateways,
+  renderServices,
+  renderUnreachable,
+  ROWS_MAX,
+} from './cluster-view.ts'
 import { type MasterPosition, findMissingMasters } from '#cli/feed/master-positions.ts'
 import type { ScheduledFork } from '#chain/fork/rules.ts'
 import { describeRules, listNames } from '#dashboard/problems.ts'
@@ -99,6 +110,7 @@ export function renderStatus(
     ...renderReads(status.reads),
     ...renderSelfCheck(status),
     ...(report === undefined ? [] : headLines(report, details)),
+    ...renderTimings(status),
     ...renderServices(status),
     '',
     ...renderGateways(status, rowsMax),
@@ -112,6 +124,7 @@ export function renderStatus(
           ...masterLines(report, status, rowsMax),
           ...(details.showsAll ? profileLines(report.masters) : []),
         ]),
+    ...renderResources(status),
   ]
   return `${lines.join('\n')}\n`
 }
@@ -294,15 +307,3 @@ function retentionText({ feedFirst, feedCoverSeconds }: ReplicaReport): string {
   if (feedFirst === 0) return 'complete'
   return feedCoverSeconds == null ? '–' : durationText(feedCoverSeconds)
 }
-
-function durationText(total: number): string {
-  const unit = UNITS.find(({ seconds }) => total >= 2 * seconds)
-  return unit === undefined ? `${total} s` : `${Math.floor(total / unit.seconds)} ${unit.name}`
-}
-
-/** A unit is used once the value reaches two of it, so that 36 hours are not rounded down to one day. */
-const UNITS = [
-  { name: 'd', seconds: 86_400 },
-  { name: 'h', seconds: 3_600 },
-  { name: 'min', seconds: 60 },
-] as const

@@ -23,9 +23,6 @@ export function startDevDashboard(
   roles: StartedRoles,
   { start }: Starter,
 ): Promise<{ readonly url: string; readonly child: Child }> {
-  const metrics = [...roles.masters, ...roles.replicas, ...roles.gateways].map(
-    ({ id, url }) => `${id}=${url}`,
-  )
   return listenOnFreePort(dashboardPort, '--dashboard-port', async (port) => {
     const child = start(
       ...([
@@ -36,7 +33,7 @@ export function startDevDashboard(
         '--gateway',
         `http://127.0.0.1:${roles.port}`,
       ] as const),
-      ...['--feed', roles.feed, '--join', roles.feed, '--metrics', metrics.join(',')],
+      ...['--join', roles.feed],
       `--vhosts=${vhosts.join()}`,
     )
     await child.ready

@@ -36,11 +36,9 @@ export async function openPorts(
   const sockets = createWebSocketServer({ messageBytesMax, sender: loadAddon() })
   const rpc = withSockets(gateway.handle, gateway.sockets, sockets, (...opened) => guard.socket(...opened))
   const handle: typeof rpc = (request) =>
-    request.target === '/status' && offersUpgrade(request, 'websocket')
-      ? sockets.accept(request, gateway.pushStatus)
-      : request.target === '/status/cluster' && request.method === 'GET'
-        ? runtime.collectReports().then((reports) => json(200, reports))
-        : rpc(request)
+    request.target === '/status/cluster' && request.method === 'GET'
+      ? runtime.collectReports().then((reports) => json(200, reports))
+      : rpc(request)
   const common = { bodyBytesMax, gate: gateway.gate, onBroken: gateway.onBroken }
 
   let listener: HttpListener | undefined

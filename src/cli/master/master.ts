@@ -78,6 +78,7 @@ import { localStoreOptions, masterSnapshotOptions } from './options.ts'
 import { ConnectionPool } from '#master/client/connection-pool.ts'
 import { clearSpools, openSpools } from '#cli/shared/spools.ts'
 import { describeMaster } from '#master/report.ts'
+import { createUsageReader } from '#io/node/process/listener.ts'
 
 const JWT_SECRET_BYTES = 32
 /** Shutdown timeout. Most of it is for flushing a local store to disk, without which a reboot loses it. */
@@ -164,7 +165,12 @@ export const masterCommand = defineCommand({
         scope.signal,
       )
       let started: Follower | undefined
-      const describe = () => describeMaster(started)
+      const readClientUsage = createUsageReader(values.clientUrl)
+      const describe = () => ({
+        ...describeMaster(started),
+        // What a dev node needs for a tiny chain says nothing about a real node.
+        clientCounters: started?.statusSource.now()?.isDevNode === false ? readClientUsage() : undefined,
+      })
       await serveReports(port, { name: values.id, role: 'master', describe, cluster, disk: values }, runtime)
       requireSecretUnlessLocal(`${values.host}:${values.port}`, secret, 'master')
       const adminHandler = createAdminHandler(secret, {

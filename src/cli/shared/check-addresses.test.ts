@@ -77,7 +77,7 @@ const CASES: Record<AddressKind, readonly [prefix: string, accepted: readonly Po
   replica: ['http://', ['replica'], "not a replica's HTTP port"],
   gateway: ['http://', ['gateway', 'gateway-admin'], "not a gateway's HTTP port"],
   'gateway-rpc': ['http://', ['gateway', 'gateway-admin', 'replica'], "not a gateway's HTTP port"],
-  metrics: ['r1=http://', [...JSON_RPC, 'master', 'metrics'], 'not the HTTP port of a replica or master'],
+
   client: ['http://', [], 'not an execution client'],
   'json-rpc': ['http://', JSON_RPC, 'not a JSON-RPC endpoint'],
   'http-service': ['http://', [], 'not the external service'],

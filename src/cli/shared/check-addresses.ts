@@ -50,10 +50,6 @@ const EXPECTATIONS: Readonly<Record<AddressKind, Expectation>> = {
   replica: drover('replica'),
   gateway: drover('gateway', 'gateway-admin'),
   'gateway-rpc': drover('gateway', 'gateway-admin', 'replica'),
-  metrics: {
-    accepts: [...JSON_RPC_PORTS, 'master', 'metrics'],
-    text: 'not the HTTP port of a replica or master: use the address that it sets with --host and --port',
-  },
   client: CLIENT,
   'json-rpc': {
     accepts: JSON_RPC_PORTS,
@@ -107,7 +103,6 @@ function addressesIn(value: string | readonly string[] | undefined, kind: Addres
     case 'control':
       return items.flatMap((item) => (item.includes('://') ? [] : item.split(',')))
     case 'control-members':
-    case 'metrics':
       return items.map((item) => item.slice(item.indexOf('=') + 1))
     case 'snapshots':
       // Other locations stay in the list as empty addresses, because they are alternatives to a wrong peer.

@@ -21,6 +21,8 @@ import { floorOf, type FloorOptions } from '#io/storage/disk-floor.ts'
 import { listenForServices } from '#net/listen.ts'
 import type { PeerStatus } from '#net/peers.ts'
 import { STATUS_VERSIONS } from '#net/versions.ts'
+import { countersOf } from '#dashboard/model/traffic.ts'
+import { standardSnapshot } from '#telemetry/node/prometheus.ts'
 
 const MEASURE_EVERY_MS = 2_000
 /** A peer that has not been dialled for this long is no longer needed, so its last failure says nothing. */
@@ -67,6 +69,11 @@ export async function serveReports(
       peers: describePeers(rows.map(identifyIn(members)), clock.wallMs()),
     }
   }
+  const fullReport = (): MemberReport => ({
+    counters: countersOf([...standardSnapshot(), ...meter.snapshotAll()]),
+    wallMs: clock.wallMs(),
+    ...report(),
+  })
   const listener = await listenForServices(
     port,
     {
@@ -74,7 +81,7 @@ export async function serveReports(
       services: { status: { versions: STATUS_VERSIONS, secret } },
       about: describeSelf(cluster?.file.path),
     },
-    { clock, random, transport, logger: log, take: createReportServer(report, runtime) },
+    { clock, random, transport, logger: log, take: createReportServer(fullReport, runtime) },
   )
   scope.defer(() => listener.close())
 
@@ -107,7 +114,7 @@ export async function serveReports(
   const collect = async (): Promise<string> => {
     await clock.sleep(Math.max(0, nextMs - clock.nowMs()))
     const reports = await collectReports(
-      { seeds: [], own: report() },
+      { seeds: [], own: fullReport() },
       { request, clock, signal: scope.signal },
     )
     nextMs = clock.nowMs() + COLLECT_PAUSE_MS

@@ -25,7 +25,7 @@ const struck = (timelines: BlockTimelines): string =>
 test('a reorg marks the replaced blocks and keeps their position in the list', () => {
   const timelines = createBlockTimelines()
   grow(timelines, 'a0', 'a1 a2 a3')
-  assert.equal(grow(timelines, 'a1', 'b2 b3 b4'), 2)
+  assert.equal(grow(timelines, 'a1', 'b2 b3 b4', 1), 2)
   assert.equal(struck(timelines), 'a1 (a2) (a3) b2 b3 b4')
   assert.equal(timelines.setHead('a3'), 3)
   assert.equal(struck(timelines), 'a1 a2 a3 (b2) (b3) (b4)')
@@ -56,20 +56,6 @@ test('block time is measured from parent to child, regardless of the order of re
   assert.equal(gapMs(isOdd, isOdd), null)
 })
 
-test('reports from replicas, feed and gateway are kept if they arrive before the block', () => {
-  const timelines = createBlockTimelines()
-  timelines.applied('a1', 'r1', 20)
-  timelines.published('a1', { at: 10, by: 'm1', bytes: 900 })
-  timelines.served('a1', 30)
-  assert.deepEqual(timelines.list(), [])
-  grow(timelines, 'a0', 'a1', 5)
-  const [block] = timelines.list()
-  assert.deepEqual(
-    [block?.firstSeenAt, block?.published?.at, block?.applied['r1'], block?.servedAt],
-    [5, 10, 20, 30],
-  )
-})
-
 test('applying a block also dates its ancestors, without overwriting earlier times', () => {
   const timelines = createBlockTimelines()
   grow(timelines, 'a0', 'a1 a2 a3')
@@ -85,17 +71,7 @@ test('the oldest timelines are evicted', () => {
   const timelines = createBlockTimelines()
   grow(timelines, 'a0', Array.from({ length: 100 }, (_, i) => `a${i + 1}`).join(' '))
   assert.equal(timelines.list().length, TIMELINES_MAX)
-  assert.equal(timelines.newest()?.number, 100)
-})
-
-test('repeated reports of an unknown head by 200 replicas are deduplicated, and the first ones count', () => {
-  const timelines = createBlockTimelines()
-  const before = process.cpuUsage()
-  for (let atMs = 100; atMs <= 30_000; atMs += 100)
-    for (let n = 0; n < 200; n++) timelines.applied('a1', `r${n}`, atMs)
-  assert.ok(process.cpuUsage(before).user < 1_000_000, 'within a second of CPU time')
-  grow(timelines, 'a0', 'a1')
-  assert.deepEqual(Object.values(timelines.list()[0]?.applied ?? {}), Array(200).fill(100))
+  assert.equal(timelines.list().at(-1)?.number, 100)
 })
 
 test('a gap in the observed chain marks no earlier block as replaced', () => {

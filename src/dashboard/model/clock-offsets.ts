@@ -2,20 +2,20 @@
  * Clock offset estimation: converts the timestamps of other machines to the dashboard's clock.
  *
  * The offset of a writer is the smallest difference between arrival time and write time among its recent
- * records. Clock skew therefore distorts a delay by at most the latency of the fastest record.
+ * reports. Clock skew therefore distorts a delay by at most the latency of the fastest report.
  */
 import { LRUCache } from 'lru-cache'
 
-const RECORDS_KEPT = 32
+const REPORTS_KEPT = 32
 /** Above this, the writer that has been silent longest is forgotten. */
 const WRITERS_MAX = 64
 
 export interface ClockOffsets {
   /**
-   * Updates the writer's offset with one record.
+   * Updates the writer's offset with one report.
    *
-   * @param writtenAtMs when the record was written, by the writer's clock; 0 if unknown
-   * @param receivedAtMs when the record arrived, by the local clock
+   * @param writtenAtMs when the report was written, by the writer's clock; 0 if unknown
+   * @param receivedAtMs when the report arrived, by the local clock
    * @returns a function that converts the writer's times to local times. It maps 0 (unknown) to
    *   `receivedAtMs`.
    */
@@ -27,7 +27,7 @@ export function createClockOffsets(): ClockOffsets {
   return {
     of(writer, writtenAtMs, receivedAtMs) {
       if (writtenAtMs === 0) return () => receivedAtMs
-      const kept = [...(offsets.get(writer) ?? []), receivedAtMs - writtenAtMs].slice(-RECORDS_KEPT)
+      const kept = [...(offsets.get(writer) ?? []), receivedAtMs - writtenAtMs].slice(-REPORTS_KEPT)
       offsets.set(writer, kept)
       const least = Math.min(...kept)
       return (theirMs) => (theirMs === 0 ? receivedAtMs : theirMs + least)

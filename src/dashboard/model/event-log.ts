@@ -3,6 +3,8 @@
  * dashboard lists. A state that lasts less than a second is shown but logs no event.
  */
 import type { Outage, ClusterEvent, Level, MemberRole, MemberState } from '#dashboard/contract.ts'
+import { LRUCache } from 'lru-cache'
+import { MEMBERS_MAX } from '#dashboard/reports/member-report.ts'
 
 const EVENTS_MAX = 40
 const OUTAGES_MAX = 8
@@ -47,15 +49,14 @@ export interface EventLog {
     member: MemberObservation,
     at: number,
   ): { readonly since: number; readonly outages: readonly Outage[] }
-  /** @param key see {@link historyKey} */
-  forget(key: string): void
   addEvent(level: Level, text: string, at: number): void
   /** Newest first. */
   events(): readonly ClusterEvent[]
 }
 
 export function createEventLog(): EventLog {
-  const histories = new Map<string, MemberHistory>()
+  // A member may get a new address or id at each start.
+  const histories = new LRUCache<string, MemberHistory>({ max: MEMBERS_MAX })
   let events: readonly ClusterEvent[] = []
 
   const addEvent: EventLog['addEvent'] = (level, text, at) => {
@@ -63,9 +64,7 @@ export function createEventLog(): EventLog {
   }
   /** Finds the history of a down member with the same role and id, so that it continues at a new address. */
   const previousHistory = (member: MemberObservation): MemberHistory | undefined => {
-    const left = [...histories.values()].findLast(
-      ({ of, now }) => of === nameOf(member) && now.state === 'down',
-    )
+    const left = [...histories.values()].find(({ of, now }) => of === nameOf(member) && now.state === 'down')
     return left && { ...left }
   }
   return {
@@ -82,7 +81,6 @@ export function createEventLog(): EventLog {
       }
       return { since: history.now.since, outages: history.outages }
     },
-    forget: (key) => void histories.delete(key),
     addEvent,
     events: () => events,
   }

@@ -4,6 +4,7 @@ import type { GatewayReport, MasterReport, ReplicaReport } from '#dashboard/gate
 import { compare, hostOfPeer, type Peer, type Reachability } from './reachability.ts'
 import { sumSelfChecks } from '#link/self-check-report.ts'
 import { COLLECT_TIMEOUT_MS } from '#dashboard/reports/collect.ts'
+import { sum } from './traffic.ts'
 
 /** A gateway counts as failing requests if this many, and this share, have failed in the last few seconds. */
 const FAILURES_MIN = { count: 2, share: 0.01 }
@@ -12,10 +13,10 @@ const FORWARDED_MAX = 5
 
 /** Lists the gateways by name. One without a current status is `unknown`. */
 export function describeGateways({ peers }: Reachability): Gateway[] {
-  const statuses = peers.flatMap(({ gateway }) => gateway?.status ?? [])
+  const statuses = peers.flatMap(({ gateway }) => gateway ?? [])
   return gatewaysIn(peers).map((peer) => {
     const identity = { id: peer.id, host: hostOfPeer(peer) }
-    const status = peer.gateway?.status
+    const status = peer.gateway
     if (status === undefined) return { ...identity, ...UNHEARD, ...(peer.report && STARTING) }
     const { service, notReadyReason, group, masters, requestsPerSecond, failingMethods = [] } = status
     return {
@@ -100,8 +101,7 @@ export function gatewaysIn(peers: readonly Peer[]): Peer[] {
  * @returns undefined if no gateway has a current status
  */
 export function mergeGateways(reachability: Reachability): GatewayReport | undefined {
-  const heard = reachability.peers.flatMap(({ gateway }) => gateway ?? [])
-  const all = heard.sort((a, b) => b.at - a.at).map(({ status }) => status)
+  const all = reachability.peers.flatMap(({ gateway }) => gateway ?? [])
   const [base] = all.toSorted((a, b) => (b.head?.number ?? -1) - (a.head?.number ?? -1))
   if (base === undefined) return undefined
   const first = <Key extends 'leader' | 'dispute' | 'stopped' | 'rules' | 'syncing'>(key: Key) =>
@@ -203,11 +203,9 @@ function mergeLines<
     .sort((a, b) => compare(a.id, b.id))
 }
 
-/** Adds the conditions of gossip, which are only in a member's own report, to those of its role. */
-export function conditionsOf(peer: Peer | undefined, ofRole: readonly string[] = []): string[] {
-  return [
-    ...new Set([...ofRole, ...(peer?.report?.conditions.filter((code) => code.startsWith('member/')) ?? [])]),
-  ]
+/** Joins the conditions in a member's own report with those that a gateway has seen, which include its threads'. */
+export function conditionsOf({ report }: Peer, seen: readonly string[] = []): string[] {
+  return [...new Set([...seen, ...(report?.conditions ?? [])])]
 }
 
 type ReadCounts = NonNullable<GatewayReport['readsInLastMinute']>
@@ -228,8 +226,4 @@ function sumReads(all: readonly ReadCounts[]): ReadCounts {
       .sort((a, b) => b.count - a.count)
       .slice(0, FORWARDED_MAX),
   }
-}
-
-function sum(values: readonly number[]): number {
-  return values.reduce((total, value) => total + value, 0)
 }

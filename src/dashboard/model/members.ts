@@ -1,27 +1,17 @@
-/**
- * Derives the displayed state of each member. A member's own status takes precedence; the gateways' merged
- * report is the fallback if the dashboard has no link to that member.
- */
-import type { BlockTimeline, ResourceUsage, Member, MemberState } from '#dashboard/contract.ts'
-import { type GatewayReport, isStalled } from '#dashboard/gateway-report.ts'
-import { type ClientPhase, clientState, isFarBehind, replicaState } from '#dashboard/states.ts'
+/** Derives the displayed state of each member from one collection of reports. */
+import type { BlockTimeline, Member, MemberState } from '#dashboard/contract.ts'
+import {
+  type GatewayReport,
+  isStalled,
+  type MasterReport,
+  type ReplicaReport,
+} from '#dashboard/gateway-report.ts'
+import { clientState, isFarBehind, replicaState } from '#dashboard/states.ts'
 import type { ConditionCode } from '#telemetry/condition-table.ts'
-import type { EventLog, MemberObservation } from './event-log.ts'
-import type { MemberStatuses } from './member-statuses.ts'
-import type { BlockTimelines } from './block-timelines.ts'
+import type { MemberObservation } from './event-log.ts'
 import { conditionsOf, gatewaysIn, mergeMembers } from './gateways.ts'
 import { isStarting, type Peer, type Reachability } from './reachability.ts'
-import { estimateCatchUpMs } from './sync-rate.ts'
 
-/**
- * For this long after the dashboard starts, a member that has never reported counts as starting, not down.
- */
-const START_MS = 5_000
-/**
- * The slowest replica is unroutable for a few milliseconds after each block. Gaps shorter than this are not
- * shown.
- */
-const ROUTABLE_GRACE_MS = 1_500
 /**
  * A master counts as stalled once a block has been unpublished for this many block times, but not before
  * `UNPUBLISHED_MS_MIN`.
@@ -44,294 +34,149 @@ const STALLING: Readonly<Record<'master' | 'replica', readonly ConditionCode[]>>
 
 export interface MemberInputs {
   readonly at: number
-  readonly startedAt: number
   readonly reachability: Reachability
-  /** The id of the gateway that pushes its status. */
-  readonly followed: string | undefined
-  /** The gateways' merged report, kept while none responds. Undefined before the first one. */
+  /** The gateways' merged report. Undefined if none has responded. */
   readonly report: GatewayReport | undefined
-  readonly gatewayAt: number
-  /** When the gateway last reported each replica as routable, by address. */
-  readonly routableAt: ReadonlyMap<string, number>
-  /** Undefined if the dashboard has no connection of its own to an execution client. */
-  readonly isClientConnected: boolean | undefined
-  readonly clientVersion: string | null
-  readonly leader: string | undefined
-  /** Block number of the newest frame; undefined while the feed is not followed. */
-  readonly feedHead: number | undefined
+  readonly blocks: readonly BlockTimeline[]
   readonly blockTimeMs: number | null
 }
 
-export interface MemberDeps {
-  readonly statuses: MemberStatuses
-  readonly timelines: BlockTimelines
-  readonly eventLog: EventLog
-  readonly costOf: (id: string) => ResourceUsage | null
-}
+export type MemberRow = MemberObservation &
+  Partial<Pick<Member, 'active' | 'head' | 'behind' | 'version' | 'conditions' | 'notReadyReason'>>
 
-type MemberRow = MemberObservation &
-  Partial<Pick<Member, 'active' | 'head' | 'behind' | 'catchUpMs' | 'version' | 'conditions'>>
-
-/**
- * Returns the status of the execution client, masters, replicas and gateways, and records their states in the
- * event log.
- */
-export function describeMembers(facts: MemberInputs, deps: MemberDeps): readonly Member[] {
+/** Describes the execution client, the masters, the replicas and the gateways. */
+export function describeMembers(facts: MemberInputs): readonly MemberRow[] {
   const { report, reachability } = facts
-  // Without any gateway's status, the members' own reports are all there is.
   const { masters, replicas } = report ?? mergeMembers([], reachability)
-  const shown: readonly MemberRow[] = [
-    client(facts, deps),
-    ...masters.map((line) => master(line, facts, deps)),
-    ...replicas.map((line) => replica(line, facts, deps)),
-    ...gateways(facts),
+  return [
+    client(masters, facts),
+    ...masters.map((line) => master(line, facts)),
+    ...replicas.map((line) => replica(line, facts)),
+    ...gatewaysIn(reachability.peers).map((peer, index) => ({
+      ...gateway(peer, facts),
+      active: index === 0,
+    })),
   ]
-  return shown.map((one) => {
-    const { began: _, knownSince: __, ...member } = one
-    const rest = {
-      active: member.state === 'at head',
-      address: null,
-      head: null,
-      behind: null,
-      catchUpMs: null,
-      version: null,
-      conditions: [],
-    }
-    return {
-      ...rest,
-      ...member,
-      notReadyReason:
-        one.role === 'client'
-          ? undefined
-          : whyNotReady(reachability.find(one.role, one.address ?? '', one.id)),
-      ...deps.eventLog.observe(one, facts.at),
-      cost: deps.costOf(one.id) ?? (one.role === 'gateway' && one.active ? deps.costOf('gateway') : null),
-    }
-  })
 }
 
-function whyNotReady(peer: Peer | undefined): string | undefined {
-  if (peer?.unheard !== undefined) return 'its report did not arrive, so its state is unknown'
-  return peer?.report?.notReadyReason ?? peer?.gateway?.status.notReadyReason
-}
-
-function client(facts: MemberInputs, { timelines, statuses }: MemberDeps): MemberRow {
-  const { at, report } = facts
-  const phases = (report?.masters ?? []).map((line) => clientPhase(line, statuses, at))
-  // The dashboard follows one execution client, but a master may be connected to another.
-  const state =
-    facts.isClientConnected === false && !phases.includes('connected')
-      ? unreachableState(facts, undefined)
-      : clientState(phases, report !== undefined && isStalled(report))
+function client(masters: readonly MasterReport[], { at, report, blocks }: MemberInputs): MemberRow {
+  const state = clientState(
+    masters.map((line) => line.client),
+    report !== undefined && isStalled(report),
+  )
   return {
     id: 'client',
     role: 'client',
     state,
-    head: clientHead(facts, { timelines, statuses }),
-    version: facts.clientVersion,
-    knownSince: sinceOf(longest(report?.masters ?? []), facts),
-    began: state === 'stalled' ? newestOf(timelines, report)?.firstSeenAt : undefined,
+    head: highest(masters.map(({ head }) => head)),
+    version: masters.find(({ profile }) => profile?.version)?.profile?.version ?? null,
+    knownSince: sinceOf(highest(masters.map(({ clientSeconds }) => clientSeconds)), at),
+    began: state === 'stalled' ? blocks.at(-1)?.firstSeenAt : undefined,
   }
 }
 
-/**
- * Returns the latest observed head, or undefined if the served head is higher. In that case the dashboard's
- * own source lags, not the chain.
- */
-function newestOf(timelines: BlockTimelines, report: GatewayReport | undefined): BlockTimeline | undefined {
-  const newest = timelines.newest()
-  return newest !== undefined && newest.number >= (report?.head?.number ?? 0) ? newest : undefined
-}
-
-/**
- * Returns the execution client's head. Falls back to the masters' reports if neither the client nor the feed
- * is followed.
- */
-function clientHead(
-  { report, at }: MemberInputs,
-  { timelines, statuses }: Pick<MemberDeps, 'timelines' | 'statuses'>,
-): number | null {
-  const newest = newestOf(timelines, report)
-  if (newest !== undefined) return newest.number
-  const reported = (report?.masters ?? []).flatMap(({ address, head }) => {
-    const status = statuses.get(address, at)?.status
-    return status?.kind === 'masterStatus' ? status.client.number : (head ?? [])
-  })
-  return reported.length === 0 ? null : Math.max(...reported)
-}
-
-function clientPhase(
-  line: GatewayReport['masters'][number],
-  statuses: MemberStatuses,
-  at: number,
-): ClientPhase {
-  const status = statuses.get(line.address, at)?.status
-  return status?.kind === 'masterStatus' ? status.client.state : line.client
-}
-
-function master(line: GatewayReport['masters'][number], facts: MemberInputs, deps: MemberDeps): MemberRow {
-  const { at, feedHead, blockTimeMs } = facts
-  const own = deps.statuses.get(line.address, at)
-  const peer = facts.reachability.find('master', line.address, line.id)
-  const phase = clientPhase(line, deps.statuses, at)
-  const isUp = own !== undefined || peer?.state === 'up'
-  const head = clientHead(facts, deps)
-  const served = facts.report?.head?.number ?? 0
-  // The report may be older than the link.
-  const isJoining = own === undefined && line.clientSeconds === null && peer !== undefined && isStarting(peer)
-  const behind =
-    isJoining || head === null || feedHead === undefined
-      ? null
-      : Math.max(0, head - Math.max(feedHead, served))
-  const conditions = conditionsOf(peer, own?.status.conditions ?? line.conditions)
+function master(line: MasterReport, facts: MemberInputs): MemberRow {
+  const { id, address, head = null, conditions = [] } = line
+  const { peers, find } = facts.reachability
+  const peer = find('master', address, id)
+  const isUp = peer?.state === 'up'
+  const isJoining = isUp && line.clientSeconds === null && isStarting(peer)
+  const feedHead = highest(peers.map(({ report }) => report?.feedHead))
+  const behind = isJoining || head === null || feedHead === null ? null : Math.max(0, head - feedHead)
   const state = ((): MemberState => {
     // A master that has joined is not fenced, although another feed may exclude the same id.
-    if (
-      (!isUp || isJoining) &&
-      facts.reachability.peers.some(({ report }) => report?.fenced?.includes(line.id))
-    )
-      return 'fenced'
-    if (!isUp) return unreachableState(facts, deps.statuses.lastMs(line.address), peer)
+    if ((!isUp || isJoining) && peers.some(({ report }) => report?.fenced?.includes(id))) return 'fenced'
+    if (!isUp) return absenceOf(peer)
     if (isJoining) return 'catching up'
-    const reportedState = phase === 'maintenance' ? 'maintaining' : 'at head'
     if (STALLING.master.some((code) => conditions.includes(code))) return 'stalled'
-    if (reportedState !== 'at head' || feedHead === undefined) return reportedState
-    if (isMasterStalled(facts, deps, own?.sinceMs ?? 0)) return 'stalled'
-    return isFarBehind(behind, blockTimeMs) ? 'catching up' : reportedState
+    if (line.client === 'maintenance') return 'maintaining'
+    if (behind && isOverdue(peer, feedHead ?? 0, facts)) return 'stalled'
+    return isFarBehind(behind, facts.blockTimeMs) ? 'catching up' : 'at head'
   })()
+  const active = isUp && state !== 'fenced' && id === facts.report?.leader
+  const knownSince = sinceOf(line.clientSeconds, facts.at)
   return {
-    id: line.id,
-    address: line.address,
+    ...healthOf(peer),
+    id,
+    address,
     role: 'master',
     state,
     head,
     behind,
-    began: downSince(state, line, deps),
-    knownSince: sinceOf(line.clientSeconds, facts),
-    active: state !== 'down' && state !== 'fenced' && line.id === facts.leader,
+    active,
     conditions,
-    catchUpMs: own === undefined ? null : estimateCatchUpMs(behind, own.rate, blockTimeMs),
+    knownSince,
   }
 }
 
-/**
- * Returns true if a block has been waiting too long and no master has published anything since.
- *
- * @param backMs when this master last reconnected
- */
-function isMasterStalled(
-  { at, blockTimeMs }: MemberInputs,
-  { timelines }: MemberDeps,
-  backMs: number,
-): boolean {
-  const blocks = timelines.list().filter(({ replaced }) => !replaced)
-  const next = blocks[blocks.findLastIndex(({ published, servedAt }) => (published ?? servedAt) !== null) + 1]
+/** Returns true if a block has been waiting at this master for too long, and no master has published anything since. */
+function isOverdue({ report }: Peer, feedHead: number, { at, blocks, blockTimeMs }: MemberInputs): boolean {
+  const next = report?.blocks?.find(({ number }) => number > feedHead)
+  const waitedMs = next === undefined ? 0 : (report?.wallMs ?? 0) - next.seenAt
+  const idleMs = at - (highest(blocks.map(({ published }) => published?.at)) ?? 0)
   const timeoutMs = Math.max(UNPUBLISHED_MS_MIN, UNPUBLISHED_BLOCKS * (blockTimeMs ?? BLOCK_TIME_MS_DEFAULT))
-  const lastMs = Math.max(backMs, ...blocks.map(({ published }) => published?.at ?? 0))
-  return next !== undefined && at - Math.max(next.firstSeenAt, lastMs) > timeoutMs
+  return Math.min(waitedMs, idleMs) > timeoutMs
 }
 
-function replica(line: GatewayReport['replicas'][number], facts: MemberInputs, deps: MemberDeps): MemberRow {
-  const { at, feedHead, blockTimeMs } = facts
-  const own = deps.statuses.get(line.address, at)
-  const status = own?.status.kind === 'status' ? own.status : undefined
-  const head = status?.head.head.number ?? line.head ?? null
-  const top = Math.max(feedHead ?? status?.announcedNumber ?? 0, facts.report?.head?.number ?? 0)
-  const behind = status === undefined ? line.lag : Math.max(0, top - status.head.head.number)
-  const peer = facts.reachability.find('replica', line.address, line.id)
-  const phase = status?.phase ?? line.phase
-  const conditions = conditionsOf(peer, status?.conditions ?? line.conditions)
+function replica(line: ReplicaReport, { at, reachability, blockTimeMs }: MemberInputs): MemberRow {
+  const { id, address, phase, head = null, lag: behind, conditions, routable: active } = line
+  const peer = reachability.find('replica', address, id)
+  const isStuck = STALLING.replica.some((code) => conditions.includes(code))
   const state =
-    status === undefined && peer?.state !== 'up'
-      ? unreachableState(facts, deps.statuses.lastMs(line.address), peer)
-      : phase === 'unreachable'
-        ? 'unknown'
-        : STALLING.replica.some((code) => conditions.includes(code))
-          ? 'stalled'
-          : replicaState(phase, behind, blockTimeMs)
+    phase === 'unreachable' ? absenceOf(peer) : isStuck ? 'stalled' : replicaState(phase, behind, blockTimeMs)
+  const knownSince = sinceOf(line.phaseSeconds, at)
   return {
-    id: line.id,
-    address: line.address,
+    ...healthOf(peer),
+    id,
+    address,
     role: 'replica',
     state,
     head,
     behind,
-    began: downSince(state, line, deps),
-    knownSince: sinceOf(line.phaseSeconds, facts),
-    // Measured from the gateway's last report, because an unresponsive gateway reports no routing.
-    active:
-      state !== 'down' &&
-      facts.gatewayAt - (facts.routableAt.get(line.address) ?? -Infinity) < ROUTABLE_GRACE_MS,
+    active,
     conditions,
-    catchUpMs: own === undefined ? null : estimateCatchUpMs(behind, own.rate, blockTimeMs),
+    knownSince,
   }
 }
 
-function gateways(facts: MemberInputs): MemberRow[] {
-  const peers = gatewaysIn(facts.reachability.peers)
-  if (peers.length === 0)
-    return [{ id: 'gateway', role: 'gateway', state: unreachableState(facts, undefined) }]
-  return peers.map((peer, index): MemberRow => {
-    const { id, address, gateway, state, downSince } = peer
-    const active = facts.followed === undefined ? index === 0 : id === facts.followed
-    const shown = { id, address, role: 'gateway', active } as const
-    if (gateway === undefined)
-      return {
-        ...shown,
-        state: stateWithoutStatus(peer),
-        began: state === 'down' ? (downSince ?? undefined) : undefined,
-      }
-    const { service, head, conditions, upSeconds, isDraining } = gateway.status
-    const isRefusing = service === 'refusing' || service === 'finalized blocks only'
-    return {
-      ...shown,
-      state: head === null ? 'starting' : isRefusing ? 'refusing' : isDraining ? 'draining' : 'at head',
-      head: head?.number ?? null,
-      conditions: conditionsOf(peer, conditions),
-      knownSince: isRefusing || isDraining ? null : gateway.at - 1_000 * upSeconds,
-    }
-  })
+function gateway(peer: Peer, { at }: MemberInputs): MemberRow {
+  const { id, address, report, unheard } = peer
+  const shown = { ...healthOf(peer), id, address, role: 'gateway' } as const
+  // Callers use another port and often another network, so a gateway that is silent here may be serving them.
+  if (unheard === 'silent') return { ...shown, state: 'unknown' }
+  if (peer.gateway === undefined) return { ...shown, state: report ? 'starting' : absenceOf(peer) }
+  const { service, head, conditions, upSeconds, isDraining } = peer.gateway
+  const isRefusing = service === 'refusing' || service === 'finalized blocks only'
+  return {
+    ...shown,
+    state: head === null ? 'starting' : isRefusing ? 'refusing' : isDraining ? 'draining' : 'at head',
+    head: head?.number ?? null,
+    conditions: conditionsOf(peer, conditions),
+    knownSince: isRefusing || isDraining ? null : sinceOf(upSeconds, at),
+  }
 }
 
-/** Callers use another port and often another network, so a gateway that is silent here may be serving them. */
-function stateWithoutStatus({ report, state, unheard }: Peer): MemberState {
-  if (report !== undefined) return 'starting'
-  return state === 'up' || unheard === 'silent' ? 'unknown' : state
+/** Returns why a member is not known to be ready. An outage is dated from its last message, not from its detection. */
+function healthOf(peer: Peer | undefined): Pick<MemberRow, 'notReadyReason' | 'began'> {
+  return {
+    notReadyReason: peer?.unheard
+      ? 'its report did not arrive, so its state is unknown'
+      : (peer?.gateway ?? peer?.report)?.notReadyReason,
+    began: (peer?.state === 'down' && peer.downSince) || undefined,
+  }
 }
 
-/**
- * Returns the state of an unreachable member: starting if it has never reported and the dashboard is new,
- * else down.
- *
- * @param lastMs when the member last reported
- */
-function unreachableState(
-  { at, startedAt }: MemberInputs,
-  lastMs: number | undefined,
-  peer?: Peer,
-): MemberState {
-  if (peer?.state === 'missing') return 'missing'
-  return lastMs === undefined && at - startedAt < START_MS ? 'starting' : 'down'
+/** Returns the state of a member of which there is no status. */
+function absenceOf(peer: Peer | undefined): MemberState {
+  return peer === undefined || peer.state === 'up' ? 'unknown' : peer.state
 }
 
-/**
- * Returns the longest time for which any master reports that its execution client has been in its current
- * state.
- */
-function longest(masters: GatewayReport['masters']): number | null {
-  const seconds = masters.flatMap(({ clientSeconds }) => clientSeconds ?? [])
-  return seconds.length === 0 ? null : Math.max(...seconds)
+function sinceOf(seconds: number | null, at: number): number | null {
+  return seconds === null ? null : at - seconds * 1_000
 }
 
-function sinceOf(seconds: number | null, { gatewayAt }: MemberInputs): number | null {
-  return seconds === null ? null : gatewayAt - seconds * 1_000
-}
-
-/** Dates an outage from the member's last message, not from when the outage was detected. */
-function downSince(
-  state: MemberState,
-  { address }: { readonly address: string },
-  { statuses }: MemberDeps,
-): number | undefined {
-  return state === 'down' ? statuses.lastMs(address) : undefined
+/** Returns the highest of the values that are known, or null if none is. */
+export function highest(values: readonly (number | null | undefined)[]): number | null {
+  const known = values.flatMap((value) => value ?? [])
+  return known.length === 0 ? null : Math.max(...known)
 }

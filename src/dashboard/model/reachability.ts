@@ -1,9 +1,8 @@
 /**
  * Works out who reaches whom from the members' reports.
  *
- * A member is up if there is a sign of life that is no older than the latest failure to reach it: its own report, or
- * another member's connection to it. So a member that is cut off from one place is not down, and an old report does not
- * hide a new failure. Only the connections that members keep open count as paths; gossip dials at random.
+ * A member is up if its report has arrived, or if another member is connected to it. So one that is cut off from one place
+ * is not down. Only the connections that members keep open count as paths; gossip dials at random.
  */
 import type { Endpoint, Network, Role, UnreachablePath } from '#dashboard/contract.ts'
 import type { GatewayReport } from '#dashboard/gateway-report.ts'
@@ -21,22 +20,13 @@ import {
 const CUT_MS_MIN = 2_000
 /** Bounds the status document. The verdict uses all paths. */
 export const PATHS_MAX = 1_000
-const NEVER = Number.NEGATIVE_INFINITY
 
-export interface Observations {
+export interface Observations extends ClusterReports {
+  /** When the reports were collected. */
   readonly at: number
-  /** `at` is when the collection began. */
-  readonly collected?: (ClusterReports & { readonly at: number }) | undefined
-  /** True if the collection is too old to show more than which gateways exist. */
-  readonly isOutdated: boolean
-  /** The latest status of the gateway that pushes it. */
-  readonly followed?:
-    | { readonly status: GatewayReport; readonly at: number; readonly isLost: boolean }
-    | undefined
-  /** The members that the cluster file lists. */
   readonly expected: readonly ExpectedMember[]
-  /** Returns the time of the latest status on the observer's own link to a member, if that link is up. */
-  readonly linkedAt: (address: string) => number | undefined
+  /** Members from an earlier collection, which are listed even if no report mentions them. */
+  readonly remembered: readonly MemberAddress[]
 }
 
 /** A member, a Kafka broker or a member of etcd. */
@@ -47,16 +37,14 @@ export interface Peer {
   readonly address: string | null
   /** `kafka` or `etcd`, if it is not one of Drover's processes. */
   external?: string
-  /** Its own report and, for a gateway, its status. Both are removed if it has failed since. */
+  /** Its own report and, for a gateway, its status. */
   report?: MemberReport | undefined
-  gateway?: { readonly status: GatewayReport; readonly at: number } | undefined
+  gateway?: GatewayReport | undefined
   /** `missing`: the cluster file lists it, but no member has ever seen it. */
   state: 'up' | 'down' | 'missing'
   /** Why its report did not arrive. Only `refused` shows that it is not running. */
   unheard?: 'refused' | 'silent'
-  aliveAt: number
-  failedAt: number
-  /** When the first path to it failed, if known. */
+  /** When the last path to it failed, if known. */
   downSince: number | null
 }
 
@@ -85,15 +73,12 @@ export function assessReachability(observations: Observations): Reachability {
   const directory = listPeers(observations)
   const { peers } = directory
   const paths = peers.flatMap((peer) => pathsFrom(peer, directory, observations))
-  const unheard = new Map(observations.collected?.unheard.map((one) => [one.address, one]))
+  const unheard = new Map(observations.unheard.map((one) => [one.address, one]))
   for (const peer of peers) {
     const request = peer.report ? undefined : unheard.get(peer.address ?? '')
     if (request !== undefined) peer.unheard = request.isRefused ? 'refused' : 'silent'
     // A member of the built-in control store runs in the gateway at its address.
-    if (peer.role === 'gateway') sawAlive(peer, directory.find('control', peer.address)?.aliveAt ?? NEVER)
-    if (peer.address !== null) sawAlive(peer, observations.linkedAt(peer.address) ?? NEVER)
-    if (peer.aliveAt > NEVER && peer.aliveAt >= peer.failedAt) peer.state = 'up'
-    else peer.report = peer.gateway = undefined
+    if (peer.role === 'gateway' && directory.find('control', peer.address)?.state === 'up') peer.state = 'up'
   }
   const current = paths.filter(({ from }) => from?.state === 'up')
   const targets = new Map<UnreachablePath, Peer>()
@@ -139,7 +124,7 @@ class Directory {
     // The names of feed hosts and control members are not unique, and mean little to an operator.
     const isNamed = name !== undefined && name !== address && role !== 'feed' && role !== 'control'
     const id = isNamed ? name : (address ?? role)
-    const peer: Peer = { role, id, address, state: 'down', aliveAt: NEVER, failedAt: NEVER, downSince: null }
+    const peer: Peer = { role, id, address, state: 'down', downSince: null }
     this.peers.push(peer)
     if (address !== null) this.alias(peer, address)
     if (isNamed && !this.#byKey.has(`${role} ${name}`)) this.#byKey.set(`${role} ${name}`, peer)
@@ -148,41 +133,27 @@ class Directory {
 }
 
 /** Lists everything that a report or the cluster file mentions, beginning with the members that reported. */
-function listPeers({ collected, isOutdated, followed, expected }: Observations): Directory {
+function listPeers({ reports, expected, remembered }: Observations): Directory {
   const directory = new Directory()
-  const { reports: all = [], at = NEVER } = collected ?? {}
-  const reports = isOutdated ? [] : all
-  // What callers get at these gateways is no longer known, and must not be assumed.
-  for (const { role, address, name } of isOutdated ? all : [])
-    if (role === 'gateway') sawAlive(directory.add(role, address, name), at)
   for (const report of reports) {
     if (report.role === 'dashboard') continue
     const peer = directory.add(report.role, report.address, report.name)
     const control = report.control && directory.ensure('control', report.address)
-    if (control !== undefined) sawAlive(control, at)
+    if (control !== undefined) control.state = 'up'
     for (const alias of report.aliases ?? [])
       for (const same of [peer, control ?? peer]) directory.alias(same, alias)
-    Object.assign(peer, { report, aliveAt: at, gateway: report.gateway && { status: report.gateway, at } })
-  }
-  if (followed !== undefined) {
-    const { status, isLost } = followed
-    const peer = directory.find('gateway', null, status.id) ?? directory.add('gateway', null, status.id)
-    if (isLost) sawFail(peer, followed.at + 1)
-    else Object.assign(peer, { gateway: followed, aliveAt: Math.max(peer.aliveAt, followed.at) })
+    Object.assign(peer, { report, state: 'up', gateway: report.gateway })
   }
   const known = reports.flatMap(({ members }) => members)
-  for (const { role, address, name } of withoutRemoved(known, expected)) directory.ensure(role, address, name)
-  // While the followed gateway is lost, its replicas and masters stay listed.
-  for (const { address, id } of followed?.status.replicas ?? []) directory.ensure('replica', address, id)
-  for (const { address, id } of followed?.status.masters ?? []) directory.ensure('master', address, id)
+  for (const { role, address, name } of [...withoutRemoved(known, expected), ...remembered])
+    directory.ensure(role, address, name)
   for (const address of reports.flatMap(({ control }) => control?.members ?? []))
     directory.ensure('control', address)
   const seen = new Set([...known, ...reports].map(({ role, name }) => `${role} ${name}`))
   for (const { role, address, name } of expected) {
-    if (reports.length === 0) break
     const isNew = directory.find(role, address, name) === undefined && !seen.has(`${role} ${name}`)
     const peer = directory.ensure(role, address, name)
-    if (isNew) peer.state = 'missing'
+    if (isNew && reports.length > 0) peer.state = 'missing'
   }
   return directory
 }
@@ -203,42 +174,39 @@ function withoutRemoved(
 }
 
 /** Lists the paths that a peer reports, and notes what they show about the peers at their ends. */
-function pathsFrom(from: Peer, directory: Directory, { collected }: Observations): Path[] {
+function pathsFrom(from: Peer, directory: Directory, { at }: Observations): Path[] {
   const paths: Path[] = []
-  const add = (path: Omit<Path, 'from'>, at: number): void => {
+  const add = (path: Omit<Path, 'from'>): void => {
     paths.push({ from, ...path })
     if (typeof path.to !== 'object') return
-    if (path.isConnected) sawAlive(path.to, at)
-    else if (path.since !== null) sawFail(path.to, path.since)
+    if (path.isConnected) path.to.state = 'up'
+    else if (path.since !== null) path.to.downSince = Math.max(path.to.downSince ?? path.since, path.since)
   }
   const { peers = [], conditions = [] } = from.report ?? {}
-  const at = collected?.at ?? NEVER
   for (const { service, role, address, name, isConnected, forMs, error = null } of peers) {
     const isLink = service === 'link' && from.gateway !== undefined // the gateway's status is more recent
     if (address === undefined || isLink || OCCASIONAL_SERVICES.includes(service)) {
       const peer = directory.find(role, address, name)
-      if (isConnected && peer !== undefined) sawAlive(peer, at)
+      if (isConnected && peer !== undefined) peer.state = 'up'
       continue
     }
     const to = directory.ensure(role, address, name)
     if (EXTERNAL_SERVICES.includes(service)) to.external = service
-    add({ to, service, isConnected, since: at - forMs, error }, at)
+    add({ to, service, isConnected, since: at - forMs, error })
   }
   const isFeedCut = paths.some(
     ({ to, isConnected }) => typeof to === 'object' && to.role === 'feed' && !isConnected,
   )
   const unknown = { isConnected: false, since: null, error: null }
-  if (conditions.includes('feed/unreachable') && !isFeedCut)
-    add({ to: 'feed', service: 'feed', ...unknown }, at)
-  if (conditions.includes('master/client-unreachable'))
-    add({ to: 'client', service: 'client', ...unknown }, at)
+  if (conditions.includes('feed/unreachable') && !isFeedCut) add({ to: 'feed', service: 'feed', ...unknown })
+  if (conditions.includes('master/client-unreachable')) add({ to: 'client', service: 'client', ...unknown })
   if (from.gateway === undefined) return paths
 
-  const { status, at: statusAt } = from.gateway
+  const status = from.gateway
   const errors = new Map(peers.map(({ service, address, error }) => [`${service} ${address}`, error]))
   const link = (to: Peer, address: string, isConnected: boolean, seconds: number | null): void => {
-    const since = seconds === null ? null : statusAt - 1_000 * seconds
-    add({ to, service: 'link', isConnected, since, error: errors.get(`link ${address}`) ?? null }, statusAt)
+    const since = seconds === null ? null : at - 1_000 * seconds
+    add({ to, service: 'link', isConnected, since, error: errors.get(`link ${address}`) ?? null })
   }
   for (const { address, id, phase, phaseSeconds } of status.replicas)
     link(directory.ensure('replica', address, id), address, phase !== 'unreachable', phaseSeconds)
@@ -246,19 +214,10 @@ function pathsFrom(from: Peer, directory: Directory, { collected }: Observations
     const master = directory.ensure('master', address, id)
     link(master, address, client !== 'unlinked', clientSeconds)
     if (client !== 'silent' && client !== 'unreachable') continue
-    const since = statusAt - 1_000 * (clientSeconds ?? 0)
+    const since = at - 1_000 * (clientSeconds ?? 0)
     paths.push({ from: master, to: 'client', service: 'client', ...unknown, since })
   }
   return paths
-}
-
-function sawAlive(peer: Peer, at: number): void {
-  peer.aliveAt = Math.max(peer.aliveAt, at)
-}
-
-function sawFail(peer: Peer, at: number): void {
-  peer.failedAt = Math.max(peer.failedAt, at)
-  peer.downSince = peer.failedAt
 }
 
 /** Returns one failed path for each pair. A peer that is reached under another address is not cut off. */
@@ -288,9 +247,9 @@ export function isStarting({ role, report }: Peer): boolean {
 }
 
 /** Lists the failed requests for the report of each peer that is down, and that no member tries to connect to. */
-function failedRequests(paths: readonly Path[], directory: Directory, { collected }: Observations): Path[] {
+function failedRequests(paths: readonly Path[], directory: Directory, collected: Observations): Path[] {
   const dialled = new Set(paths.map(({ to }) => to))
-  const unheard = new Map(collected?.unheard.map(({ address, failures }) => [address, failures]))
+  const unheard = new Map(collected.unheard.map(({ address, failures }) => [address, failures]))
   return directory.peers.flatMap((to) => {
     if (to.state === 'up' || dialled.has(to)) return []
     return (unheard.get(to.address ?? '') ?? [{ from: null, error: null }]).map(({ from, error }) => ({

@@ -1,8 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { createLeaderTracker } from './leader.ts'
-import { medianGapMs } from '#chain/header/timestamps.ts'
 import { createSyncRate, estimateCatchUpMs } from './sync-rate.ts'
+import { medianGapMs } from '#chain/header/timestamps.ts'
 
 test('estimateCatchUpMs accounts for the blocks that arrive in the meantime', () => {
   const pace = createSyncRate()
@@ -15,22 +14,9 @@ test('estimateCatchUpMs accounts for the blocks that arrive in the meantime', ()
   assert.equal(estimateCatchUpMs(100, pace, 50), null)
   assert.equal(estimateCatchUpMs(10, pace, 91), null, 'it is only keeping up')
   assert.equal(estimateCatchUpMs(100, pace, null), null)
-  assert.deepEqual([pace.moves(3_000), pace.moves(8_000)], [true, false])
 })
 
 test('block time is a median, so one long pause does not change it', () => {
   assert.equal(medianGapMs([0, 1_000, 2_000, 60_000, 61_000]), 1_000)
   assert.equal(medianGapMs([5]), null)
-})
-
-test('the leader changes after it stops publishing, but not when masters alternate in a burst', () => {
-  const leader = createLeaderTracker()
-  leader.claimed('m2')
-  assert.equal(leader.name(), 'm2')
-  assert.equal(leader.published('m1', 0, 1_000), undefined)
-  leader.claimed('m2')
-  assert.equal(leader.published('m2', 900, 1_000), undefined)
-  assert.equal(leader.name(), 'm1')
-  assert.equal(leader.published('m2', 4_000, 1_000), 'm1')
-  assert.equal(leader.name(), 'm2')
 })

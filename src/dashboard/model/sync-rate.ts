@@ -13,8 +13,6 @@ export interface SyncRate {
    * unknown.
    */
   gain(blockTimeMs: number): number | undefined
-  /** Returns true if the head has advanced in the last few seconds. */
-  moves(nowMs: number): boolean
 }
 
 export function createSyncRate(): SyncRate {
@@ -29,7 +27,6 @@ export function createSyncRate(): SyncRate {
       if (first === undefined || last === undefined || last.atMs - first.atMs < SPAN_MS_MIN) return undefined
       return (last.head - first.head) / (last.atMs - first.atMs) - 1 / blockTimeMs
     },
-    moves: (nowMs) => heads.length > 1 && (heads.at(-1)?.atMs ?? 0) > nowMs - WINDOW_MS,
   }
 }
 

@@ -1,60 +1,110 @@
-/**
- * Computes request rates, latencies and resource usage from the `/metrics` of the gateway, replicas and
- * masters.
- */
-import type { ResourceUsage, MethodLoad, Traffic } from '#dashboard/contract.ts'
-import { bucketsOf, quantileMs, type MetricsWindow } from './metrics-window.ts'
+/** The counters in the members' reports, and the request rates, latencies and resource usage that follow from them. */
+import type { ResourceUsage, Traffic } from '#dashboard/contract.ts'
+import type { Counters } from '#dashboard/reports/member-report.ts'
+import { COARSE_LATENCY_BUCKETS, LATENCY_BUCKETS } from '#telemetry/metrics/latency-buckets.ts'
+import type { MetricsSnapshot } from '#telemetry/metrics/meter-registry.ts'
 
 const METHODS_MAX = 8
+const WINDOW_MS = 60_000
 
-export type Load = Omit<Traffic, 'perSecond' | 'failed'>
-
-/** Returns the busiest methods, and the p50 and p99 latency, over all gateways among the scraped processes. */
-export function loadOf(processes: readonly MetricsWindow[]): Load {
-  const edge = bucketsOf(ratesOf(processes, 'drover_gateway_request_duration_seconds_bucket'))
+/** Extracts a member's counters from the metrics of all its threads. */
+export function countersOf(metrics: MetricsSnapshot): Counters {
+  const seriesOf = (...names: string[]) =>
+    metrics.flatMap(({ name, series }) => (names.includes(name) ? series : []))
+  const total = (name: string): number => sum(seriesOf(name).map(({ value }) => value))
+  const latency: Record<string, number[]> = {}
+  for (const {
+    labels: { method = '' },
+    counts,
+  } of seriesOf('drover_gateway_request_duration_seconds', 'drover_gateway_call_duration_seconds'))
+    latency[method] = counts.map((count, i) => count + (latency[method]?.[i] ?? 0))
   return {
-    methods: methodsOf(processes)
-      .filter(({ perSecond }) => perSecond > 0)
-      .sort((a, b) => b.perSecond - a.perSecond)
-      .slice(0, METHODS_MAX),
-    p50Ms: quantileMs(edge, 0.5),
-    p99Ms: quantileMs(edge, 0.99),
+    cpuSeconds: total('process_cpu_seconds_total'),
+    memoryBytes: total('drover_memory_anonymous_bytes'),
+    diskBytes: total('drover_datadir_size_bytes') || undefined,
+    rollbacks: total('drover_gateway_head_rollbacks_total'),
+    latency,
   }
 }
 
-function methodsOf(processes: readonly MetricsWindow[]): readonly MethodLoad[] {
-  const series = ratesOf(processes, 'drover_gateway_call_duration_seconds_bucket')
-  return [...Map.groupBy(series, ([labels]) => methodIn(labels))].map(([method, own]) => {
-    const buckets = bucketsOf(own)
-    const perSecond = buckets.get(Number.POSITIVE_INFINITY) ?? 0
-    return { method, perSecond, p50Ms: quantileMs(buckets, 0.5), p99Ms: quantileMs(buckets, 0.99) }
-  })
+/** One process's counters over the last minute, oldest first. */
+export type CounterWindow = readonly (Counters & { readonly at: number })[]
+
+/** Adds a sample to a window. It starts over if the process has restarted. */
+export function addSample(window: CounterWindow, counters: Counters, at: number): CounterWindow {
+  const hasRestarted = counters.cpuSeconds < (window.at(-1)?.cpuSeconds ?? 0)
+  return [...window.filter((sample) => !hasRestarted && at - sample.at <= WINDOW_MS), { ...counters, at }]
 }
 
-/** Returns the increase per second of each series. The window of a process that has restarted is shorter. */
-function ratesOf(
-  processes: readonly MetricsWindow[],
-  name: string,
-): (readonly [labels: string, rate: number])[] {
-  return processes.flatMap((metrics) =>
-    [...metrics.increaseByLabels(name)].map(
-      ([labels, increase]) => [labels, increase / Math.max(1, metrics.seconds())] as const,
-    ),
-  )
+/** Returns how fast a counter has grown per second, or null with fewer than two samples. */
+function rateOf(window: CounterWindow, read: (counters: Counters) => number): number | null {
+  const [first, last] = [window[0], window.at(-1)]
+  return first && last && last.at > first.at
+    ? (1_000 * (read(last) - read(first))) / (last.at - first.at)
+    : null
 }
 
-function methodIn(labels: string): string {
-  return /method="([^"]+)"/.exec(labels)?.[1] ?? 'other'
+/** Returns the CPU, memory and disk usage of a process, or null if it has reported none. */
+export function costOf(window: CounterWindow = []): ResourceUsage | null {
+  const { memoryBytes, diskBytes = null } = window.at(-1) ?? {}
+  return memoryBytes
+    ? { cores: rateOf(window, ({ cpuSeconds }) => cpuSeconds), memoryBytes, diskBytes }
+    : null
 }
 
-/** Returns the CPU, memory and disk usage of a process, or null if it reports no memory metric. */
-export function costOf(metrics: MetricsWindow): ResourceUsage | null {
-  const memoryBytes = metrics.value('drover_memory_anonymous_bytes')
-  const cpuSeconds = metrics.increase('process_cpu_seconds_total')
-  if (memoryBytes === null) return null
-  return {
-    cores: cpuSeconds === null ? null : cpuSeconds / Math.max(1, metrics.seconds()),
-    memoryBytes,
-    diskBytes: metrics.value('drover_datadir_size_bytes'),
+/** Returns the busiest methods, and the p50 and p99 latency, over all gateways. */
+export function loadOf(windows: readonly CounterWindow[]): Omit<Traffic, 'perSecond' | 'failed'> {
+  const summarize = (method: string, bounds: readonly number[]) => {
+    const rates = [...bounds, Infinity].map((_, i) =>
+      sum(windows.map((window) => rateOf(window, ({ latency }) => latency?.[method]?.[i] ?? 0) ?? 0)),
+    )
+    return {
+      method,
+      perSecond: sum(rates),
+      p50Ms: quantileMs(bounds, rates, 0.5),
+      p99Ms: quantileMs(bounds, rates, 0.99),
+    }
   }
+  const { p50Ms, p99Ms } = summarize('', LATENCY_BUCKETS)
+  const methods = [...new Set(windows.flatMap((window) => Object.keys(window.at(-1)?.latency ?? {})))]
+    .flatMap((method) => (method === '' ? [] : summarize(method, COARSE_LATENCY_BUCKETS)))
+    .filter(({ perSecond }) => perSecond > 0)
+    .sort((a, b) => b.perSecond - a.perSecond)
+  return { methods: methods.slice(0, METHODS_MAX), p50Ms, p99Ms }
+}
+
+/** Quantile estimates stay within this relative error, where the buckets are narrow enough to allow it. */
+const ERROR_MAX = 0.24
+
+/**
+ * Estimates a quantile of a latency histogram, in milliseconds, or returns null if there are no samples.
+ *
+ * Interpolates linearly within a bucket, as Prometheus does. The true value may be anywhere in that bucket, so the
+ * estimate is then moved inwards until it is within `ERROR_MAX` of both edges.
+ *
+ * @param bounds the upper bounds of the buckets, in seconds
+ * @param counts the samples in each bucket, and finally those above the last bound
+ */
+export function quantileMs(
+  bounds: readonly number[],
+  counts: readonly number[],
+  share: number,
+): number | null {
+  let wanted = sum(counts) * share
+  if (wanted === 0) return null
+  for (const [i, bound] of bounds.entries()) {
+    const [count = 0, lower = 0] = [counts[i], bounds[i - 1]]
+    if (count >= wanted) {
+      const linear = lower + ((bound - lower) * wanted) / count
+      const [lowest, highest] = [bound * (1 - ERROR_MAX), lower * (1 + ERROR_MAX)]
+      return (lowest > highest ? linear : Math.min(Math.max(linear, lowest), highest)) * 1_000
+    }
+    wanted -= count
+  }
+  return (bounds.at(-1) ?? 0) * 1_000
+}
+
+/** Adds up numbers. */
+export function sum(values: readonly number[]): number {
+  return values.reduce((total, value) => total + value, 0)
 }

@@ -46,7 +46,7 @@ export async function collectReports(
   { seeds, own }: { readonly seeds: readonly string[]; readonly own?: MemberReport | undefined },
   { request, clock, signal: stop }: CollectDeps,
 ): Promise<ClusterReports> {
-  const reports = new Map<string, MemberReport>()
+  const reports = new Map<string, MemberReport & { readonly arrivedMs: number }>()
   /** The reports that arrived directly, by the address that was dialled. */
   const direct = new Map<string, MemberReport>()
   /** For each address without a report, the error of each attempt by its origin. */
@@ -62,6 +62,7 @@ export async function collectReports(
     const aliases = reports.get(report.address)?.aliases ?? []
     reports.set(report.address, {
       ...report,
+      arrivedMs: clock.nowMs(),
       aliases: dialled === report.address ? aliases : [...aliases, dialled],
     })
     asked.add(report.address)
@@ -111,7 +112,10 @@ export async function collectReports(
   await aborted(signal)
   deadline.cancel()
   return {
-    reports: [...reports.values()],
+    reports: [...reports.values()].map(({ arrivedMs, ...report }) => ({
+      ...report,
+      ageMs: clock.nowMs() - arrivedMs,
+    })),
     unheard: [...pending]
       .filter(([address]) => !reports.has(address))
       .map(([address, failures]) => ({

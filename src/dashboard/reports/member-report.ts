@@ -48,6 +48,16 @@ export interface MemberReport extends Omit<MemberAddress, 'role'> {
     | { readonly path: string; readonly freeBytes: number; readonly isFull: boolean }
     | undefined
   readonly head?: number | undefined
+  /** A master's view of the feed's head, and its latest blocks, oldest first. */
+  readonly feedHead?: number | undefined
+  readonly blocks?: readonly BlockReport[] | undefined
+  readonly counters?: Counters | undefined
+  /** Those of a master's execution client, if it runs on the same machine and is no dev node. */
+  readonly clientCounters?: Counters | undefined
+  /** When it made the report, by its own wall clock. */
+  readonly wallMs?: number | undefined
+  /** How long before the end of the collection the report arrived. */
+  readonly ageMs?: number | undefined
   /** The ids that are fenced on a master's feed. A fenced master exits before it could report that itself. */
   readonly fenced?: readonly string[] | undefined
   /** Its connections, and those that it fails to open. Brokers and etcd members count as `feed` and `control`. */
@@ -63,7 +73,17 @@ export interface MemberReport extends Omit<MemberAddress, 'role'> {
 export type ReportPart = () => Partial<
   Pick<
     MemberReport,
-    'conditions' | 'notReadyReason' | 'isFeedNew' | 'head' | 'fenced' | 'members' | 'gateway' | 'control'
+    | 'conditions'
+    | 'notReadyReason'
+    | 'isFeedNew'
+    | 'head'
+    | 'feedHead'
+    | 'blocks'
+    | 'clientCounters'
+    | 'fenced'
+    | 'members'
+    | 'gateway'
+    | 'control'
   >
 > & {
   readonly peers?: readonly PeerStatus[]
@@ -104,6 +124,30 @@ const role = v.picklist(REPORTING_ROLES)
 const addressFields = { name: text, role, address: text }
 const list = <T>(item: Schema<T>) => boundedArray(item, MEMBERS_MAX)
 
+const amount = v.optional(v.number())
+
+/** Times are by the master's wall clock. Of a block that was never its client's head, it knows only the frame. */
+const blockReport = v.object({
+  number: integer(),
+  hash: text,
+  parent: text,
+  transactions: v.nullable(v.number()),
+  timestampMs: v.nullable(v.number()),
+  seenAt: v.number(),
+  published: v.optional(v.object({ at: v.number(), bytes: v.number() })),
+})
+type BlockReport = v.InferOutput<typeof blockReport>
+
+/** Totals since the process started. `latency` has a gateway's histograms by method, and that of whole requests at ''. */
+const counters = v.object({
+  cpuSeconds: v.number(),
+  memoryBytes: v.number(),
+  diskBytes: amount,
+  rollbacks: amount,
+  latency: v.optional(v.record(text, list(v.number()))),
+})
+export type Counters = v.InferOutput<typeof counters>
+
 const memberReport: Schema<MemberReport> = v.object({
   ...addressFields,
   role: v.picklist([...REPORTING_ROLES, 'dashboard']),
@@ -113,6 +157,12 @@ const memberReport: Schema<MemberReport> = v.object({
   isFeedNew: v.optional(v.boolean()),
   lowDisk: v.optional(v.object({ path: text, freeBytes: v.number(), isFull: v.boolean() })),
   head: v.optional(integer()),
+  feedHead: amount,
+  blocks: v.optional(list(blockReport)),
+  counters: v.optional(counters),
+  clientCounters: v.optional(counters),
+  wallMs: amount,
+  ageMs: amount,
   fenced: v.optional(list(text)),
   peers: list(
     v.object({

@@ -23,6 +23,12 @@ export interface ServedHead {
   readonly ageMs: number
 }
 
+/** The time since each replica, by id, applied a block. */
+export interface AppliedBlock {
+  readonly hash: string
+  readonly agesMs: Readonly<Record<string, number>>
+}
+
 export interface StatusTimestamps {
   /** Returns the gateway's uptime in whole seconds. */
   upSeconds(): number
@@ -30,6 +36,10 @@ export interface StatusTimestamps {
   headMoved(head: BlockRef): void
   /** Returns the recently served heads, newest first. */
   heads(): readonly ServedHead[]
+  /** Records a replica's head, which it applied `ageMs` ago. */
+  recordApplied(id: string, hash: string, ageMs: number): void
+  /** Returns the blocks that replicas applied last, oldest first. */
+  applied(): readonly AppliedBlock[]
   /**
    * Records a member's state. Call it for every status.
    *
@@ -57,6 +67,7 @@ export function createStatusTimestamps(clock: Clock): StatusTimestamps {
     string,
     { readonly state: string; readonly sinceMs: number; lastSeenMs: number; isLinked: boolean }
   >({ max: MEMBERS_MAX })
+  const applied = new LRUCache<string, Map<string, number>>({ max: HEADS_KEPT })
   const isResponsive = (address: string): boolean => {
     const member = members.get(address)
     return member?.isLinked === true && clock.nowMs() - member.lastSeenMs < SILENT_MS
@@ -68,6 +79,16 @@ export function createStatusTimestamps(clock: Clock): StatusTimestamps {
       heads.length = Math.min(heads.length, HEADS_KEPT)
     },
     heads: () => heads.map(({ head, atMs }) => ({ ...head, ageMs: clock.nowMs() - atMs })),
+    recordApplied(id, hash, ageMs) {
+      const times = applied.peek(hash) ?? new Map<string, number>()
+      if (times.size === 0) applied.set(hash, times)
+      if (!times.has(id) && times.size < MEMBERS_MAX) times.set(id, clock.nowMs() - ageMs)
+    },
+    applied: () =>
+      [...applied.entries()].reverse().map(([hash, times]) => ({
+        hash,
+        agesMs: Object.fromEntries([...times].map(([id, atMs]) => [id, Math.round(clock.nowMs() - atMs)])),
+      })),
     recordMemberState(address, state) {
       const known = members.get(address)
       const nowMs = clock.nowMs()

@@ -20,7 +20,7 @@ import type { GroupStatus } from '#gateway/group/gateway-group.ts'
 import { masterStatus } from '#gateway/forward/master-selector.ts'
 import type { Identity, LinksView } from '#gateway/routing/links.ts'
 import type { SyncStatus } from '#rpc/sync-status.ts'
-import type { ServedHead, StatusTimestamps } from './status-timestamps.ts'
+import type { AppliedBlock, ServedHead, StatusTimestamps } from './status-timestamps.ts'
 import type { ReadsSummary } from './recent-reads.ts'
 import type { SelfCheckReport } from '#link/self-check-report.ts'
 
@@ -49,6 +49,8 @@ export interface GatewayStatus {
   readonly syncing?: SyncStatus | undefined
   /** The most recently served heads, newest first. */
   readonly heads: readonly ServedHead[]
+  /** When the replicas applied the latest blocks. */
+  readonly applied?: readonly AppliedBlock[]
   readonly safe: number | null
   readonly finalized: number | null
   /** The highest block that any replica reports as proven. */
@@ -206,6 +208,7 @@ export function describeGateway(inputs: StatusInputs): GatewayStatus {
     ...(inputs.group && { group: inputs.group }),
     ...(inputs.syncing && { syncing: inputs.syncing }),
     heads,
+    applied: times.applied(),
     safe: served?.safe.number ?? null,
     finalized: served?.finalized.number ?? null,
     verified: verified < 0 ? null : verified,

@@ -155,7 +155,11 @@ function refIn(json: ReturnType<typeof jsonObject>): BlockRef {
 }
 
 /** A head of the client, as it reports it. `timestamp` is in seconds. */
-export type ClientHead = BlockRef & { readonly timestamp: number; readonly parentHash?: unknown }
+export type ClientHead = BlockRef & {
+  readonly timestamp: number
+  readonly parentHash?: unknown
+  readonly transactions?: number
+}
 
 /** Fetches the latest block, or the one at `number`. Returns undefined if there is none. */
 export async function fetchHead(client: ExecutionClient, number?: number): Promise<ClientHead | undefined> {
@@ -168,6 +172,7 @@ export async function fetchHead(client: ExecutionClient, number?: number): Promi
       ...refIn(json),
       timestamp: jsonNumber(json['timestamp'], 'timestamp'),
       parentHash: json['parentHash'],
+      ...(Array.isArray(json['transactions']) && { transactions: json['transactions'].length }),
     }
   })
 }

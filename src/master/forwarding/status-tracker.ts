@@ -40,6 +40,7 @@ export interface MasterStatusSnapshot {
   /** The ids of the fenced masters. */
   readonly fenced?: readonly string[]
   readonly conditions: readonly ConditionCode[]
+  readonly recentBlocks?: Session['recentBlocks']
   readonly dispute?: Session['dispute']
   readonly stopped?: Session['stopped']
   readonly rules?: Session['untrustedRules']
@@ -86,6 +87,7 @@ export function createStatusTracker(session: () => Session): StatusTracker {
         leader: readBack.leader(),
         fenced: readBack.trust().fenced(),
         conditions: conditions.all(),
+        recentBlocks: session().recentBlocks,
         dispute: session().dispute,
         stopped: session().stopped,
         rules: session().untrustedRules,

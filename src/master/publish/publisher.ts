@@ -20,6 +20,7 @@ import { type FeedLink, isTransient } from '#master/feed/feed-link.ts'
 import type { EncodedFrame } from '#master/execute/messages.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
+import type { RecentBlocks } from '#master/session/recent-blocks.ts'
 
 /** Maximum number of appends whose read-back latency is being measured. Beyond it the oldest is dropped. */
 const AWAITED_MAX = 64
@@ -34,6 +35,7 @@ export interface PublisherDeps {
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: MasterMetrics
+  readonly recentBlocks?: RecentBlocks | undefined
   /** Returns the estimated block time, if there is one. */
   readonly blockTimeMs?: () => number | undefined
   /** Included in votes if masters must agree. */
@@ -206,6 +208,7 @@ export class Publisher {
     this.#queuedRecords = this.#queuedRecords.slice(sending.length)
     for (const { onAppended } of sending) onAppended()
     count(bodies, metrics)
+    this.#deps.recentBlocks?.onAppended(bodies, clock.wallMs() - (clock.nowMs() - at.nowMs))
     this.#capacity.wake()
     return true
   }

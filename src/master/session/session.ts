@@ -24,6 +24,7 @@ import type { DisputeReport, StopReport, UntrustedRules } from '#link/codec/mast
 import type { RulesTracker } from '#master/source/chain-config.ts'
 import type { SettingsTracker } from '#master/profile/settings-tracker.ts'
 import type { SharedFinality } from './shared-finality.ts'
+import type { RecentBlocks } from './recent-blocks.ts'
 
 export interface FollowerOptions {
   readonly id: string
@@ -78,6 +79,7 @@ export interface Session {
   readonly conditions: MasterConditions
   /** Number of the cluster's head, once there is a connection to the feed. */
   clusterHead: () => number | undefined
+  readonly recentBlocks?: RecentBlocks
   /** When the last feed record was received, including this master's own. */
   lastRecordAtMs: number
   /** Only `setPhase` changes it. */

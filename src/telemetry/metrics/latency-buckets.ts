@@ -17,7 +17,7 @@ export const LATENCY_BUCKETS = boundsUpTo(330, E12)
 /**
  * For histograms with a series for each method: 40 buckets up to 33 s, just above the default request timeout.
  * Neighbouring bounds differ by at most 50 %. The dashboard's estimate is still within 25 %, because it avoids the
- * edges of a bucket (dashboard/model/metrics-window.ts).
+ * edges of a bucket (dashboard/model/traffic.ts).
  */
 export const COARSE_LATENCY_BUCKETS = boundsUpTo(33, E6)
 

@@ -26,6 +26,8 @@ export interface ProcessMeter extends ScrapableMeter, CollectingMeter {
   connectProcess(requestSnapshot: () => void): CollectedThread
   /** Copies the metrics that this thread has recorded. */
   snapshot(): MetricsSnapshot
+  /** Lists the latest metrics of all threads and child processes. */
+  snapshotAll(): MetricsSnapshot
   /** Sums a counter or gauge over the worker threads, as of their latest snapshots. Undefined if none has set it. */
   threadTotal(name: string): number | undefined
 }
@@ -87,6 +89,7 @@ export function createProcessMeter({
       port.unref()
       return remote
     },
+    snapshotAll: () => [own.snapshot(), ...threads.snapshots()].flat(),
     threadTotal(name) {
       const series = threads
         .snapshots()

@@ -121,7 +121,7 @@ test('the dashboard shows the timeline of each block, and the effects of its but
     for (const id of ['g1', 'g2']) await click(page, `Kill ${id}`)
     const dimmed = `getComputedStyle(document.querySelector('#stats')).opacity`
     const title = `document.querySelector('#verdict h1').textContent`
-    await waitForExpression(page, `${title} === 'No gateway responds' && ${dimmed} < 1`)
+    await waitForExpression(page, `${title} === 'All gateways are down' && ${dimmed} < 1`)
     for (const id of ['g1', 'g2']) await click(page, `Start ${id}`)
     await waitForExpression(page, `${title} === 'Healthy' && ${dimmed} === '1'`)
 

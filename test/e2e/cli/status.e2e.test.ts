@@ -84,7 +84,7 @@ test('one status for the cluster, whichever member is asked', {
       const { code, output } = await DroverProcess.run('status', '--json', ...from)
       const status = JSON.parse(output) as ClusterStatus
       assert.match(status.verdict.title, title, status.summary.join('\n'))
-      assert.equal(code, status.verdict.level === 'critical' ? 3 : 0)
+      assert.equal(code, { ok: 0, warning: 0, unknown: 1, critical: 3 }[status.verdict.level])
       return status
     })
   const untilPage = (title: RegExp) =>
@@ -110,8 +110,7 @@ test('one status for the cluster, whichever member is asked', {
     ])
     t.diagnostic(`${printed.output}\n${watched.output}`)
     for (const { output } of [printed, watched]) assert.match(output, /^ *g3 \(coordinator\) +serving +yes /m)
-    for (const id of ['client', 'm1', 'r1', 'gateway'])
-      assert.match(watched.output, new RegExp(`^[●▲] +${id} .* \\d+ `, 'm'))
+    for (const id of ['m1', 'r1', 'gateway']) assert.match(watched.output, new RegExp(`^${id} .* \\d+ `, 'm'))
     return true
   }
   // The verdict may be healthy before gossip has spread every member, or while the gateways elect a coordinator.

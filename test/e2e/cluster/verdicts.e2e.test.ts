@@ -2,7 +2,6 @@
  * The dashboard reports each cluster state in verdicts/cases.ts, and `drover status` uses the same wording.
  */
 import assert from 'node:assert/strict'
-import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -55,12 +54,6 @@ test('the dashboard and drover status report each failure state', {
     assert.equal(verdict.level, 'critical')
     assert.equal(members.map(({ id }) => id).join(), 'client,m1,m2,r1,r2,r3,gateway')
     assert.match(members[3]?.address ?? '', /r1\.sock$/)
-  })
-  await t.test('the gateway pushes its status over a WebSocket', async () => {
-    const socket = new WebSocket(`${url.replace('http', 'ws')}/status`)
-    const [{ data }] = (await once(socket, 'message')) as [{ data: string }]
-    socket.close()
-    assert.match(data, /"failedInLastMinute":\d/)
   })
 })
 
@@ -121,7 +114,7 @@ test('in an attached cluster, reads that need the execution client fail while th
   }
 })
 
-test('a cluster whose replicas have not connected yet reports that it waits for its first block', async () => {
+test('a cluster whose replicas have not connected yet says so', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-first-'))
   const url = `http://127.0.0.1:${await freePort()}`
   const gateway = new DroverProcess(
@@ -134,7 +127,6 @@ test('a cluster whose replicas have not connected yet reports that it waits for 
   await gateway.start()
   const page = await openDashboard(['--gateway', url])
   try {
-    await page.waitForVerdict(/^Waiting for the first block$/)
     await page.waitForVerdict(/^No replica is available$/)
   } finally {
     await page.close()

@@ -23,8 +23,8 @@ const BUGS = [
     'a silent gateway counts as down',
     'slow-gateway-reports',
     'src/dashboard/model/members.ts',
-    " || unheard === 'silent'",
-    '',
+    "unheard === 'silent'",
+    'false',
   ],
   [
     'one lost gateway is an outage',

@@ -59,7 +59,6 @@ test('every option that takes a URL accepts HOST:PORT, and rejects other schemes
   const urlOptions = options.filter(({ spec }) => /url/i.test(spec.value ?? '') && spec.address !== undefined)
   assert.ok(urlOptions.length > 20)
   for (const { spec } of urlOptions) {
-    const name = spec.address === 'metrics' ? 'r1=' : ''
     for (const [text, url] of [
       ['localhost:8545', 'http://localhost:8545'],
       ['10.0.0.1:8545/path', 'http://10.0.0.1:8545/path'],
@@ -67,10 +66,10 @@ test('every option that takes a URL accepts HOST:PORT, and rejects other schemes
       [':8545', 'http://127.0.0.1:8545'],
       ['node.example:443/key', `https://node.example:443/key`],
       ['HTTPS://node.example', 'https://node.example'],
-    ])
-      assert.equal(parse(spec, name + text), name + url, `--${spec.flag} ${text}`)
+    ] as const)
+      assert.equal(parse(spec, text), url, `--${spec.flag} ${text}`)
     for (const text of ['ftp://node:21', 'node:99999', 'http://'])
-      assert.throws(() => parse(spec, name + text), {
+      assert.throws(() => parse(spec, text), {
         code: 'options/invalid',
         message: new RegExp(`^--${spec.flag} .*HOST:PORT`),
       })

@@ -20,7 +20,6 @@ const URL_KINDS: { readonly [Kind in AddressKind]?: typeof HTTP } = {
   },
   master: HTTP,
   replica: HTTP,
-  metrics: HTTP,
   'json-rpc': HTTP,
   'http-service': HTTP,
 }
@@ -34,10 +33,9 @@ const URL_KINDS: { readonly [Kind in AddressKind]?: typeof HTTP } = {
 export function normalizeAddress(kind: AddressKind, text: string, invalid: (forms: string) => Error): string {
   const accepted = URL_KINDS[kind]
   if (accepted === undefined) return text
-  const name = kind === 'metrics' ? text.slice(0, text.indexOf('=') + 1) : ''
-  const url = toUrl(text.slice(name.length), accepted.schemes)
+  const url = toUrl(text, accepted.schemes)
   if (url === undefined) throw invalid(accepted.forms)
-  return name + url
+  return url
 }
 
 function toUrl(text: string, schemes: readonly string[]): string | undefined {

@@ -5,9 +5,12 @@
 import { readdirSync, readlinkSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { tryReadText } from '#io/node/memory/cgroup.ts'
+import { processUsage } from './usage.ts'
 
 /** State of a listening socket in /proc/net/tcp. */
 const TCP_LISTEN = '0A'
+/** A search blocks the thread for milliseconds, and never finds the process of another user. */
+const SEARCH_EVERY_MS = 300_000
 const LOCAL = /^(localhost|127(\.\d{1,3}){3}|\[::1\])$/
 
 /**
@@ -18,6 +21,21 @@ const LOCAL = /^(localhost|127(\.\d{1,3}){3}|\[::1\])$/
 export function findListenerPid(url: string): number | undefined {
   const inodes = url.startsWith('ipc:') ? socketsAt(resolve(url.slice('ipc:'.length))) : portsAt(url)
   return inodes.size === 0 ? undefined : findSocketOwner(inodes)
+}
+
+/** Creates a function that samples the CPU and memory usage of the local process that listens on `url`, if any. */
+export function createUsageReader(url: string): () => ReturnType<typeof processUsage> {
+  let pid: number | undefined
+  let searchedMs = -Infinity
+  return () => {
+    if (pid === undefined && performance.now() - searchedMs > SEARCH_EVERY_MS) {
+      searchedMs = performance.now()
+      pid = findListenerPid(url)
+    }
+    const usage = pid === undefined ? undefined : processUsage(pid)
+    if (usage === undefined) pid = undefined
+    return usage
+  }
 }
 
 function socketsAt(path: string): ReadonlySet<string> {

@@ -76,7 +76,7 @@ function outages(fixture: VerdictFixture): VerdictCases {
   const signalClient = (signal: NodeJS.Signals) => () => process.kill(anvil.pid as number, signal)
   const twoServing = /2 of 3 replicas are serving\.$/
   return {
-    'the gateway is paused': { ...pause(gateway), title: /^Gateway is down$/, isDashboardOnly: true },
+    'the gateway is paused': { ...pause(gateway), title: /^No gateway has reported$/, isDashboardOnly: true },
     'the gateway is killed': { ...kill(gateway), title: /^Gateway is down$/, isDashboardOnly: true },
     'a replica is paused': { ...pause(r2), title: /^Replica r2 is down$/, effect: twoServing },
     'a replica is killed': { ...kill(r2), title: /^Replica r2 is down$/, effect: twoServing },

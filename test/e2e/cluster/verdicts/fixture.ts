@@ -33,16 +33,8 @@ export async function openVerdictFixture(): Promise<VerdictFixture> {
     },
     unmount: () => disk?.unmount(),
   })
-  const { feedAddress, gateway, replicas, operators } = rig.cluster
-  const metrics = [
-    ...replicas.map(({ url }, i) => `r${i + 1}=${url}`),
-    ...operators.map((url, i) => `m${i + 1}=${url}`),
-  ]
   try {
-    const page = await openDashboard([
-      ...['--gateway', gateway.url, '--feed', feedAddress],
-      ...['--client', rig.anvil.webSocket, '--metrics', metrics.join()],
-    ])
+    const page = await openDashboard(['--gateway', rig.cluster.gateway.url])
     return { ...rig, page, disk, close: () => page.close().then(rig.close) }
   } catch (error) {
     await rig.close()

@@ -8,7 +8,7 @@ import { once } from 'node:events'
 import { connect, createServer, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ClusterStatus } from '#dashboard/contract.ts'
-import { parseMetrics } from '#dashboard/model/metrics-window.ts'
+
 import type { AttachedCluster } from '#test/support/attached-cluster.ts'
 import { type JsonRpcResponse, post, result } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
@@ -134,7 +134,9 @@ async function respond(url: string, body: Call | Call[]): Promise<JsonRpcRespons
 /** Reads from the metrics how many reads the gateway has served, and how many of those needed the node. */
 async function countedReads(url: string): Promise<{ all: number; node: number }> {
   const counts = { all: 0, node: 0 }
-  for (const [series, value] of parseMetrics(await (await fetch(`${url}/metrics`)).text())) {
+  for (const line of (await (await fetch(`${url}/metrics`)).text()).split('\n')) {
+    const [series = '', text] = line.split(' ')
+    const value = Number(text)
     const isUnserved = /^drover_gateway_call_errors_total\{.*code="-3(2005|2002|2603)"/.test(series)
     if (series.includes('_send') || !(isUnserved || series.startsWith('drover_gateway_calls_total{')))
       continue
