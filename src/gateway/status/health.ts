@@ -111,7 +111,8 @@ export class Health {
       const hasFinalized = lacksLease && this.#responsive('replica').length > 0
       return { service: hasFinalized ? 'finalized blocks only' : 'refusing', ...readiness }
     }
-    if (!head.isReady()) return { service: 'through the node', ...readiness }
+    if (!head.isReady() || conditions.has('gateway/following-node'))
+      return { service: 'through the node', ...readiness }
     return { service: this.syncStatus() === undefined ? 'serving' : 'stale head', ...readiness }
   }
 
