@@ -10,6 +10,7 @@ import { mutants } from './mutants.ts'
 import { headSwitchMutants } from './head-switch-mutants.ts'
 import { snapshotMutants } from './snapshot-mutants.ts'
 import { storeMutants } from './store-mutants.ts'
+import { followNodeMutants } from './follow-node-mutants.ts'
 import { statusMutants } from './status-mutants.ts'
 
 const root = join(import.meta.dirname, '..', '..', '..')
@@ -18,6 +19,7 @@ const all = [
   ...stateSyncMutants,
   ...controlMutants,
   ...headSwitchMutants,
+  ...followNodeMutants,
   ...storeMutants,
   ...snapshotMutants,
   ...forkMutants,
