@@ -33,6 +33,7 @@ import { type Exchange, type Query, RETRYABLE_CODES } from '#sim/user/exchange.t
 import { openStore } from '#store/open-store.ts'
 import { WARM_UP_MS } from './zones.ts'
 import { createFollowsNodeChecker } from '#sim/checker/follows-node.ts'
+import { followsNode } from './options.ts'
 
 export interface Checkers {
   onExchange(exchange: Exchange): void
@@ -64,7 +65,7 @@ export function createCheckers(
   const subscribed = cluster.isProduction ? cluster.gateways : cluster.gateways.slice(0, 1)
   const checkers: readonly Checker[] = [
     createAtomicChecker(deps),
-    createOneHeadChecker(deps, scenario === 'stalls'),
+    createOneHeadChecker(deps, followsNode(scenario)),
     ...(scenario === 'stalls' ? [createFollowsNodeChecker(deps)] : []),
     exact,
     fetchedState,
@@ -74,7 +75,7 @@ export function createCheckers(
     nothingLost,
     createPublishedOnceChecker(deps),
     createBoundedChecker(deps),
-    ...subscribed.map((_, i) => createSubscriptionChecker(deps, i, scenario !== 'stalls')),
+    ...subscribed.map((_, i) => createSubscriptionChecker(deps, i, !followsNode(scenario))),
     createExactFramesChecker(deps),
     ...(scenario === 'faulty-replicas' ? [createResponseLatencyChecker(deps)] : []),
     ...(scenario === 'dropped-blocks' ? [createLatestReadsChecker(deps)] : []),

@@ -178,8 +178,14 @@ export function drawSizes(options: ScenarioOptions, random: Prng): Sizes {
     partBytesMax: random.pick([600, 1_100, 900_000]),
   }
   if (['zones', 'hosts', 'status'].includes(scenario)) Object.assign(sizes, ZONES_SIZES)
+  if (scenario === 'status') sizes.streams = 1 // its runs are long
   // The clients must keep the state of the served head until it follows them.
   if (scenario === 'stalls') sizes.blockMs = 1_200
   const paced = isMaintenance ? { ...sizes, blockMs: random.pick(MAINTENANCE_BLOCK_MS) } : sizes
   return blockMs === undefined ? paced : { ...paced, blockMs }
+}
+
+/** Returns true if the gateways of a scenario follow the node when the pipeline stalls. */
+export function followsNode(scenario: ScenarioName): boolean {
+  return scenario === 'stalls' || scenario === 'status'
 }

@@ -38,6 +38,7 @@ import {
   drawSizes,
   drawTries,
   faultsMsOf,
+  followsNode,
   requestTimeoutMsOf,
   type ScenarioOptions,
 } from './options.ts'
@@ -203,7 +204,7 @@ function createSimulation(options: ScenarioOptions, world: World) {
           : hasStalls
             ? world.random.child('gateways').pick([1, 3])
             : 1,
-      followNode: hasStalls ? 'auto' : 'never',
+      followNode: followsNode(options.scenario) ? 'auto' : 'never',
       isProduction: hasZones,
     },
     { world, network, consensus, builder },

@@ -37,6 +37,7 @@ export function createStatusScenario(
       ...deps,
       gateway,
       nowMs,
+      intervalMs: 400,
       onRequest(purpose) {
         const record = purpose === 'head' || purpose === 'send' ? checker.onRequest(gateway) : undefined
         return (exchange) => [deps.onExchange, record].forEach((check) => check?.(exchange))

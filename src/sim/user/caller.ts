@@ -24,6 +24,8 @@ export interface CallerDeps {
   readonly network: Network
   readonly consensus: Consensus
   readonly gateway: string
+  /** The mean time between two requests. */
+  readonly intervalMs?: number
   readonly nowMs: () => number
   /** Called for each request. The function that it returns receives the outcome. */
   readonly onRequest: (purpose: Purpose) => (exchange: Exchange) => void
@@ -44,7 +46,7 @@ const PURPOSES: readonly Purpose[] = [
 const UNKNOWN_HASH = `0x${'ab'.repeat(32)}`
 
 export function callerProgram(deps: CallerDeps): Program {
-  const { consensus, gateway } = deps
+  const { consensus, gateway, intervalMs = INTERVAL_MS } = deps
   return async (incarnation) => {
     const { clock, random, signal } = incarnation
     let finalized: BuiltBlock | undefined
@@ -59,7 +61,7 @@ export function callerProgram(deps: CallerDeps): Program {
       if (tagged && 'result' in tagged) finalized = consensus.block((tagged.result as BuiltBlock).hash)
       onExchange(exchange)
     }
-    const sleep = () => clock.sleep(2 * INTERVAL_MS * random.unit(), signal).catch(() => {}) // aborted: the loop ends
+    const sleep = () => clock.sleep(2 * intervalMs * random.unit(), signal).catch(() => {}) // aborted: the loop ends
     const requests: Promise<void>[] = []
     for (; !signal.aborted; await sleep()) requests.push(request())
     await Promise.all(requests)
