@@ -77,6 +77,7 @@ export const LONG_FILES: readonly string[] = [
   'test/sim/maintenance.e2e.test.ts',
   'test/sim/paused-masters.e2e.test.ts',
   'test/sim/unknown-forks.e2e.test.ts',
+  'test/sim/status.e2e.test.ts',
   'test/sim/zones.e2e.test.ts',
   // These cost the most for what they add to the tests in CI.
   'test/conformance/backfill.test.ts',

@@ -68,12 +68,12 @@ export class CallMetrics {
     if (usage !== undefined && kind.forwardLabels !== undefined) usage.forwarded++
     if (usage !== undefined && code !== undefined) usage.errors++
     if (kind.isRead && (code === undefined || !UNSERVED.includes(code))) this.#reads.count(kind, endMs)
-    if (outcome.retryLater || code === CODE.timeout)
-      this.#failures.set(kind.method, {
-        calls: (this.#failures.get(kind.method)?.calls ?? 0) + 1,
-        atMs: endMs,
-      })
+    if (outcome.retryLater || code === CODE.timeout) this.#countFailure(kind.method, endMs)
     else if (this.#failures.size > 0) this.#failures.delete(kind.method)
+  }
+
+  #countFailure(method: string, atMs: number): void {
+    this.#failures.set(method, { calls: (this.#failures.get(method)?.calls ?? 0) + 1, atMs })
   }
 
   /** Lists the methods that keep failing. A share of all requests would hide a wallet's few calls among the reads. */

@@ -4,15 +4,23 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { STATUS_FAULTS } from '#sim/fault/status-faults.ts'
 import { defaultOptions } from '#sim/scenario/options.ts'
 import { sized } from '#test/support/size.ts'
 import { createRunOne } from './runner/in-process.ts'
 
 const run = createRunOne()
 
-for (const fault of sized(['rewind-all-clients'], Object.keys(STATUS_FAULTS)))
-  test(`the status is true during and after ${fault}`, async () => {
+/** A run takes half a minute. Without a name, the seed draws one fault or two. */
+const FAULTS = [
+  'rewind-all-clients',
+  'slow-gateway-reports',
+  'only-gateways-restart',
+  'kill-all-feed',
+  undefined,
+]
+
+for (const fault of FAULTS.slice(0, sized(1, Infinity)))
+  test(`the status is true during and after ${fault ?? 'drawn faults'}`, async () => {
     const { violation, responses } = await run(1, { ...defaultOptions, scenario: 'status', fault }, 'short')
     assert.equal(violation?.message, undefined)
     assert.ok(responses > 100)

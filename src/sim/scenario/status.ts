@@ -14,6 +14,7 @@ import { SimProcess } from '#sim/world/process.ts'
 import type { Runner } from './hosts.ts'
 import type { ScenarioOptions } from './options.ts'
 import { placeInZones } from './zones.ts'
+import { COLLECT_TIMEOUT_MS } from '#dashboard/reports/collect.ts'
 
 const START_MS = 10_000
 const SETTLE_MS = 30_000
@@ -56,7 +57,8 @@ export function createStatusScenario(
       if (incarnation === undefined) return // its host is down
       let isRunning = true
       incarnation.after(0, () => void checker.check(incarnation, phase).finally(() => (isRunning = false)))
-      await runWhile(() => isRunning, nowMs(), Infinity)
+      await runWhile(() => isRunning, nowMs(), 2 * COLLECT_TIMEOUT_MS)
+      if (isRunning) world.violate('status', 'the collection of reports has not ended')
     }
     await runUntil(START_MS)
     for (const process of [observer, ...callers]) process.start()

@@ -148,7 +148,7 @@ export async function waitUntilWell(cluster: HostCluster, traffic: Traffic): Pro
 
 export function isWell({ verdict, unreachable, members, gateways }: ClusterStatus): boolean {
   return (
-    verdict.level !== 'critical' &&
+    ['ok', 'warning'].includes(verdict.level) &&
     unreachable.length === 0 &&
     members.every(({ state }) => state === 'at head') &&
     gateways.every(({ service }) => service === 'serving')

@@ -171,7 +171,7 @@ test('the production guide starts three machines, one behind mapped ports, on th
     const cut = await diagnose(node1)
     assert.equal(cut.code, 0, cut.stdout)
     assert.deepEqual(
-      cut.topicsOf('limited', /^(kafka1|etcd1):|node3/),
+      [...cut.topicsOf('limited', /^(kafka1|etcd1):/), ...cut.topicsOf('unknown', /node3/)],
       ['broker', 'etcd', 'node3-gateway', 'node3-replica'],
       cut.stdout,
     )

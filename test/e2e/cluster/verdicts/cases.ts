@@ -205,7 +205,7 @@ function backlogs(fixture: VerdictFixture): VerdictCases {
       },
       end: published,
       title: /^Masters are catching up/,
-      effect: /the execution client is [\d,]+ blocks? ahead/,
+      effect: /The execution client is [\d,]+ blocks? ahead/,
       isDashboardOnly: true,
     },
     'a replica has missed many blocks': {
