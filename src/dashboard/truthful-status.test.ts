@@ -46,6 +46,7 @@ const CASES: Readonly<Record<string, readonly [CutCluster, RegExp]>> = {
     atAll({ recent: { requests: 9_000, failed: 1 }, failingMethods: ['eth_getTransactionCount'] }),
     /^warning: All gateways are failing requests.*eth_getTransactionCount fail/,
   ],
+  'a head that lacks a quorum': [atAll({ conditions: ['gateway/head-stalled'] }), /^critical/],
   'requests that mostly fail': [atAll({ recent: { requests: 90, failed: 80 } }), /^critical/],
   'a gateway that stops while etcd is down': [
     {

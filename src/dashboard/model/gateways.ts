@@ -53,8 +53,10 @@ function failuresOf(status: GatewayReport): Gateway['failures'] {
   const { syncing, conditions, masters } = status
   const isUsable = ({ client, conditions: own = [] }: MasterReport): boolean =>
     (client === 'connected' || client === 'maintenance') && !own.includes('master/client-behind')
+  const isStalled =
+    conditions.includes('gateway/head-stalled') && !conditions.includes('gateway/following-node')
   const found = [
-    (syncing !== undefined || conditions.includes('gateway/head-held')) && 'stale reads',
+    (syncing !== undefined || isStalled || conditions.includes('gateway/head-held')) && 'stale reads',
     masters.length > 0 && !masters.some(isUsable) && 'transactions',
     fails(status, MOST_FAILURES_MIN) && 'most requests',
   ] as const
