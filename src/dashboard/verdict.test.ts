@@ -269,3 +269,11 @@ test('working replicas are not blamed while the gateways wait for a feed that wa
 test('a healthy verdict starts when the last member recovered', () => {
   assert.equal(computeVerdict(cluster({ r2: { since: 9_000 }, m2: { since: null } })).since, 9_000)
 })
+
+test('replicas that lack the feed are not blamed while the gateways follow the node', () => {
+  const r = lagging(has('feed/unreachable'))
+  const { level, title } = computeVerdict(
+    cluster({ gateway: has('gateway/following-node'), r1: r, r2: r, r3: r }),
+  )
+  assert.deepEqual([level, title], ['warning', 'Feed stalled'])
+})

@@ -118,6 +118,10 @@ const RULES = {
   gatewayDown: ({ gatewayMembers }) => (gatewayMembers.every(isDown) ? nonEmpty(gatewayMembers) : undefined),
   noBlockYet: ({ served, isNew, gatewayMembers }) => (served === null && isNew ? gatewayMembers : undefined),
   noReplica({ serving, replicas, gatewayMembers, gateways, network }) {
+    // Without the feed, replicas fall behind a head that follows the node.
+    const lacksFeed = ({ conditions }: MemberSummary) =>
+      conditions.includes('feed/unreachable') || conditions.includes('feed/silent')
+    if (gatewayMembers.some(followsNode) && notDown(replicas)?.every(lacksFeed)) return undefined
     // Working replicas are not the cause if a path is cut, if the feed has stalled, or if the gateways cannot use them.
     const hasOtherCause =
       network.cuts.length + network.services.length > 0 ||

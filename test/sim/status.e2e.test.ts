@@ -12,7 +12,7 @@ const run = createRunOne()
 
 /** A run takes half a minute. Without a name, the seed draws one fault or two. */
 const FAULTS = [
-  'rewind-all-clients',
+  'rewind-one-client',
   'slow-gateway-reports',
   'only-gateways-restart',
   'kill-all-feed',

@@ -4,7 +4,8 @@
  * - it is not healthy while callers fail or a member is unready;
  * - it is not critical while callers are served;
  * - it is critical or unknown while no caller is served;
- * - it is healthy once the cluster has recovered.
+ * - it is healthy once the cluster has recovered;
+ * - a master whose client is far behind has a condition that says so.
  */
 import type { Verdict } from '#dashboard/contract.ts'
 import { statusFromReports } from '#dashboard/model/view-model.ts'
@@ -117,6 +118,9 @@ export class StatusChecker {
     const { verdict } = statusFromReports(reports, observer.clock.wallMs(), this.#members).status
     const text = `${verdict.level}: ${verdict.title}. ${verdict.effect}`
     world.trace.line('status', text)
+    for (const { name, head = 0, feedHead = 0, conditions } of reports.reports)
+      if (feedHead - head > LAG_BLOCKS.stale && !conditions.some((code) => code.startsWith('master/client-')))
+        world.violate('status', `the client of ${name} is far behind, but no condition says so`)
     const truth =
       phase === 'recovered' && verdict.level !== 'ok' ? 'the cluster has recovered' : this.#refute(verdict)
     if (truth !== undefined) world.violate('status', `${truth}, but the verdict is ${text}`)

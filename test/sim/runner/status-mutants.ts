@@ -7,7 +7,7 @@ const GATEWAYS = 'src/dashboard/model/gateways.ts'
 const BUGS = [
   [
     'a rewound client is behind only while its master serves',
-    'rewind-all-clients',
+    'rewind-one-client',
     'src/master/session/health.ts',
     '= clientLag(session)',
     "= session.phase === 'serving' ? clientLag(session) : 0",
