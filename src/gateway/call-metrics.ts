@@ -21,6 +21,8 @@ const METHOD_LABELS: ReadonlySet<string> = new Set([...Object.keys(METHODS), ...
 const CODE_LABELS: ReadonlySet<string> = new Set([...Object.values(CODE).map(String), OTHER])
 /** A read that failed with one of these codes was not served by anyone. */
 const UNSERVED: readonly unknown[] = [CODE.limit, CODE.timeout, CODE.internal]
+/** A method is failing if this many of its calls in a row were not served, the last of them this recently. */
+const FAILING = { calls: 3, withinMs: 15_000 }
 
 /** The labels of one method, source and reason. Reusing the objects keeps the series lookup cheap. */
 interface CallKind extends ReadKind {
@@ -42,6 +44,8 @@ export class CallMetrics {
   readonly #kinds = new Map<string, CallKind[]>([...METHOD_LABELS].map((method) => [method, []]))
   readonly #reads = new RecentReads()
   readonly #load: NodeLoad
+  /** The methods whose latest call was not served. */
+  readonly #failures = new Map<string, { readonly calls: number; readonly atMs: number }>()
 
   constructor(meter: Meter, load = new NodeLoad()) {
     this.#load = load
@@ -64,6 +68,19 @@ export class CallMetrics {
     if (usage !== undefined && kind.forwardLabels !== undefined) usage.forwarded++
     if (usage !== undefined && code !== undefined) usage.errors++
     if (kind.isRead && (code === undefined || !UNSERVED.includes(code))) this.#reads.count(kind, endMs)
+    if (outcome.retryLater || code === CODE.timeout) this.#countFailure(kind.method, endMs)
+    else if (this.#failures.size > 0) this.#failures.delete(kind.method)
+  }
+
+  #countFailure(method: string, atMs: number): void {
+    this.#failures.set(method, { calls: (this.#failures.get(method)?.calls ?? 0) + 1, atMs })
+  }
+
+  /** Lists the methods that keep failing. A share of all requests would hide a wallet's few calls among the reads. */
+  failingMethods(nowMs: number): string[] {
+    return [...this.#failures].flatMap(([method, { calls, atMs }]) =>
+      calls >= FAILING.calls && nowMs - atMs < FAILING.withinMs ? method : [],
+    )
   }
 
   recentReads(nowMs: number): ReadsSummary {

@@ -1,5 +1,6 @@
 /** The steps of which faults consist. Each records what it impairs, and registers what heals it. */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { SETTLE_MS } from '#gateway/head/machine/follow-node.ts'
 import { USUAL_PORTS } from '#net/options.ts'
 import type { Drop } from '#test/chaos/hosts/network.ts'
 import { SERVICE_PORTS } from '#test/chaos/hosts/services.ts'
@@ -45,6 +46,14 @@ export async function crash({ cluster }: Scene, [machine, role]: Process): Promi
   const restore = cluster.impair(`${machine} ${role} down`)
   await cluster.signal(machine, role, 'SIGKILL')
   await waitUntilLive(cluster, [machine, role]).finally(restore)
+}
+
+/** Kills all gateways at once. Without replicas, a new group takes `SETTLE_MS` longer than usual to find its first head. */
+export async function crashGroup(scene: Scene): Promise<void> {
+  const restore = scene.cluster.impair(...MACHINES.map((name) => `${name} gateway down` as const))
+  const restarts = MACHINES.map((name) => crash(scene, [name, 'gateway']))
+  const settled = Promise.race(restarts).then(() => sleep(SETTLE_MS))
+  await Promise.all([...restarts, settled.finally(restore)])
 }
 
 /** Kills each gateway once HAProxy uses the previous one again. One that does not return does not spare the others. */

@@ -45,8 +45,6 @@ const LONG_OUTAGE_BLOCKS = 300
 
 const allReplicasDown = (scene: act.Scene) =>
   Promise.all(NODE_MACHINES.map((name) => act.takeDown(scene, [name, 'replica'], 'SIGKILL')))
-const allGatewaysCrash = (scene: act.Scene) =>
-  Promise.all(MACHINES.map((name) => act.crash(scene, [name, 'gateway'])))
 /** Combines steps that run one after another. */
 const steps =
   (...all: readonly Fault['inject'][]): Fault['inject'] =>
@@ -127,7 +125,7 @@ const TABLE: Readonly<Record<string, Omit<Fault, 'name'>>> = {
     isStrict: true,
     inject: steps(allReplicasDown, act.crashGatewaysInTurn),
   },
-  'group-started-without-replicas': { inject: steps(allReplicasDown, allGatewaysCrash) },
+  'group-started-without-replicas': { inject: steps(allReplicasDown, act.crashGroup) },
   'gateway-stopped-without-store': {
     isStrict: true,
     inject: steps(act.stopStore, (scene, { follower }) =>

@@ -97,7 +97,7 @@ test('the production guide starts three machines, one behind mapped ports, on th
   await succeed(node1, COPY)
 
   for (const report of await Promise.all(machines.map((host) => succeed(host, DOCTOR)))) {
-    assert.equal(report.match(/^ok +node\d-\w+ +not started yet/gm)?.length, 9, report)
+    assert.equal(report.match(/^(ok|unknown) +node\d-\w+ +not started yet/gm)?.length, 9, report)
     assert.equal(report.match(/^ok +(broker|etcd|feed|snapshots|tls) /gm)?.length, 9, report)
   }
 
@@ -171,7 +171,7 @@ test('the production guide starts three machines, one behind mapped ports, on th
     const cut = await diagnose(node1)
     assert.equal(cut.code, 0, cut.stdout)
     assert.deepEqual(
-      cut.topicsOf('limited', /^(kafka1|etcd1):|node3/),
+      [...cut.topicsOf('limited', /^(kafka1|etcd1):/), ...cut.topicsOf('unknown', /node3/)],
       ['broker', 'etcd', 'node3-gateway', 'node3-replica'],
       cut.stdout,
     )

@@ -27,22 +27,14 @@ export async function openVerdictFixture(): Promise<VerdictFixture> {
     replicas: 3,
     clientFlags: ['--disable-code-size-limit'],
     hostOptions: ['--segment-size', '64KiB', '--trim-secret', TRIM_SECRET],
-    gatewayOptions: ['--id', 'gateway'],
+    gatewayOptions: ['--id', 'gateway', '--follow-node', 'never'],
     prepare(dir) {
       if (smallDisksMissing() === undefined) disk = mountSmallDisk(join(dir, 'r1'), DISK_MB)
     },
     unmount: () => disk?.unmount(),
   })
-  const { feedAddress, gateway, replicas, operators } = rig.cluster
-  const metrics = [
-    ...replicas.map(({ url }, i) => `r${i + 1}=${url}`),
-    ...operators.map((url, i) => `m${i + 1}=${url}`),
-  ]
   try {
-    const page = await openDashboard([
-      ...['--gateway', gateway.url, '--feed', feedAddress],
-      ...['--client', rig.anvil.webSocket, '--metrics', metrics.join()],
-    ])
+    const page = await openDashboard(['--gateway', rig.cluster.gateway.url])
     return { ...rig, page, disk, close: () => page.close().then(rig.close) }
   } catch (error) {
     await rig.close()
