@@ -21,6 +21,18 @@ async function setup({ gateways = 3, running = gateways, roundTripMs = 0 }: Reco
   const harness = new GroupHarness(world, { gateways, leaseMs: LEASE_DURATION_MS, waitMs: 5_000 })
   const { network, store } = harness
   const all = harness.gateways as [HarnessGateway, HarnessGateway, HarnessGateway, ...HarnessGateway[]]
+  const disks = new Map<HarnessGateway, 'full' | 'read-only'>()
+  for (const gateway of all) {
+    const { open, ...rest } = gateway.disk ?? assert.fail()
+    const fail = () => Promise.reject(new Fault('disk/failed', `the disk is ${disks.get(gateway)}`))
+    const withFaults = (disk: Disk): Disk => ({
+      ...disk,
+      replace: (...file) => (disks.has(gateway) ? fail() : disk.replace(...file)),
+      open: (name) => (disks.get(gateway) === 'read-only' ? fail() : disk.open(name)),
+      remove: (name) => (disks.get(gateway) === 'read-only' ? fail() : disk.remove(name)),
+    })
+    gateway.disk = { ...rest, open: (incarnation) => withFaults(open(incarnation)) }
+  }
   harness.addFeed()
   network.setLatency({ min: roundTripMs / 2 + 0.1, max: roundTripMs / 2 + 1 })
   // A request travels to the store's leader, and from there to a quorum.
@@ -76,7 +88,7 @@ async function setup({ gateways = 3, running = gateways, roundTripMs = 0 }: Reco
     await pass(300 + 6 * roundTripMs)
   }
   await run(1_000 + 10 * roundTripMs, [])
-  return { world, harness, waitsMs, all, pass, run, assertServing, cut, cutFromStore, term }
+  return { world, harness, waitsMs, all, disks, pass, run, assertServing, cut, cutFromStore, term }
 }
 
 for (const roundTripMs of [0, 80, 160])
@@ -209,40 +221,58 @@ test('without the control store, a group returns after a power cut, and after a 
 })
 
 test('a gateway that has left starts no term when it returns and alone reaches the control store', async () => {
-  for (const index of [0, 1] as const) {
-    const { harness, all, run, assertServing, cut, cutFromStore, term } = await setup()
+  for (const [index, fault] of [[0], [1], [1, 'full'], [1, 'read-only']] as const) {
+    const { harness, all, disks, run, assertServing, cut, cutFromStore, term } = await setup()
     const others = all.toSpliced(index, 1)
     cutFromStore(all)
     all[index].process.stop()
     await run(1_000, others)
     cut(all[index])
     harness.store.partitioned.delete(all[index].process.name)
+    if (fault) disks.set(all[index], fault)
     all[index].process.start()
     await run(5_000, others)
+    all[index].process.killAndRestart('is killed')
+    await run(8_000, others)
     await assertServing(others, 10)
     assert.equal(term(), 1)
   }
 })
 
+test('a gateway can join while the disk of the coordinator is read-only, or that of the only one was', async () => {
+  for (const running of [2, 1]) {
+    const { all, disks, run, assertServing } = await setup({ gateways: running + 1, running })
+    disks.set(all[0], 'read-only')
+    all[running]?.process.start()
+    await run(4_000, all.slice(0, running))
+    if (running === 1) disks.clear()
+    await run(2_000, all.slice(0, running))
+    await assertServing()
+  }
+})
+
+test('without the control store, a coordinator with a read-only disk stays', async () => {
+  const { all, disks, run, assertServing, cutFromStore } = await setup()
+  cutFromStore(all)
+  disks.set(all[0], 'read-only')
+  await run(2_000)
+  all[2].process.stop()
+  await run(3_000, all.slice(0, 2))
+  await assertServing(all.slice(0, 2))
+})
+
 test('a voter whose disk has filled up does not promise to the term that it had replaced', async () => {
-  const { harness, all, run, cut, cutFromStore } = await setup({ gateways: 2, running: 1 })
-  const { faults, open, ...rest } = all[1].disk ?? assert.fail()
-  const failIfFull = (disk: Disk): Disk => ({
-    ...disk,
-    replace: (...file) =>
-      faults.full ? Promise.reject(new Fault('disk/full', 'full')) : disk.replace(...file),
-  })
-  all[1].disk = { ...rest, faults, open: (incarnation) => failIfFull(open(incarnation)) }
+  const { harness, all, disks, run, cut, cutFromStore } = await setup({ gateways: 2, running: 1 })
   all[1].process.start()
   await run(2_000, [])
-  faults.full = true
+  disks.set(all[1], 'full')
   cut(all[0])
   cutFromStore([all[0]])
   await run(5_000, [all[1]])
   assert.equal(harness.coordinator()?.process.name, 'gateway2')
   cutFromStore(all)
   all[1].process.killAndRestart('is killed')
-  faults.full = false
+  disks.clear()
   harness.network.healAll()
   await run(5_000)
   assert.equal(harness.coordinator()?.process.name, undefined)

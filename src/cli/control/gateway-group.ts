@@ -90,7 +90,7 @@ async function openOwnHardState(
       runtime.scope.defer(lockFile(join(directory, 'lock')))
     } catch (error) {
       if (error instanceof LockHeldError) throw error
-      // The disk may be full, and then `openHardState` must still delete the state that is about to become stale.
+      // The disk may be full, and then `openHardState` must still erase the state that is about to become stale.
     }
     return await openHardState(store, { ...runtime, disk })
   } catch (error) {

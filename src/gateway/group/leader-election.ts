@@ -16,6 +16,7 @@ import { type GroupStore, readGroup, type StoredGroup } from './store.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import { faultCode } from '#lib/fault.ts'
+import { splitThread } from '#io/net/transport.ts'
 import { RoundTrip } from '#net/round-trip.ts'
 import {
   acceptTransfer,
@@ -170,7 +171,14 @@ export class LeaderElection {
       this.#inherited = undefined
       await this.receiveTransfer({ ...old, record: { ...old.record, ...transferTo(this.self, old.record) } })
     }
-    await this.#save()
+    await this.#save().catch((error: unknown) => {
+      // It cannot write the head record now, not even to resign, so it lets a voter with another disk take over.
+      const canTakeOver = ({ id, address }: Peer): boolean =>
+        includes(this.peers, id) && splitThread(address).address !== splitThread(this.self.address).address
+      if (this.isStoreReachable(route.times.silenceMs) && this.lead?.followers.staying().some(canTakeOver))
+        this.#endTerm()
+      throw error
+    })
   }
 
   isStoreReachable(timeoutMs = this.#deps.route.times.takeoverMs): boolean {
@@ -225,7 +233,11 @@ export class LeaderElection {
     this.#hasLeft = true
     // Gateways that stop together may transfer a term to each other, so any round may find this one in either role.
     const untilMs = clock.nowMs() + route.times.recoveryMs
-    for (; hardState && !this.isReleased && clock.nowMs() < untilMs; await clock.sleep(route.times.tickMs)) {
+    for (
+      ;
+      hardState?.save && !this.isReleased && clock.nowMs() < untilMs;
+      await clock.sleep(route.times.tickMs)
+    ) {
       if (this.lead !== undefined) {
         if (!(await this.#transfer(this.lead))) break
       } else if (route.coordinator === undefined) break
@@ -289,7 +301,7 @@ export class LeaderElection {
       GATEWAYS_MAX,
     )
     const lead = this.lead?.transferable() ?? this.#inherited
-    return hardState?.save({ ...commitmentsOf(this.#candidate), peers, lead }) ?? false
+    return hardState?.save?.({ ...commitmentsOf(this.#candidate), peers, lead }) ?? false
   }
 
   #resigned(record: HeadRecord): HeadRecord {

@@ -199,7 +199,7 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
   ]),
   forAvailability('has filled up', 'group/hard-state', [
     'a hard state that cannot be updated is kept',
-    'await disk.remove(FILE)',
+    'await truncate(disk)',
     ';',
   ]),
   forAvailability('has left starts no term', 'group/leader-election', [
