@@ -4,7 +4,7 @@
  * `drover status`.
  */
 import { createHash } from 'node:crypto'
-import { globSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { globSync, mkdirSync, renameSync, writeFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { loggerFor } from '#cli/shared/logging.ts'
@@ -12,7 +12,7 @@ import { type Environment, environmentName } from '#cli/shared/options/parse.ts'
 import type { Logger } from '#io/logger.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { ClusterFile } from './cluster-file.ts'
-import { checkInputs, checkMachine } from './inputs.ts'
+import { checkInputs, checkMachine, contentsOf } from './inputs.ts'
 import { PROCESS_OPTIONS } from './layout.ts'
 import { type ClusterContext, openCluster, optionsFor } from './machine.ts'
 import { withoutOverridden } from './overrides.ts'
@@ -58,7 +58,7 @@ export async function openClusterFor(
     return openCluster(source, environment)
   const log = loggerFor(command, { logLevel: 'warn', logFormat: 'auto' })
   const caches = [cacheOf(environment), ...(isService ? [] : globSync(UNIT_CACHES).sort())]
-  const [text] = caches.flatMap((cache) => readCopy(join(cache, acceptedName(path))) ?? [])
+  const [text] = caches.flatMap((cache) => contentsOf(join(cache, acceptedName(path))) ?? [])
   try {
     const cluster = await openCluster(source, environment)
     if (cluster.file.text === text) return cluster
@@ -75,12 +75,4 @@ export async function openClusterFor(
 
 function cacheOf(environment: Environment): string {
   return environment['CACHE_DIRECTORY']?.split(':')[0] ?? join(homedir(), '.cache', 'drover')
-}
-
-function readCopy(path: string): string | undefined {
-  try {
-    return readFileSync(path, 'utf8')
-  } catch {
-    return undefined // there is none, or it is another user's
-  }
 }

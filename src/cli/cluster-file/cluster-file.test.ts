@@ -13,11 +13,16 @@ import { maintainCommand } from '#cli/master/maintain.ts'
 import { registry } from '#cli/commands.ts'
 import { loadCommands, readSources } from '#cli/shared/command.ts'
 import { type Environment, environmentName, parseOptions } from '#cli/shared/options/parse.ts'
+import { ACCEPTED_CREDENTIALS } from '#cli/shared/accepted-credentials.ts'
+import { loadSecretFile } from '#cli/shared/secret.ts'
+import { loadCertificate, loadIdentity } from '#cli/shared/tls.ts'
+import { silent } from '#io/logger.ts'
 import { Fault } from '#lib/fault.ts'
 import { acceptedName } from './accepted.ts'
 import { createCertificates } from './certificates.ts'
 import { parseClusterFile } from './cluster-file.ts'
 import { renderClusterFile } from './init.ts'
+import { checkInputs, keepCredentials } from './inputs.ts'
 import { keyOf, ROLES, SECTIONS, TOP_KEYS } from './layout.ts'
 import { findMachine, optionsFor } from './machine.ts'
 import { renderSchema } from './schema.ts'
@@ -560,4 +565,44 @@ test('after any rejected edit, services and the status use the last accepted fil
   const ofChild = { args: ['--config', path], environment: { [acceptedName(path)]: good } }
   assert.equal((await readSources(maintainCommand, ofChild, registry)).cluster?.file.text, good)
   await assert.rejects(textFor('doctor'), /replcia/)
+})
+
+test('a reload rejects a file for etcd or Kafka that is not PEM', () => {
+  for (const flag of ['etcd-ca', 'etcd-cert', 'etcd-key', 'kafka-ca'])
+    assert.throws(() => checkInputs([{ [flag]: { text: import.meta.filename, source: flag } }]), Fault)
+})
+
+test('a role restarts with the accepted credentials while one is invalid, and otherwise reads the files', async (t) => {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-credentials-'))
+  t.after(() => rmSync(dir, { recursive: true }))
+  t.after(() => delete process.env[ACCEPTED_CREDENTIALS])
+  const at = (flag: string) => join(dir, flag)
+  const { cert, key, ca } = await createCertificates('eu', ['127.0.0.1'])
+  const other = await createCertificates('eu', ['127.0.0.1'])
+  const files = Object.entries({
+    'secret-file': 's'.repeat(16),
+    'tls-cert': cert,
+    'tls-key': key,
+    'tls-ca': ca,
+  })
+  for (const [flag, text] of files) writeFileSync(at(flag), text)
+  const load = () => [
+    loadSecretFile('secret-file', at('secret-file')),
+    loadIdentity({ tlsCertPath: at('tls-cert'), tlsKeyPath: at('tls-key'), tlsCaPath: at('tls-ca') }),
+    loadCertificate(at('tls-cert'), at('tls-key')),
+  ]
+  const accepted = load()
+  const options = Object.fromEntries(files.map(([flag]) => [flag, { text: at(flag), source: flag }]))
+  const variables = keepCredentials(options, silent)
+  for (const [flag, text] of files) {
+    delete process.env[ACCEPTED_CREDENTIALS]
+    assert.deepEqual(variables(), {})
+    writeFileSync(at(flag), flag === 'tls-key' ? other.key : 'invalid')
+    assert.throws(load, Fault)
+    Object.assign(process.env, variables())
+    assert.deepEqual(load(), accepted, flag)
+    writeFileSync(at(flag), text)
+  }
+  writeFileSync(at('secret-file'), 'n'.repeat(16))
+  assert.equal(load()[0], 'n'.repeat(16))
 })

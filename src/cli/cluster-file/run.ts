@@ -7,7 +7,6 @@
  * depends on.
  */
 import type { ChildProcess } from 'node:child_process'
-import { readFileSync } from 'node:fs'
 import { isatty } from 'node:tty'
 import { fileURLToPath } from 'node:url'
 import { requestDrain } from '#cli/replica/drain-request.ts'
@@ -18,12 +17,12 @@ import { environmentName } from '#cli/shared/options/parse.ts'
 import { runService, STOP_ALL_MS } from '#cli/shared/service.ts'
 import { type Child, superviseChild } from '#cli/shared/supervisor.ts'
 import type { Logger } from '#io/logger.ts'
-import { Fault, messageOf } from '#lib/fault.ts'
+import { Fault } from '#lib/fault.ts'
 import { parseDuration } from '#cli/shared/options/units.ts'
 import { openScope } from '#lib/scope.ts'
 import { acceptedName, saveAccepted } from './accepted.ts'
 import type { ClusterFile } from './cluster-file.ts'
-import { checkMachine } from './inputs.ts'
+import { checkMachine, contentsOf, keepCredentials } from './inputs.ts'
 import { openCluster } from './machine.ts'
 import type { Process } from './processes.ts'
 import { methodListOptions } from '#gateway/forward/options.ts'
@@ -162,9 +161,10 @@ class Processes {
   #start(process: Process): Running {
     const { args, isText, log } = this.#settings
     const { role, command } = process
+    const credentials = keepCredentials(process.options, log)
     const child = superviseChild(role, [MAIN, ...command.split(' '), ...process.args, ...args], {
       log,
-      variables: this.#variables,
+      variables: () => ({ ...this.#variables, ...credentials() }),
       stopMs: stopMsOf(process),
       onLine(line) {
         // A JSON record names its process already, and must stay valid JSON.
@@ -200,12 +200,4 @@ function fingerprintOf({ role, args, options }: Process): string {
       : `${flag}=${text} ${CREDENTIAL_FILES.test(flag) ? contentsOf(text) : ''}`,
   )
   return JSON.stringify([role, args, values.sort()])
-}
-
-function contentsOf(path: string): string {
-  try {
-    return readFileSync(path, 'utf8')
-  } catch (error) {
-    return messageOf(error) // a variable may override this path
-  }
 }

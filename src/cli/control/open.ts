@@ -24,6 +24,7 @@ import type { OptionValues } from '#lib/options.ts'
 import { addressShape } from '#control/codec/raft-messages.ts'
 import { boundedString, type Schema } from '#lib/schema.ts'
 import { parseAddress, type controlOptions, controlOptionError } from './options.ts'
+import { loadCredentials } from '#cli/shared/accepted-credentials.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
 
 const ATTEMPT_MS = 500
@@ -101,11 +102,11 @@ export function readEtcdTls(
     parse: (pem: string) => new X509Certificate(pem),
     together: '--etcd-cert and --etcd-key must be set together',
   }
-  return {
-    ca: etcdCaPath && readPem('etcd-ca', etcdCaPath, pemOptions).pem,
-    cert: identity && readPem('etcd-cert', etcdCertPath, pemOptions).pem,
-    key: identity && readPem('etcd-key', etcdKeyPath, { ...pemOptions, parse: createPrivateKey }).pem,
-  }
+  return loadCredentials((read) => ({
+    ca: etcdCaPath && readPem('etcd-ca', etcdCaPath, { ...pemOptions, read }).pem,
+    cert: identity && readPem('etcd-cert', etcdCertPath, { ...pemOptions, read }).pem,
+    key: identity && readPem('etcd-key', etcdKeyPath, { ...pemOptions, read, parse: createPrivateKey }).pem,
+  }))
 }
 
 /**

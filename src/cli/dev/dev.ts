@@ -470,7 +470,7 @@ function childStarter(values: DevOptions, client: string, log: Logger, scope: Sc
           log,
           // Passed in the environment, because the URL may contain an API key and other users can read
           // command lines.
-          variables: args[0] === 'master' || args[0] === 'dashboard' ? { DROVER_CLIENT: client } : {},
+          variables: () => (args[0] === 'master' || args[0] === 'dashboard' ? { DROVER_CLIENT: client } : {}),
           restart: () => isUp,
           onExit(reason, code) {
             const message = `the cluster did not start: ${name} exited (${reason}); see its error above`

@@ -2,10 +2,10 @@
  * Options for the shared secrets that authenticate connections within a cluster. A secret comes from a flag,
  * or from the environment or a file, which keep it out of the process list.
  */
-import { readFileSync } from 'node:fs'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { secretsIn } from '#net/handshake-codec.ts'
 import type { OptionTable } from '#lib/options.ts'
+import { loadCredentials, type ReadText } from './accepted-credentials.ts'
 
 /** An attacker who captures one handshake could guess a shorter secret. */
 const SECRET_CHARACTERS_MIN = 16
@@ -84,7 +84,9 @@ function loadSecret(flag: string, value: string | undefined, path: string | unde
  * @throws Fault options/secret if the file cannot be read, or the secret is too short
  */
 export function loadSecretFile(flag: string, path: string | undefined): string | undefined {
-  return path === undefined ? undefined : checkLength(flag, readSecret(flag, path))
+  return path === undefined
+    ? undefined
+    : loadCredentials((read) => checkLength(flag, readSecret(flag, path, read)))
 }
 
 function checkLength(flag: string, secret: string): string {
@@ -95,9 +97,9 @@ function checkLength(flag: string, secret: string): string {
   )
 }
 
-function readSecret(flag: string, path: string): string {
+function readSecret(flag: string, path: string, read: ReadText): string {
   try {
-    return readFileSync(path, 'utf8').trim()
+    return read(path).trim()
   } catch (error) {
     throw secretFault(`cannot read --${flag} ${path}: ${messageOf(error)}`)
   }

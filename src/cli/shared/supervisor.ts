@@ -58,8 +58,8 @@ export function superviseChild(
   argv: readonly string[],
   options: {
     readonly log: Logger
-    /** Added to the child's environment. */
-    readonly variables?: Readonly<Record<string, string>>
+    /** Returns what to add to the child's environment, at each start. */
+    readonly variables?: () => Readonly<Record<string, string>>
     /** Overrides the time that a ready child has to stop. */
     readonly stopMs?: number
     /** Receives each line that the child prints. Without it, the child shares this process's output. */
@@ -97,7 +97,7 @@ export function superviseChild(
     child = spawn(process.execPath, [...NODE_FLAGS, ...argv], {
       stdio: ['ignore', output, output, 'ipc'],
       detached: true,
-      env: { ...process.env, ...options.variables },
+      env: { ...process.env, ...options.variables?.() },
     })
     for (const input of [child.stdout, child.stderr])
       if (input)

@@ -3,7 +3,7 @@
  * public servers.
  */
 import { createPrivateKey, X509Certificate } from 'node:crypto'
-import { readFileSync, statSync } from 'node:fs'
+import { statSync } from 'node:fs'
 import { createSecureContext } from 'node:tls'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { TlsIdentity } from '#io/node/net/tls.ts'
@@ -11,6 +11,7 @@ import { createTransport } from '#io/node/net/transport.ts'
 import type { ServerCertificate } from '#io/net/http.ts'
 import type { Transport } from '#io/net/transport.ts'
 import type { OptionTable } from '#lib/options.ts'
+import { loadCredentials, type ReadText } from './accepted-credentials.ts'
 import { type AddressOptions, bypassOwnAddress } from './addresses.ts'
 
 /** Options of every process that connects to other members or accepts their connections. */
@@ -114,12 +115,14 @@ export function loadIdentity({ tlsCertPath, tlsKeyPath, tlsCaPath }: TlsSettings
   const together =
     "for TLS inside the cluster (a gateway's HTTPS uses --https-cert), --tls-cert, --tls-key and --tls-ca must be set together"
   const parse = (pem: string): X509Certificate => new X509Certificate(pem)
-  const cert = readPem('tls-cert', tlsCertPath, { parse: parseChain, together })
-  const key = readPem('tls-key', tlsKeyPath, { parse: createPrivateKey, together })
-  const ca = readPem('tls-ca', tlsCaPath, { parse, together })
-  if (!cert.parsed.checkPrivateKey(key.parsed))
-    throw tlsFault(`--tls-key ${tlsKeyPath} does not match --tls-cert ${tlsCertPath}`)
-  return { cert: cert.pem, key: key.pem, ca: ca.pem }
+  return loadCredentials((read) => {
+    const cert = readPem('tls-cert', tlsCertPath, { parse: parseChain, together, read })
+    const key = readPem('tls-key', tlsKeyPath, { parse: createPrivateKey, together, read })
+    const ca = readPem('tls-ca', tlsCaPath, { parse, together, read })
+    if (!cert.parsed.checkPrivateKey(key.parsed))
+      throw tlsFault(`--tls-key ${tlsKeyPath} does not match --tls-cert ${tlsCertPath}`)
+    return { cert: cert.pem, key: key.pem, ca: ca.pem }
+  })
 }
 
 /**
@@ -132,10 +135,12 @@ export function loadCertificate(
   keyPath: string | undefined,
 ): ServerCertificate {
   const together = '--https-cert and --https-key must be set together'
-  const cert = readPem('https-cert', certPath, { parse: parseChain, together })
-  const key = readPem('https-key', keyPath, { parse: createPrivateKey, together })
-  if (cert.parsed.checkPrivateKey(key.parsed)) return { cert: cert.pem, key: key.pem }
-  throw tlsFault(`--https-key ${keyPath} does not match --https-cert ${certPath}`)
+  return loadCredentials((read) => {
+    const cert = readPem('https-cert', certPath, { parse: parseChain, together, read })
+    const key = readPem('https-key', keyPath, { parse: createPrivateKey, together, read })
+    if (cert.parsed.checkPrivateKey(key.parsed)) return { cert: cert.pem, key: key.pem }
+    throw tlsFault(`--https-key ${keyPath} does not match --https-cert ${certPath}`)
+  })
 }
 
 /**
@@ -147,11 +152,15 @@ export function loadCertificate(
 export function readPem<T>(
   flag: string,
   path: string | undefined,
-  { parse, together }: { readonly parse: (pem: string) => T; readonly together: string },
+  {
+    parse,
+    together,
+    read,
+  }: { readonly parse: (pem: string) => T; readonly together: string; readonly read: ReadText },
 ): { readonly pem: string; readonly parsed: T } {
   if (path === undefined) throw tlsFault(`${together}: add --${flag}`)
   try {
-    const pem = readFileSync(path, 'utf8')
+    const pem = read(path)
     return { pem, parsed: parse(pem) }
   } catch (error) {
     throw tlsFault(`cannot load --${flag} ${path}: ${messageOf(error)}`)

@@ -47,7 +47,12 @@ export function startRole(
   let failure: Fault | undefined
   const onExit = (reason: string): Fault =>
     (failure = new Fault('dev/role-failed', `${name} exited (${reason}): see its output above`))
-  const child = superviseChild(name, [MAIN, ...args], { log, restart: () => false, onExit, variables })
+  const child = superviseChild(name, [MAIN, ...args], {
+    log,
+    restart: () => false,
+    onExit,
+    variables: () => variables,
+  })
   scope.defer(() => child.stop())
   return {
     ready: child.ready,
