@@ -17,7 +17,6 @@ import { createHead, type Head, type HeadDeps, type HeadView } from '#gateway/he
 import type { GroupHead } from '#gateway/head/leases/messages.ts'
 import { Health } from '#gateway/status/health.ts'
 import { createRate } from '#gateway/status/rate.ts'
-import { createStatusPush, type StatusPush } from '#gateway/status/status-push.ts'
 import { createStatusTimestamps } from '#gateway/status/status-timestamps.ts'
 import { describeGateway, type GatewayStatus } from '#gateway/status/status.ts'
 import { type Totals, withTotals } from '#gateway/status/totals.ts'
@@ -174,8 +173,6 @@ export interface Gateway {
   resizeSlots(grants: SlotGrants): SlotDemand
   /** Shares the limits of API keys with the gateway group, if there is one. Call it at most once. */
   readonly shareLimits: (limits: GroupLimits) => void
-  /** Subscribes a WebSocket at `/status` to status updates. */
-  readonly pushStatus: StatusPush['add']
   /** True while a replica holds the served head, or that head follows a node. */
   isReady(): boolean
   /** Makes `/ready` fail from now on. Requests are still served. */
@@ -228,8 +225,6 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
   const layers = { cluster, routing, services, traffic }
   const ownStatus = (): GatewayStatus => statusOf(context, layers)
   const status = (): GatewayStatus => withTotals(ownStatus(), deps.worker?.totals())
-  const push = createStatusPush(status, deps.clock)
-  monitoring.statusChanges.add(push.changed)
   connect(context, layers)
   return {
     ...createHandlers(context, layers, status),
@@ -243,7 +238,6 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
     ownStatus,
     metrics: monitoring.metrics,
     takeUsageSamples: () => traffic.topics.take(),
-    pushStatus: push.add,
     shareLimits: (limits) => cluster.group?.shareLimits(limits, scope),
   }
 }
@@ -267,16 +261,13 @@ function createMonitoring({ meter, clock, log, memory, worker }: GatewayDeps) {
   const metrics = createGatewayMetrics(meter)
   if (worker?.isFirst === false)
     metrics.headUpdates = metrics.headRollbacks = metrics.headMismatches = { add: () => {} }
-  const statusChanges = new Listeners()
   return {
     metrics,
     eventMetrics: createEventMetrics(meter),
     times: createStatusTimestamps(clock),
-    statusChanges,
     conditions: createConditions(GATEWAY_CONDITIONS, {
       log,
       gauge: metrics.condition,
-      changed: () => statusChanges.notify(),
     }),
     publicCondition: createPublicCondition(),
     isShort: (wantedBytes?: number): boolean => memory?.isShort(wantedBytes) === true,
@@ -464,7 +455,6 @@ function connect({ deps, monitoring, scope }: Context, { cluster, routing, servi
     masters.refresh(decided.head.number)
     routing.earlier.wasBehind ||= isNodeHead(decided)
     times.headMoved(decided.head)
-    monitoring.statusChanges.notify()
     events.served(decided)
     services.heads.served(decided)
     services.filterCache.sweep()
@@ -476,6 +466,8 @@ function connect({ deps, monitoring, scope }: Context, { cluster, routing, servi
       masters.refresh()
       for (const each of [standIn, devNodeOverride, settings]) each.onStatus(link, status)
       times.recordMemberState(link.group, status.kind === 'status' ? status.phase : status.client.state)
+      if (status.kind === 'status' && status.phase === 'ready')
+        times.recordApplied(link.member.name, status.head.head.hash, status.headAgeMs ?? 0)
       if (status.kind === 'status') publicCondition.update(link.address, status.conditions)
       else pending.linked(link)
       const input = headInputOf(link, status)
@@ -729,6 +721,7 @@ function statusOf({ options: { id }, deps, monitoring }: Context, layers: Layers
       requestsPerSecond: rate.perSecond(),
       failedInLastMinute: failures.inLastMinute(),
       recent: { requests: rate.recently(), failed: failures.recently() },
+      failingMethods: calls.failingMethods(clock.nowMs()),
       readsInLastMinute: calls.recentReads(clock.nowMs()),
       pendingTransactions: transactions.waitingCount(),
       ...(selfCheck && { selfCheck: selfCheck.report() }),

@@ -5,7 +5,7 @@ import { loadAddon } from '#cli/shared/wasm.ts'
 import { withSockets } from '#rpc/subscriptions/socket/sockets.ts'
 import { urlOf } from '#lib/url-format.ts'
 import { createWebSocketServer } from '#io/node/web-socket/server.ts'
-import { type HttpListener, offersUpgrade, type ServerCertificate } from '#io/net/http.ts'
+import { type HttpListener, type ServerCertificate } from '#io/net/http.ts'
 import { createAudit } from '#gateway/auth/audit.ts'
 import { parseCosts } from '#gateway/rate-limit/costs.ts'
 import { GroupLimits } from '#gateway/rate-limit/group-limits.ts'
@@ -36,11 +36,9 @@ export async function openPorts(
   const sockets = createWebSocketServer({ messageBytesMax, sender: loadAddon() })
   const rpc = withSockets(gateway.handle, gateway.sockets, sockets, (...opened) => guard.socket(...opened))
   const handle: typeof rpc = (request) =>
-    request.target === '/status' && offersUpgrade(request, 'websocket')
-      ? sockets.accept(request, gateway.pushStatus)
-      : request.target === '/status/cluster' && request.method === 'GET'
-        ? runtime.collectReports().then((reports) => json(200, reports))
-        : rpc(request)
+    request.target === '/status/cluster' && request.method === 'GET'
+      ? runtime.collectReports().then((reports) => json(200, reports))
+      : rpc(request)
   const common = { bodyBytesMax, gate: gateway.gate, onBroken: gateway.onBroken }
 
   let listener: HttpListener | undefined

@@ -3,32 +3,92 @@ import type { Gateway } from '#dashboard/contract.ts'
 import type { GatewayReport, MasterReport, ReplicaReport } from '#dashboard/gateway-report.ts'
 import { compare, hostOfPeer, type Peer, type Reachability } from './reachability.ts'
 import { sumSelfChecks } from '#link/self-check-report.ts'
+import { COLLECT_TIMEOUT_MS } from '#dashboard/reports/collect.ts'
+import { sum } from './traffic.ts'
 
 /** A gateway counts as failing requests if this many, and this share, have failed in the last few seconds. */
 const FAILURES_MIN = { count: 2, share: 0.01 }
+const MOST_FAILURES_MIN = { count: 10, share: 0.5 }
 const FORWARDED_MAX = 5
 
 /** Lists the gateways by name. One without a current status is `unknown`. */
 export function describeGateways({ peers }: Reachability): Gateway[] {
+  const statuses = peers.flatMap(({ gateway }) => gateway ?? [])
   return gatewaysIn(peers).map((peer) => {
-    const status = peer.gateway?.status
-    const { requests = 0, failed = 0 } = status?.recent ?? {}
+    const identity = { id: peer.id, host: hostOfPeer(peer) }
+    const status = peer.gateway
+    if (status === undefined) return { ...identity, ...UNHEARD, ...(peer.report && STARTING) }
+    const { service, notReadyReason, group, masters, requestsPerSecond, failingMethods = [] } = status
     return {
-      id: peer.id,
-      host: hostOfPeer(peer),
-      service: status?.service ?? 'unknown',
-      isReady: status === undefined ? null : status.notReadyReason === undefined,
-      reason: status?.group?.noLeaseReason ?? status?.notReadyReason ?? null,
-      isCoordinator: status?.group?.isCoordinator === true,
-      head: status?.head?.number ?? null,
-      requestsPerSecond: status?.requestsPerSecond ?? null,
-      isFailingRequests: failed >= Math.max(FAILURES_MIN.count, FAILURES_MIN.share * requests),
-      reachesMaster:
-        status === undefined || status.masters.length === 0
-          ? null
-          : status.masters.some(({ client }) => client !== 'unlinked'),
+      ...identity,
+      service,
+      isReady: notReadyReason === undefined,
+      reason: group?.noLeaseReason ?? notReadyReason ?? null,
+      isCoordinator: group?.isCoordinator === true,
+      head: currentHead(status, statuses),
+      requestsPerSecond,
+      isFailingRequests: fails(status, FAILURES_MIN) || failingMethods.length > 0,
+      failingMethods,
+      failures: notReadyReason === undefined ? failuresOf(status) : [],
+      reachesMaster: masters.length === 0 ? null : masters.some(({ client }) => client !== 'unlinked'),
     }
   })
+}
+
+const UNHEARD = {
+  service: 'unknown',
+  isReady: null,
+  reason: null,
+  isCoordinator: false,
+  head: null,
+  requestsPerSecond: null,
+  isFailingRequests: false,
+  failingMethods: [],
+  failures: [],
+  reachesMaster: null,
+} as const
+const STARTING = { service: 'refusing', isReady: false, reason: 'this gateway is starting' } as const
+
+function failuresOf(status: GatewayReport): Gateway['failures'] {
+  const { syncing, conditions, masters } = status
+  const isUsable = ({ client, conditions: own = [] }: MasterReport): boolean =>
+    (client === 'connected' || client === 'maintenance') && !own.includes('master/client-behind')
+  const isStalled =
+    conditions.includes('gateway/head-stalled') && !conditions.includes('gateway/following-node')
+  const found = [
+    (syncing !== undefined || isStalled || conditions.includes('gateway/head-held')) && 'stale reads',
+    masters.length > 0 && !masters.some(isUsable) && 'transactions',
+    fails(status, MOST_FAILURES_MIN) && 'most requests',
+  ] as const
+  return found.filter((failure) => failure !== false)
+}
+
+function fails({ recent }: GatewayReport, { count, share }: typeof FAILURES_MIN): boolean {
+  return recent.failed >= Math.max(count, share * recent.requests)
+}
+
+/**
+ * Returns a gateway's head as of the latest report. The gateways of a group switch heads together, but report at
+ * different moments. One that lacks a head from before the collection really lags.
+ */
+function currentHead(
+  { head, group, notReadyReason }: GatewayReport,
+  all: readonly GatewayReport[],
+): number | null {
+  if (head === null || group === undefined || notReadyReason !== undefined) return head?.number ?? null
+  const later = all.flatMap((other) =>
+    other.group
+      ? other.heads.slice(
+          0,
+          Math.max(
+            0,
+            other.heads.findIndex(({ hash }) => hash === head.hash),
+          ),
+        )
+      : [],
+  )
+  const lags = later.some(({ ageMs }) => ageMs > COLLECT_TIMEOUT_MS)
+  return lags ? head.number : Math.max(head.number, ...later.map(({ number }) => number))
 }
 
 /** Returns the gateways among `peers`, sorted by name. */
@@ -43,8 +103,7 @@ export function gatewaysIn(peers: readonly Peer[]): Peer[] {
  * @returns undefined if no gateway has a current status
  */
 export function mergeGateways(reachability: Reachability): GatewayReport | undefined {
-  const heard = reachability.peers.flatMap(({ gateway }) => gateway ?? [])
-  const all = heard.sort((a, b) => b.at - a.at).map(({ status }) => status)
+  const all = reachability.peers.flatMap(({ gateway }) => gateway ?? [])
   const [base] = all.toSorted((a, b) => (b.head?.number ?? -1) - (a.head?.number ?? -1))
   if (base === undefined) return undefined
   const first = <Key extends 'leader' | 'dispute' | 'stopped' | 'rules' | 'syncing'>(key: Key) =>
@@ -146,11 +205,9 @@ function mergeLines<
     .sort((a, b) => compare(a.id, b.id))
 }
 
-/** Adds the conditions of gossip, which are only in a member's own report, to those of its role. */
-export function conditionsOf(peer: Peer | undefined, ofRole: readonly string[] = []): string[] {
-  return [
-    ...new Set([...ofRole, ...(peer?.report?.conditions.filter((code) => code.startsWith('member/')) ?? [])]),
-  ]
+/** Joins the conditions in a member's own report with those that a gateway has seen, which include its threads'. */
+export function conditionsOf({ report }: Peer, seen: readonly string[] = []): string[] {
+  return [...new Set([...seen, ...(report?.conditions ?? [])])]
 }
 
 type ReadCounts = NonNullable<GatewayReport['readsInLastMinute']>
@@ -171,8 +228,4 @@ function sumReads(all: readonly ReadCounts[]): ReadCounts {
       .sort((a, b) => b.count - a.count)
       .slice(0, FORWARDED_MAX),
   }
-}
-
-function sum(values: readonly number[]): number {
-  return values.reduce((total, value) => total + value, 0)
 }

@@ -1,9 +1,8 @@
 /**
  * Works out who reaches whom from the members' reports.
  *
- * A member is up if there is a sign of life that is no older than the latest failure to reach it: its own report, or
- * another member's connection to it. So a member that is cut off from one place is not down, and an old report does not
- * hide a new failure. Only the connections that members keep open count as paths; gossip dials at random.
+ * A member is up if its report has arrived, or if another member is connected to it. So one that is cut off from one place
+ * is not down. Only the connections that members keep open count as paths; gossip dials at random.
  */
 import type { Endpoint, Network, Role, UnreachablePath } from '#dashboard/contract.ts'
 import type { GatewayReport } from '#dashboard/gateway-report.ts'
@@ -11,6 +10,7 @@ import { hostOf } from '#dashboard/reports/collect.ts'
 import {
   type ClusterReports,
   EXTERNAL_SERVICES,
+  type ExpectedMember,
   type MemberAddress,
   type MemberReport,
   OCCASIONAL_SERVICES,
@@ -20,22 +20,13 @@ import {
 const CUT_MS_MIN = 2_000
 /** Bounds the status document. The verdict uses all paths. */
 export const PATHS_MAX = 1_000
-const NEVER = Number.NEGATIVE_INFINITY
 
-export interface Observations {
+export interface Observations extends ClusterReports {
+  /** When the reports were collected. */
   readonly at: number
-  /** `at` is when the collection began. */
-  readonly collected?: (ClusterReports & { readonly at: number }) | undefined
-  /** True if the collection is too old to show more than which gateways exist. */
-  readonly isOutdated: boolean
-  /** The latest status of the gateway that pushes it. */
-  readonly followed?:
-    | { readonly status: GatewayReport; readonly at: number; readonly isLost: boolean }
-    | undefined
-  /** The members that the cluster file lists. */
-  readonly expected: readonly MemberAddress[]
-  /** Returns the time of the latest status on the observer's own link to a member, if that link is up. */
-  readonly linkedAt: (address: string) => number | undefined
+  readonly expected: readonly ExpectedMember[]
+  /** Members from an earlier collection, which are listed even if no report mentions them. */
+  readonly remembered: readonly MemberAddress[]
 }
 
 /** A member, a Kafka broker or a member of etcd. */
@@ -46,19 +37,23 @@ export interface Peer {
   readonly address: string | null
   /** `kafka` or `etcd`, if it is not one of Drover's processes. */
   external?: string
-  /** Its own report and, for a gateway, its status. Both are removed if it has failed since. */
+  /** Its own report and, for a gateway, its status. */
   report?: MemberReport | undefined
-  gateway?: { readonly status: GatewayReport; readonly at: number } | undefined
+  gateway?: GatewayReport | undefined
   /** `missing`: the cluster file lists it, but no member has ever seen it. */
   state: 'up' | 'down' | 'missing'
-  aliveAt: number
-  failedAt: number
-  /** When the first path to it failed, if known. */
+  /** Why its report did not arrive. Only `refused` shows that it is not running. */
+  unheard?: 'refused' | 'silent'
+  /** When the last path to it failed, if known. */
   downSince: number | null
 }
 
 export interface Reachability extends Omit<Network, 'summary'> {
   readonly peers: readonly Peer[]
+  /** Hosts that are up, but on which none of several members serves. */
+  readonly idleHosts: readonly string[]
+  /** The only host that responds, if several others do not. */
+  readonly isolatedHost: string | undefined
   /** The peer at the end of each unreachable path, unless that is an execution client. */
   readonly targets: ReadonlyMap<UnreachablePath, Peer>
   find(role: Peer['role'], address: string, name?: string): Peer | undefined
@@ -78,12 +73,12 @@ export function assessReachability(observations: Observations): Reachability {
   const directory = listPeers(observations)
   const { peers } = directory
   const paths = peers.flatMap((peer) => pathsFrom(peer, directory, observations))
+  const unheard = new Map(observations.unheard.map((one) => [one.address, one]))
   for (const peer of peers) {
+    const request = peer.report ? undefined : unheard.get(peer.address ?? '')
+    if (request !== undefined) peer.unheard = request.isRefused ? 'refused' : 'silent'
     // A member of the built-in control store runs in the gateway at its address.
-    if (peer.role === 'gateway') sawAlive(peer, directory.find('control', peer.address)?.aliveAt ?? NEVER)
-    if (peer.address !== null) sawAlive(peer, observations.linkedAt(peer.address) ?? NEVER)
-    if (peer.aliveAt > NEVER && peer.aliveAt >= peer.failedAt) peer.state = 'up'
-    else peer.report = peer.gateway = undefined
+    if (peer.role === 'gateway' && directory.find('control', peer.address)?.state === 'up') peer.state = 'up'
   }
   const current = paths.filter(({ from }) => from?.state === 'up')
   const targets = new Map<UnreachablePath, Peer>()
@@ -100,7 +95,7 @@ export function assessReachability(observations: Observations): Reachability {
     targets,
     find: directory.find,
     unreachable: unreachable.sort((a, b) => compare(a.from, b.from) || compare(a.to, b.to)),
-    lostHosts: lostHostsOf(peers),
+    ...assessHosts(peers, observations.expected),
     feed: feedOf(peers),
     control: controlOf(peers),
     roundTrips: roundTripsOf(peers),
@@ -129,7 +124,7 @@ class Directory {
     // The names of feed hosts and control members are not unique, and mean little to an operator.
     const isNamed = name !== undefined && name !== address && role !== 'feed' && role !== 'control'
     const id = isNamed ? name : (address ?? role)
-    const peer: Peer = { role, id, address, state: 'down', aliveAt: NEVER, failedAt: NEVER, downSince: null }
+    const peer: Peer = { role, id, address, state: 'down', downSince: null }
     this.peers.push(peer)
     if (address !== null) this.alias(peer, address)
     if (isNamed && !this.#byKey.has(`${role} ${name}`)) this.#byKey.set(`${role} ${name}`, peer)
@@ -138,82 +133,80 @@ class Directory {
 }
 
 /** Lists everything that a report or the cluster file mentions, beginning with the members that reported. */
-function listPeers({ collected, isOutdated, followed, expected }: Observations): Directory {
+function listPeers({ reports, expected, remembered }: Observations): Directory {
   const directory = new Directory()
-  const { reports: all = [], at = NEVER } = collected ?? {}
-  const reports = isOutdated ? [] : all
-  // What callers get at these gateways is no longer known, and must not be assumed.
-  for (const { role, address, name } of isOutdated ? all : [])
-    if (role === 'gateway') sawAlive(directory.add(role, address, name), at)
   for (const report of reports) {
     if (report.role === 'dashboard') continue
     const peer = directory.add(report.role, report.address, report.name)
     const control = report.control && directory.ensure('control', report.address)
-    if (control !== undefined) sawAlive(control, at)
+    if (control !== undefined) control.state = 'up'
     for (const alias of report.aliases ?? [])
       for (const same of [peer, control ?? peer]) directory.alias(same, alias)
-    Object.assign(peer, { report, aliveAt: at, gateway: report.gateway && { status: report.gateway, at } })
-  }
-  if (followed !== undefined) {
-    const { status, isLost } = followed
-    const peer = directory.find('gateway', null, status.id) ?? directory.add('gateway', null, status.id)
-    if (isLost) sawFail(peer, followed.at + 1)
-    else Object.assign(peer, { gateway: followed, aliveAt: Math.max(peer.aliveAt, followed.at) })
+    Object.assign(peer, { report, state: 'up', gateway: report.gateway })
   }
   const known = reports.flatMap(({ members }) => members)
-  for (const { role, address, name, hasLeft } of known) if (!hasLeft) directory.ensure(role, address, name)
-  // While the followed gateway is lost, its replicas and masters stay listed.
-  for (const { address, id } of followed?.status.replicas ?? []) directory.ensure('replica', address, id)
-  for (const { address, id } of followed?.status.masters ?? []) directory.ensure('master', address, id)
+  for (const { role, address, name } of [...withoutRemoved(known, expected), ...remembered])
+    directory.ensure(role, address, name)
   for (const address of reports.flatMap(({ control }) => control?.members ?? []))
     directory.ensure('control', address)
   const seen = new Set([...known, ...reports].map(({ role, name }) => `${role} ${name}`))
   for (const { role, address, name } of expected) {
-    if (reports.length === 0) break
     const isNew = directory.find(role, address, name) === undefined && !seen.has(`${role} ${name}`)
     const peer = directory.ensure(role, address, name)
-    if (isNew) peer.state = 'missing'
+    if (isNew && reports.length > 0) peer.state = 'missing'
   }
   return directory
 }
 
+/**
+ * Drops the members that were removed. Some remember a member long after it has left, because they missed its last
+ * message or still have it as a voter. One that responds, or that another still dials, is listed anyway.
+ */
+function withoutRemoved(
+  known: MemberReport['members'],
+  expected: readonly ExpectedMember[],
+): MemberAddress[] {
+  const left = new Set(known.flatMap(({ address, hasLeft }) => (hasLeft ? address : [])))
+  const listed = new Set(expected.flatMap(({ name, address }) => [name, address]))
+  return known.filter(({ name, address }) =>
+    listed.size > 0 ? listed.has(name) || listed.has(address) : !left.has(address),
+  )
+}
+
 /** Lists the paths that a peer reports, and notes what they show about the peers at their ends. */
-function pathsFrom(from: Peer, directory: Directory, { collected }: Observations): Path[] {
+function pathsFrom(from: Peer, directory: Directory, { at }: Observations): Path[] {
   const paths: Path[] = []
-  const add = (path: Omit<Path, 'from'>, at: number): void => {
+  const add = (path: Omit<Path, 'from'>): void => {
     paths.push({ from, ...path })
     if (typeof path.to !== 'object') return
-    if (path.isConnected) sawAlive(path.to, at)
-    else if (path.since !== null) sawFail(path.to, path.since)
+    if (path.isConnected) path.to.state = 'up'
+    else if (path.since !== null) path.to.downSince = Math.max(path.to.downSince ?? path.since, path.since)
   }
   const { peers = [], conditions = [] } = from.report ?? {}
-  const at = collected?.at ?? NEVER
   for (const { service, role, address, name, isConnected, forMs, error = null } of peers) {
     const isLink = service === 'link' && from.gateway !== undefined // the gateway's status is more recent
     if (address === undefined || isLink || OCCASIONAL_SERVICES.includes(service)) {
       const peer = directory.find(role, address, name)
-      if (isConnected && peer !== undefined) sawAlive(peer, at)
+      if (isConnected && peer !== undefined) peer.state = 'up'
       continue
     }
     const to = directory.ensure(role, address, name)
     if (EXTERNAL_SERVICES.includes(service)) to.external = service
-    add({ to, service, isConnected, since: at - forMs, error }, at)
+    add({ to, service, isConnected, since: at - forMs, error })
   }
   const isFeedCut = paths.some(
     ({ to, isConnected }) => typeof to === 'object' && to.role === 'feed' && !isConnected,
   )
   const unknown = { isConnected: false, since: null, error: null }
-  if (conditions.includes('feed/unreachable') && !isFeedCut)
-    add({ to: 'feed', service: 'feed', ...unknown }, at)
-  if (conditions.includes('master/client-unreachable'))
-    add({ to: 'client', service: 'client', ...unknown }, at)
+  if (conditions.includes('feed/unreachable') && !isFeedCut) add({ to: 'feed', service: 'feed', ...unknown })
+  if (conditions.includes('master/client-unreachable')) add({ to: 'client', service: 'client', ...unknown })
   if (from.gateway === undefined) return paths
 
-  const { status, at: statusAt } = from.gateway
+  const status = from.gateway
   const errors = new Map(peers.map(({ service, address, error }) => [`${service} ${address}`, error]))
   const link = (to: Peer, address: string, isConnected: boolean, seconds: number | null): void => {
-    const since = seconds === null ? null : statusAt - 1_000 * seconds
-    add({ to, service: 'link', isConnected, since, error: errors.get(`link ${address}`) ?? null }, statusAt)
+    const since = seconds === null ? null : at - 1_000 * seconds
+    add({ to, service: 'link', isConnected, since, error: errors.get(`link ${address}`) ?? null })
   }
   for (const { address, id, phase, phaseSeconds } of status.replicas)
     link(directory.ensure('replica', address, id), address, phase !== 'unreachable', phaseSeconds)
@@ -221,19 +214,10 @@ function pathsFrom(from: Peer, directory: Directory, { collected }: Observations
     const master = directory.ensure('master', address, id)
     link(master, address, client !== 'unlinked', clientSeconds)
     if (client !== 'silent' && client !== 'unreachable') continue
-    const since = statusAt - 1_000 * (clientSeconds ?? 0)
+    const since = at - 1_000 * (clientSeconds ?? 0)
     paths.push({ from: master, to: 'client', service: 'client', ...unknown, since })
   }
   return paths
-}
-
-function sawAlive(peer: Peer, at: number): void {
-  peer.aliveAt = Math.max(peer.aliveAt, at)
-}
-
-function sawFail(peer: Peer, at: number): void {
-  peer.failedAt = Math.max(peer.failedAt, at)
-  peer.downSince = peer.failedAt
 }
 
 /** Returns one failed path for each pair. A peer that is reached under another address is not cut off. */
@@ -263,9 +247,9 @@ export function isStarting({ role, report }: Peer): boolean {
 }
 
 /** Lists the failed requests for the report of each peer that is down, and that no member tries to connect to. */
-function failedRequests(paths: readonly Path[], directory: Directory, { collected }: Observations): Path[] {
+function failedRequests(paths: readonly Path[], directory: Directory, collected: Observations): Path[] {
   const dialled = new Set(paths.map(({ to }) => to))
-  const unheard = new Map(collected?.unheard.map(({ address, failures }) => [address, failures]))
+  const unheard = new Map(collected.unheard.map(({ address, failures }) => [address, failures]))
   return directory.peers.flatMap((to) => {
     if (to.state === 'up' || dialled.has(to)) return []
     return (unheard.get(to.address ?? '') ?? [{ from: null, error: null }]).map(({ from, error }) => ({
@@ -299,14 +283,34 @@ export function hostOfPeer(peer: Peer | undefined): string | null {
   return peer?.address == null ? null : hostOf(peer.address)
 }
 
-/** Lists the hosts of several processes that are all down. One process that is down says nothing about its host. */
-function lostHostsOf(peers: readonly Peer[]): string[] {
-  const hosts = Map.groupBy(peers, hostOfPeer)
-  hosts.delete(null)
-  const isLost = (all: readonly Peer[]): boolean =>
-    new Set(all.map(({ address }) => address)).size > 1 && all.every(({ state }) => state !== 'up')
-  const lost = [...hosts].flatMap(([host, all]) => (host !== null && isLost(all) ? host : []))
-  return lost.length === hosts.size ? [] : lost.sort(compare)
+/** Finds the hosts of several processes that are all down. One process that is down says nothing about its host. */
+function assessHosts(
+  peers: readonly Peer[],
+  expected: readonly ExpectedMember[],
+): Pick<Reachability, 'lostHosts' | 'idleHosts' | 'isolatedHost'> {
+  const own = expected.flatMap(({ address, isLocal }) => (isLocal ? hostOf(address) : []))
+  const hosts = [...Map.groupBy(peers, hostOfPeer)].flatMap(([host, all]) =>
+    host === null
+      ? []
+      : {
+          host,
+          responds:
+            own.includes(host) || all.some(({ state, unheard }) => state === 'up' || unheard === 'refused'),
+          isDown:
+            new Set(all.map(({ address }) => address)).size > 1 && all.every(({ state }) => state !== 'up'),
+        },
+  )
+  const namesOf = (test: (host: (typeof hosts)[number]) => boolean): string[] =>
+    hosts
+      .filter(test)
+      .map(({ host }) => host)
+      .sort(compare)
+  const responding = namesOf(({ responds }) => responds)
+  return {
+    lostHosts: namesOf(({ isDown, responds }) => isDown && !responds && responding.length > 0),
+    idleHosts: namesOf(({ isDown, responds }) => isDown && responds),
+    isolatedHost: responding.length === 1 && hosts.length > 2 ? responding[0] : undefined,
+  }
 }
 
 function endpointsOf(peers: readonly Peer[], role: Role): { members: Endpoint[]; isExternal: boolean } {

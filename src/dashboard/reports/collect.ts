@@ -15,6 +15,7 @@ import {
   type MemberReport,
   MEMBERS_MAX,
 } from './member-report.ts'
+import { errnoOf } from '#lib/network-error.ts'
 
 /** Time for which reports are collected; a member that has not responded by then counts as unheard. */
 export const COLLECT_TIMEOUT_MS = 3_500
@@ -45,12 +46,13 @@ export async function collectReports(
   { seeds, own }: { readonly seeds: readonly string[]; readonly own?: MemberReport | undefined },
   { request, clock, signal: stop }: CollectDeps,
 ): Promise<ClusterReports> {
-  const reports = new Map<string, MemberReport>()
+  const reports = new Map<string, MemberReport & { readonly arrivedMs: number }>()
   /** The reports that arrived directly, by the address that was dialled. */
   const direct = new Map<string, MemberReport>()
   /** For each address without a report, the error of each attempt by its origin. */
   const pending = new Map<string, Map<string | null, string>>()
   const asked = new Set<string>(own && [own.address])
+  const refused = new Set<string>()
   const over = new AbortController()
   const signal = stop === undefined ? over.signal : anySignal(stop, over.signal)
   let running = 1
@@ -60,6 +62,7 @@ export async function collectReports(
     const aliases = reports.get(report.address)?.aliases ?? []
     reports.set(report.address, {
       ...report,
+      arrivedMs: clock.nowMs(),
       aliases: dialled === report.address ? aliases : [...aliases, dialled],
     })
     asked.add(report.address)
@@ -89,6 +92,7 @@ export async function collectReports(
         arrived.resolve()
       } catch (error) {
         if (!(error instanceof Fault)) throw error
+        if (via === undefined && isRefusal(error)) refused.add(address)
         if (!signal.aborted) failures.set(from, error.message)
       }
     }
@@ -108,14 +112,24 @@ export async function collectReports(
   await aborted(signal)
   deadline.cancel()
   return {
-    reports: [...reports.values()],
+    reports: [...reports.values()].map(({ arrivedMs, ...report }) => ({
+      ...report,
+      ageMs: clock.nowMs() - arrivedMs,
+    })),
     unheard: [...pending]
       .filter(([address]) => !reports.has(address))
       .map(([address, failures]) => ({
         address,
+        isRefused: refused.has(address),
         failures: [...failures].map(([from, error]) => ({ from, error })),
       })),
   }
+}
+
+/** Returns true if nothing listens at the address, or a process that is starting or stopping. */
+function isRefusal(fault: Fault): boolean {
+  const isStarting = fault.code === 'net/unreachable' && fault.detail['stage'] === 'handshake'
+  return isStarting || ['ECONNREFUSED', 'ENOENT'].includes(errnoOf(fault))
 }
 
 /** Lists the addresses of the members that a report mentions. */

@@ -26,6 +26,12 @@ export interface MemberAddress {
   readonly address: string
 }
 
+/** A member that the cluster file lists. */
+export interface ExpectedMember extends MemberAddress {
+  /** True if it belongs on the observer's own machine. */
+  readonly isLocal?: boolean
+}
+
 export interface MemberReport extends Omit<MemberAddress, 'role'> {
   /** A dashboard reports only whom it knows, so that a collection can start there. */
   readonly role: ReportingRole | 'dashboard'
@@ -33,11 +39,25 @@ export interface MemberReport extends Omit<MemberAddress, 'role'> {
   readonly aliases?: readonly string[] | undefined
   /** Codes of its active conditions (telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
+  /** Present while the `/ready` of a master or replica fails. */
+  readonly notReadyReason?: string | undefined
+  /** True if a master knows that its feed has never had a block to serve. */
+  readonly isFeedNew?: boolean | undefined
   /** Present while its data directory has less than `--min-free-disk` free. It is full below half of that. */
   readonly lowDisk?:
     | { readonly path: string; readonly freeBytes: number; readonly isFull: boolean }
     | undefined
   readonly head?: number | undefined
+  /** A master's view of the feed's head, and its latest blocks, oldest first. */
+  readonly feedHead?: number | undefined
+  readonly blocks?: readonly BlockReport[] | undefined
+  readonly counters?: Counters | undefined
+  /** Those of a master's execution client, if it runs on the same machine and is no dev node. */
+  readonly clientCounters?: Counters | undefined
+  /** When it made the report, by its own wall clock. */
+  readonly wallMs?: number | undefined
+  /** How long before the end of the collection the report arrived. */
+  readonly ageMs?: number | undefined
   /** The ids that are fenced on a master's feed. A fenced master exits before it could report that itself. */
   readonly fenced?: readonly string[] | undefined
   /** Its connections, and those that it fails to open. Brokers and etcd members count as `feed` and `control`. */
@@ -51,7 +71,20 @@ export interface MemberReport extends Omit<MemberAddress, 'role'> {
 
 /** Returns what one component of a process knows. The lists of all components are joined. */
 export type ReportPart = () => Partial<
-  Pick<MemberReport, 'conditions' | 'head' | 'fenced' | 'members' | 'gateway' | 'control'>
+  Pick<
+    MemberReport,
+    | 'conditions'
+    | 'notReadyReason'
+    | 'isFeedNew'
+    | 'head'
+    | 'feedHead'
+    | 'blocks'
+    | 'clientCounters'
+    | 'fenced'
+    | 'members'
+    | 'gateway'
+    | 'control'
+  >
 > & {
   readonly peers?: readonly PeerStatus[]
 }
@@ -75,6 +108,8 @@ export interface ClusterReports {
   /** The addresses from which no report arrived. */
   readonly unheard: readonly {
     readonly address: string
+    /** True if its host responded that nothing serves there. Otherwise the member may be working. */
+    readonly isRefused?: boolean | undefined
     /** The attempts. `from` is the address of a member, or null for a collector that is not one. */
     readonly failures: readonly { readonly from: string | null; readonly error: string }[]
   }[]
@@ -89,13 +124,45 @@ const role = v.picklist(REPORTING_ROLES)
 const addressFields = { name: text, role, address: text }
 const list = <T>(item: Schema<T>) => boundedArray(item, MEMBERS_MAX)
 
+const amount = v.optional(v.number())
+
+/** Times are by the master's wall clock. Of a block that was never its client's head, it knows only the frame. */
+const blockReport = v.object({
+  number: integer(),
+  hash: text,
+  parent: text,
+  transactions: v.nullable(v.number()),
+  timestampMs: v.nullable(v.number()),
+  seenAt: v.number(),
+  published: v.optional(v.object({ at: v.number(), bytes: v.number() })),
+})
+type BlockReport = v.InferOutput<typeof blockReport>
+
+/** Totals since the process started. `latency` has a gateway's histograms by method, and that of whole requests at ''. */
+const counters = v.object({
+  cpuSeconds: v.number(),
+  memoryBytes: v.number(),
+  diskBytes: amount,
+  rollbacks: amount,
+  latency: v.optional(v.record(text, list(v.number()))),
+})
+export type Counters = v.InferOutput<typeof counters>
+
 const memberReport: Schema<MemberReport> = v.object({
   ...addressFields,
   role: v.picklist([...REPORTING_ROLES, 'dashboard']),
   aliases: v.optional(list(text)),
   conditions: list(text),
+  notReadyReason: v.optional(text),
+  isFeedNew: v.optional(v.boolean()),
   lowDisk: v.optional(v.object({ path: text, freeBytes: v.number(), isFull: v.boolean() })),
   head: v.optional(integer()),
+  feedHead: amount,
+  blocks: v.optional(list(blockReport)),
+  counters: v.optional(counters),
+  clientCounters: v.optional(counters),
+  wallMs: amount,
+  ageMs: amount,
   fenced: v.optional(list(text)),
   peers: list(
     v.object({
@@ -117,7 +184,11 @@ const memberReport: Schema<MemberReport> = v.object({
 const clusterReports: Schema<ClusterReports> = v.object({
   reports: list(memberReport),
   unheard: list(
-    v.object({ address: text, failures: list(v.object({ from: v.nullable(text), error: text })) }),
+    v.object({
+      address: text,
+      isRefused: v.optional(v.boolean()),
+      failures: list(v.object({ from: v.nullable(text), error: text })),
+    }),
   ),
 })
 

@@ -12,7 +12,7 @@ import type { Finality } from '#master/session/shared-finality.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import type { ChainView } from './sent-transactions.ts'
 import { isOtherClient } from '#master/profile/remedies.ts'
-import { type ClientChain, hasBlock } from '#link/codec/client-chain.ts'
+import { type ClientChain, hasBlock } from '#chain/block/client-chain.ts'
 import type { TraceFormat } from '#chain/trace-format.ts'
 
 export interface MasterStatusSource {
@@ -42,6 +42,7 @@ export interface MasterStatusSnapshot {
   /** The ids of the fenced masters. */
   readonly fenced?: readonly string[]
   readonly conditions: readonly ConditionCode[]
+  readonly recentBlocks?: Session['recentBlocks']
   readonly dispute?: Session['dispute']
   readonly stopped?: Session['stopped']
   readonly rules?: Session['untrustedRules']
@@ -94,6 +95,7 @@ export function createStatusTracker(session: () => Session): StatusTracker {
         leader: readBack.leader(),
         fenced: readBack.trust().fenced(),
         conditions: conditions.all(),
+        recentBlocks: session().recentBlocks,
         dispute: session().dispute,
         stopped: session().stopped,
         rules: session().untrustedRules,

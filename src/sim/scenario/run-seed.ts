@@ -38,10 +38,12 @@ import {
   drawSizes,
   drawTries,
   faultsMsOf,
+  followsNode,
   requestTimeoutMsOf,
   type ScenarioOptions,
 } from './options.ts'
 import { createZones, type ReadSummary } from './zones.ts'
+import { createStatusScenario } from './status.ts'
 
 /**
  * Drives the simulation by calling `turn` until it returns false. The promises of each turn must settle
@@ -166,7 +168,7 @@ function createSimulation(options: ScenarioOptions, world: World) {
   const builder = builderOf((tries ?? forkPlan) === undefined && !isAttached ? 'fake' : 'true')
   const probabilities = probabilitiesOf(options.scenario, world.random.child('scenario'))
   const network = createNetwork(world)
-  const hasHosts = options.scenario === 'hosts'
+  const hasHosts = ['hosts', 'status'].includes(options.scenario)
   const hasZones = options.scenario === 'zones' || hasHosts
   const hasStalls = options.scenario === 'stalls'
   const isDeep = options.scenario === 'deep-reorgs'
@@ -202,7 +204,7 @@ function createSimulation(options: ScenarioOptions, world: World) {
           : hasStalls
             ? world.random.child('gateways').pick([1, 3])
             : 1,
-      followNode: hasStalls ? 'auto' : 'never',
+      followNode: followsNode(options.scenario) ? 'auto' : 'never',
       isProduction: hasZones,
     },
     { world, network, consensus, builder },
@@ -226,7 +228,9 @@ function createSimulation(options: ScenarioOptions, world: World) {
   const operators = createOperators(options, { world, network, cluster })
   const callerDeps = { world, network, consensus, cluster, onExchange: checkers.onExchange }
   const zones = options.scenario === 'zones' ? createZones(options, callerDeps) : undefined
-  const hosts = hasHosts ? createHosts(options, callerDeps) : undefined
+  const hosts = hasHosts
+    ? (options.scenario === 'status' ? createStatusScenario : createHosts)(options, callerDeps)
+    : undefined
   const summary = `${options.scenario}, ${sizes.masters} masters, ${sizes.replicas} replicas, a block every ${sizes.blockMs} ms${tries === undefined ? '' : ', state tries'}${isAttached ? `, attached to clients with ${blocksBefore} blocks` : ''}${forkPlan?.describe() ?? ''}`
   return { world, consensus, cluster, checkers, faults, users, operators, zones, hosts, summary }
 }
@@ -245,7 +249,8 @@ function depthsOf(
   blocksBefore: number | undefined,
 ): ConsensusOptions['depths'] {
   if (blocksBefore !== undefined) return { ...SHORT_HISTORY, initialBlocks: blocksBefore }
-  if (scenario === 'hosts') return { ...SHORT_HISTORY, initialBlocks: HOSTS_INITIAL_BLOCKS }
+  if (scenario === 'hosts' || scenario === 'status')
+    return { ...SHORT_HISTORY, initialBlocks: HOSTS_INITIAL_BLOCKS }
   return scenario === 'deep-reorgs' ? DEEP : SHALLOW
 }
 

@@ -11,6 +11,7 @@ import { headSwitchMutants } from './head-switch-mutants.ts'
 import { snapshotMutants } from './snapshot-mutants.ts'
 import { storeMutants } from './store-mutants.ts'
 import { followNodeMutants } from './follow-node-mutants.ts'
+import { statusMutants } from './status-mutants.ts'
 
 const root = join(import.meta.dirname, '..', '..', '..')
 const all = [
@@ -22,6 +23,7 @@ const all = [
   ...storeMutants,
   ...snapshotMutants,
   ...forkMutants,
+  ...statusMutants,
 ]
 const read = (file: string): string => readFileSync(join(root, file), 'utf8')
 

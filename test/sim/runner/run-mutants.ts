@@ -17,6 +17,7 @@ import { headSwitchMutants } from './head-switch-mutants.ts'
 import { snapshotMutants } from './snapshot-mutants.ts'
 import { storeMutants } from './store-mutants.ts'
 import { followNodeMutants } from './follow-node-mutants.ts'
+import { statusMutants } from './status-mutants.ts'
 
 const root = join(import.meta.dirname, '..', '..', '..')
 const COPIED = [
@@ -59,6 +60,7 @@ export async function runMutants(
     ...storeMutants,
     ...snapshotMutants,
     ...forkMutants,
+    ...statusMutants,
   ]
     .filter(({ name }) => only === undefined || name.includes(only))
     .slice(skip)
