@@ -72,6 +72,8 @@ gateway:
   resources:
     requests: { cpu: "1", memory: 512Mi }
     limits: { memory: 1Gi }
+  # For a few small files, with which a new pod rejoins its group while etcd is down.
+  persistence: { size: 1Gi, storageClass: "" }
 
 # Used only with config.snapshots. Snapshots are taken by a second container of each replica, and one more pod trims the
 # feed after a test restore, which needs a volume as large as a replica's.
