@@ -428,12 +428,8 @@ export class CallRoute {
   async #sendPinned(limited: Call, send: (request: ForwardRequest) => ReturnType<Ask>): ReturnType<Ask> {
     const { head, lack } = this
     if (lack === undefined) {
-      const reply = await this.#deps.standIn.serve(
-        limited,
-        head,
-        send,
-        this.#context.isInternal && isNodeHead(head),
-      )
+      const serve = this.#context.isInternal && isNodeHead(head) ? 'serveAgain' : 'serve'
+      const reply = await this.#deps.standIn[serve](limited, head, send)
       // A replica may have a block that the node has deleted.
       if (reply.isDenial && this.forwardedFor === 'preferred') return { kind: 'lacks' }
       this.#isBeyondReplicas ||=

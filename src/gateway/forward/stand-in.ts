@@ -146,11 +146,18 @@ export class StandIn {
   }
 
   /**
-   * Serves a valid call at one node or upstream.
-   *
-   * @param wasServed true if the blocks that it names by hash were once served, so that they may be above the head
+   * Like `serve`, for a call whose hashes are of blocks that were once served. Its result holds on any branch and above
+   * the head, so it needs no lookup, and no reorg makes it wait.
    */
-  async serve(call: Call, head: HeadContext, send: Send, wasServed = false): Promise<StandInReply> {
+  async serveAgain(call: Call, head: HeadContext, send: Send): Promise<StandInReply> {
+    const { blocks } = needOf(call, { head })
+    const isByHash = blocks.length > 0 && blocks.every(({ named }) => named?.by === 'block')
+    const reply = isByHash && (await send({ method: call.method, params: call.params, head, held: true }))
+    return reply && reply.value?.kind !== 'error' ? reply : this.serve(call, head, send)
+  }
+
+  /** Serves a valid call at one node or upstream. */
+  async serve(call: Call, head: HeadContext, send: Send): Promise<StandInReply> {
     const { method, params } = call
     const at = toCheck(head.head)
     if (hasTrait(method, 'lookup'))
@@ -160,14 +167,9 @@ export class StandIn {
       return { ...(await send({ method, params })), isBeyondReplicas: isClientOnly(call) }
     const parent = method === 'debug_traceBlock' ? parentSelectors((params as [string])[0]) : undefined
     const { blocks } = needOf({ method, params: parent ?? params }, { head }, parent && PARENT)
-    // A result for such a block holds on any branch, so it needs no lookup, and no reorg makes it wait.
-    if (wasServed && blocks.length > 0 && blocks.every(({ named }) => named?.by === 'block')) {
-      const reply = await send({ method, params, head, held: true })
-      if (reply.value?.kind !== 'error') return reply
-    }
     const numbers = await this.#numbersOf(blocks, head, send)
     if (!Array.isArray(numbers)) return numbers
-    const later = blocks.find(({ named }, i) => (numbers[i] ?? 0) > head.head.number && !(named && wasServed))
+    const later = blocks.find((_, i) => (numbers[i] ?? 0) > head.head.number)
     if (later !== undefined && !isClientOnly(call)) {
       const unindexed = await reportOfShortIndex(call, numbers[0], send)
       if (unindexed !== undefined) return unindexed
