@@ -401,7 +401,7 @@ export class GatewayGroup implements Head {
     const present = hasCoordinator
       ? voters - this.#missingPromises().length
       : 1 + this.#route.supporters().length
-    return voters > 0 && 2 * present > voters && !election.isStoreReachable(this.#route.times.silenceMs)
+    return voters > 1 && 2 * present > voters && !election.isStoreReachable(this.#route.times.silenceMs)
   }
 
   #updateCutOff(): void {

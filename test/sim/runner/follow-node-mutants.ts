@@ -4,6 +4,7 @@ import type { Mutant, TestedMutant } from './mutants.ts'
 type Row = readonly [name: string, file: string, find: string, replace: string]
 
 const MACHINE = 'gateway/head/machine/follow-node'
+const GROUP_TEST = 'src/sim/head-switch/follow-node.sim.test.ts'
 const COORDINATOR = 'gateway/head/leases/coordinator'
 
 function patchOf([name, file, find, replace]: Row) {
@@ -14,8 +15,8 @@ function inStalls(caughtBy: Mutant['caughtBy'], row: Row): Mutant {
   return { ...patchOf(row), caughtBy, scenario: 'stalls' }
 }
 
-function inGroup(words: string, row: Row): TestedMutant {
-  return { ...patchOf(row), test: ['src/sim/head-switch/follow-node.sim.test.ts', words] }
+function inTest(file: string, words: string, row: Row): TestedMutant {
+  return { ...patchOf(row), test: [file, words] }
 }
 
 export const followNodeMutants: readonly (Mutant | TestedMutant)[] = [
@@ -31,11 +32,18 @@ export const followNodeMutants: readonly (Mutant | TestedMutant)[] = [
     seedsMin: 5_000,
   },
   inStalls(['live'], ['the head follows too late', MACHINE, 'blockTimes: 3,', 'blockTimes: 10,']),
-  inStalls(
-    ['P3'],
-    ['a starting gateway trusts the end of the feed', MACHINE, 'isAtEnd && isEnough', 'isAtEnd && own'],
-  ),
-  inStalls(['live'], ['replicas never take over', MACHINE, 'mayFollowNodeHead(served, own) &&', 'false &&']),
+  inTest(`src/${MACHINE}.test.ts`, 'a starting gateway serves nothing', [
+    'a starting gateway trusts the end of the feed',
+    MACHINE,
+    'isAtEnd && isEnough',
+    'isAtEnd && own',
+  ]),
+  inTest(GROUP_TEST, 'follows the node and returns', [
+    'replicas never take over',
+    MACHINE,
+    'mayFollowNodeHead(served, own) &&',
+    'false &&',
+  ]),
   inStalls(
     ['live'],
     [
@@ -45,19 +53,19 @@ export const followNodeMutants: readonly (Mutant | TestedMutant)[] = [
       'FEED_WAIT_MS = 200_000',
     ],
   ),
-  inGroup('does not return to the end', [
+  inTest(GROUP_TEST, 'does not return to the end', [
     'the record does not say that the group follows',
     COORDINATOR,
     ' && isNodeHead(floor) === isNodeHead(ledger.floor)',
     '',
   ]),
-  inGroup('load of all gateways', [
+  inTest(GROUP_TEST, 'load of all gateways', [
     "one gateway's load stands for all",
     'gateway/group/coordinator-term',
     'sum += load',
     'sum = load',
   ]),
-  inGroup('gives way', [
+  inTest(GROUP_TEST, 'gives way', [
     'a coordinator without a node keeps its term',
     'gateway/group/coordinator-term',
     '!this.#lacksNode',
