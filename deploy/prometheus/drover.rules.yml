@@ -9,7 +9,7 @@ groups:
           severity: critical
         annotations:
           summary: Gateway is down
-          description: Requests to it fail. The replicas still serve at their own addresses. Restart it. It needs no stored data.
+          description: Requests to it fail. The replicas still serve at their own addresses. Restart it. It stores no chain data.
           runbook: docs/operations/runbooks.md#drovergatewaydown
       - alert: DroverGatewayHasNoHead
         expr: up{job="drover-gateway"} == 1 unless on (instance) drover_gateway_head_block
@@ -72,7 +72,7 @@ groups:
           severity: warning
         annotations:
           summary: Disk space is low
-          description: Copies, caches and backfill are paused. New blocks stop at half of --min-free-disk. Free disk space or, if no node shares the volume, lower --min-free-disk. Writing resumes automatically.
+          description: Copies, caches and backfill are paused. Block writes stop at half of --min-free-disk. Free disk space or, if no node shares the volume, lower --min-free-disk. Writing resumes automatically.
           runbook: docs/operations/runbooks.md#droverdisklow
       - alert: DroverAllMastersDown
         expr: max by (cluster) (up{job="drover-master"}) == 0

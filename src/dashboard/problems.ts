@@ -45,6 +45,8 @@ export interface ProblemValues {
   readonly outcome?: string
   /** True if a load balancer has a gateway to send callers to. */
   readonly isAnyReady?: boolean
+  /** True if the head follows the node, and no gateway that is ready fails its callers. */
+  readonly isServedByNode?: boolean
   /** The first things that are unreachable, or else a gateway's own explanation. Absent in an alert. */
   readonly cause?: string
   /** The title of a problem that is named after what was found: `g1 cannot reach r2`. */
@@ -80,7 +82,7 @@ export const PROBLEMS = {
     title: isOne ? 'Gateway is down' : 'All gateways are down',
     effect: `Requests to ${isOne ? 'it' : 'them'} fail. The replicas still serve at their own addresses.`,
     advice: isOne
-      ? `${isDev ? 'No action needed: it restarts automatically.' : 'Restart it.'} It needs no stored data.`
+      ? `${isDev ? 'No action needed: it restarts automatically.' : 'Restart it.'} It stores no chain data.`
       : 'Restart them, and check their logs.',
   }),
   noBlockYet: () => ({
@@ -134,10 +136,10 @@ export const PROBLEMS = {
       ? FREE_SPACE
       : 'Check the feed host or the brokers: they may be down or out of disk space.',
   }),
-  noMaster: ({ finding, isOne, head, rejected }) => ({
+  noMaster: ({ finding, isOne, head, rejected, isServedByNode, callers = '' }) => ({
     level: 'critical',
     title: finding || (isOne ? 'Master is down' : 'All masters are down'),
-    effect: `Reads are served at ${head}, which is falling behind. ${rejected}`,
+    effect: isServedByNode ? callers : `Reads are served at ${head}, which is falling behind. ${rejected}`,
     advice: finding
       ? 'If this lasts, check the masters’ logs.'
       : 'Start a master. It resumes from the end of the feed.',
@@ -208,7 +210,7 @@ export const PROBLEMS = {
     effect: sentences(
       callers,
       cause,
-      'Gateways cannot join the group, and the loss of one stops reads at the head.',
+      'New gateways cannot join the group, and one that crashes stops reads at the head until it is back.',
     ),
     advice: 'Restore a majority of its members, and the network between them.',
   }),
@@ -305,7 +307,7 @@ export const PROBLEMS = {
   diskLow: () => ({
     level: 'warning',
     title: 'Disk space is low',
-    effect: 'Copies, caches and backfill are paused. New blocks stop at half of --min-free-disk.',
+    effect: 'Copies, caches and backfill are paused. Block writes stop at half of --min-free-disk.',
     advice: FREE_SPACE,
   }),
   differsFromNode: ({ difference }) => ({

@@ -118,12 +118,12 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   [
     'a gateway that is down',
     cluster({ gateway: down() }),
-    'critical: Gateway is down. Requests to it fail. The replicas still serve at their own addresses. → Restart it. It needs no stored data.',
+    'critical: Gateway is down. Requests to it fail. The replicas still serve at their own addresses. → Restart it. It stores no chain data.',
   ],
   [
     'a gateway that is down in a dev cluster',
     cluster({ gateway: down() }, { dev: { stopped: [] } }),
-    'critical: Gateway is down. Requests to it fail. The replicas still serve at their own addresses. → No action needed: it restarts automatically. It needs no stored data.',
+    'critical: Gateway is down. Requests to it fail. The replicas still serve at their own addresses. → No action needed: it restarts automatically. It stores no chain data.',
   ],
   [
     'a cluster before its first block',
@@ -276,4 +276,12 @@ test('replicas that lack the feed are not blamed while the gateways follow the n
     cluster({ gateway: has('gateway/following-node'), r1: r, r2: r, r3: r }),
   )
   assert.deepEqual([level, title], ['warning', 'Feed stalled'])
+})
+
+test('masters that have not read the feed are no outage while their nodes serve the callers', () => {
+  const joining = lagging({ behind: null })
+  const members = { gateway: has('gateway/following-node'), m1: joining, m2: joining }
+  const served = cluster(members, { gateways: [{ ...GATEWAY, service: 'through the node' }] })
+  assert.equal(computeVerdict(served).effect, 'The gateway sends reads to an execution client.')
+  assert.match(computeVerdict(cluster(members, NO_SENDS)).effect, /Transactions are rejected/)
 })

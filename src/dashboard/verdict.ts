@@ -320,6 +320,7 @@ function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Fac
   const text = PROBLEMS[problem]({
     outcome: sentences(...harm) || callers,
     isAnyReady: facts.gateways.some(({ isReady }) => isReady),
+    isServedByNode: harm.length === 0 && facts.gatewayMembers.some(followsNode),
     finding,
     cause,
     ...(callers !== '' && { callers }),
