@@ -111,7 +111,7 @@ groups:
           description: Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, and eth_syncing reports the lag. Check the feed, the masters and the replicas, in this order.
           runbook: docs/operations/runbooks.md#droverservedheadbehind
       - alert: DroverServedHeadOld
-        expr: min by (cluster) (drover_replica_condition{code="head/stale"}) == 1 unless on (cluster) max by (cluster) (drover_replica_condition{code="chain/stalled"}) == 1
+        expr: min by (cluster) (drover_replica_condition{code="head/stale"}) == 1 unless on (cluster) max by (cluster) (drover_gateway_condition{code="gateway/following-node"}) == 1 unless on (cluster) max by (cluster) (drover_replica_condition{code="chain/stalled"}) == 1
         for: 1m
         labels:
           severity: critical

@@ -145,7 +145,8 @@ export function proofOf(
  * accepts each.
  */
 export function secretsIn(text = ''): string[] {
-  return text.trim().split(/\s*\n\s*/)
+  const secrets = text.split(/\s*\n\s*/).filter((line) => line !== '')
+  return secrets.length > 0 ? secrets : [text]
 }
 
 /** Compares two proofs in constant time. */

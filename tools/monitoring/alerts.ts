@@ -118,7 +118,7 @@ const RULES = {
   },
   headStale: {
     name: 'DroverServedHeadOld',
-    expression: `${byCluster('min', condition('replica', 'head/stale'))} == 1 unless on (cluster) ${byCluster('max', condition('replica', 'chain/stalled'))} == 1`,
+    expression: `${byCluster('min', condition('replica', 'head/stale'))} == 1 unless on (cluster) ${byCluster('max', condition('gateway', 'gateway/following-node'))} == 1 unless on (cluster) ${byCluster('max', condition('replica', 'chain/stalled'))} == 1`,
     for: '1m',
   },
   unreachable: {
