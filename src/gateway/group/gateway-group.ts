@@ -17,6 +17,7 @@ import { objectionByNumbers } from '#gateway/head/leases/succession.ts'
 import {
   continues,
   feedPositionOf,
+  durableIdOf,
   type GroupHead,
   indexOf,
   isLater,
@@ -396,7 +397,8 @@ export class GatewayGroup implements Head {
     const election = this.#election
     if (this.#settings.consistency === 'session' || election === undefined || election.isStoreReplaced)
       return false
-    const voters = election.record?.voters.length ?? 0
+    // A gateway that has itself restarted without the store knows the voters only from its hard state.
+    const voters = new Set((election.record?.voters ?? election.peers).map(({ id }) => durableIdOf(id))).size
     const hasCoordinator = election.lead !== undefined || this.#route.isReached()
     const present = hasCoordinator
       ? voters - this.#missingPromises().length
