@@ -68,7 +68,8 @@ export class CallMetrics {
     if (usage !== undefined && kind.forwardLabels !== undefined) usage.forwarded++
     if (usage !== undefined && code !== undefined) usage.errors++
     if (kind.isRead && (code === undefined || !UNSERVED.includes(code))) this.#reads.count(kind, endMs)
-    if (outcome.retryLater || code === CODE.timeout || code === CODE.internal) this.#countFailure(kind.method, endMs)
+    if (outcome.retryLater || code === CODE.timeout || code === CODE.internal)
+      this.#countFailure(kind.method, endMs)
     else if (this.#failures.size > 0) this.#failures.delete(kind.method)
   }
 
