@@ -488,7 +488,9 @@ test('a command reads the default file unless one of its addresses is in another
     assert.equal((await fileOptionsOf(line, path)) !== undefined, isRead, line)
     assert.ok(await fileOptionsOf(line, path, { DROVER_CONFIG: path }), line)
   }
-  assert.ok(await fileOptionsOf('run --log-level=info', path, { DROVER_FEED: '10.9.0.1:8650' }))
+  // A real run would also check the files that this one names, and save it as accepted.
+  const variables = { DROVER_FEED: '10.9.0.1:8650', DROVER_DRY_RUN: 'true' }
+  assert.ok(await fileOptionsOf('run --log-level=info', path, variables))
 })
 
 test("status does not change the file's cluster when it is given a gateway", async (t) => {
