@@ -110,7 +110,7 @@ export function warningsOf({ hosts, feed, control, document }: Topology): string
   const hasSnapshots = document.sections['snapshots'] !== undefined
   return [
     feed.kind === 'embedded' &&
-      `The feed is on ${feed.host.name} alone. While that machine is down, the cluster serves no new blocks, and if its disk is lost, every replica must copy the state again. With Kafka, the cluster survives the loss of any one machine.`,
+      `The feed is on ${feed.host.name} alone. While that machine is down, replicas get no new blocks, and if its disk is lost, every replica must copy the state again. With Kafka, the cluster survives the loss of any one machine.`,
     only(masters) &&
       `The only master is on ${only(masters)}. While it is down, the cluster serves no new blocks and accepts no transactions.`,
     node &&

@@ -63,7 +63,7 @@ function describeFile(file: ClusterFile): Finding[] {
       machines.length < 2 && {
         topic: 'feed',
         status: machines.length === 1 ? 'ok' : 'limited',
-        text: 'The feed is embedded. While its host is down, the cluster serves no new blocks, and if its disk is lost, every replica must copy the state again. Kafka avoids both.',
+        text: 'The feed is embedded. While its host is down, replicas get no new blocks, and if its disk is lost, every replica must copy the state again. Kafka avoids both.',
       },
     control.kind === 'built-in' &&
       voters >= 3 && {
