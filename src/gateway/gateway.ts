@@ -306,7 +306,8 @@ function createCluster({ options, deps, monitoring: { metrics, conditions }, sco
     learn: feedMoves.notify,
     moved: newHeads.notify,
   }
-  const hashAt: GatewayGroupDeps['hashAt'] = (address, at, number) => readHash(links.get(address), at, number)
+  const hashAt: GatewayGroupDeps['hashAt'] = (address, at, number) =>
+    readHash({ replica: links.get(address), masters: masters.ordered() }, at, number)
   const group =
     sharing &&
     new GatewayGroup(
@@ -453,7 +454,7 @@ function connect({ deps, monitoring, scope }: Context, { cluster, routing, servi
   cluster.feedMoves.add((move) => events.addMove(move))
   cluster.newHeads.add((decided) => {
     masters.refresh(decided.head.number)
-    routing.earlier.wasBehind ||= isNodeHead(decided)
+    routing.earlier.noteServed(decided)
     times.headMoved(decided.head)
     if (isNodeHead(decided))
       for (const link of masters.alive()) events.addChain(clientOf(link)?.chain?.blocks ?? [])

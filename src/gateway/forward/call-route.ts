@@ -295,7 +295,7 @@ export class CallRoute {
     const { items: [item] = [], free } = (await this.#deps.earlier?.read(this.call, this.head, limits)) ?? {}
     if (item !== undefined && holdsAtLaterHeads(this.call, item))
       return mayStream ? item : (await budget.collect(textOf(item)).finally(free)).value
-    // The blocks that this replica has not searched are recent, so a node has them.
+    // The blocks that the replicas have not searched are recent, so a node has them.
     this.#isBeyondReplicas ||=
       item !== undefined && item.kind !== 'retry' && hasTrait(this.call.method, 'lookup')
     free?.()

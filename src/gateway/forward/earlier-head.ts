@@ -14,7 +14,7 @@ import type { Clock } from '#io/clock.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { CODE } from '#rpc/errors.ts'
 import { hasTrait } from '#rpc/method-table.ts'
-import { isExplicit, needOf } from '#rpc/need.ts'
+import { isExplicit, needOf, partReadBy } from '#rpc/need.ts'
 import { errorCodeIn } from '#rpc/response-error.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import { bodyOf } from '#rpc/subscriptions/response-texts.ts'
@@ -22,6 +22,8 @@ import type { Call } from './calls.ts'
 import type { Forwarder } from './forward.ts'
 import { mayDeny } from './node-head.ts'
 import { toCheck } from './pin.ts'
+import type { FeedHead } from '#gateway/routing/members.ts'
+import { mayHaveMore } from '#gateway/routing/stored-data.ts'
 
 /** How long a node has to confirm the replicas' head. Without that, only their finalized blocks count. */
 const CHECK_TIMEOUT_MS = 1_000
@@ -35,8 +37,12 @@ interface Deps {
 }
 
 export class EarlierHead {
-  /** True once a node head was served. Replicas may never get the blocks that a reorg has removed since. */
-  wasBehind = false
+  /**
+   * True once a block was served that the replicas may never get: a reorg may remove a node head before they reach it,
+   * and another feed may start after the served block.
+   */
+  mayHaveGaps = false
+  #feed: string | undefined
   readonly #deps: Deps
   readonly #checks = new WeakMap<
     HeadContext,
@@ -47,14 +53,19 @@ export class EarlierHead {
     this.#deps = deps
   }
 
+  /** Call it with each served head. */
+  noteServed(head: FeedHead): void {
+    this.mayHaveGaps ||= isNodeHead(head) || head.feed !== (this.#feed ??= head.feed)
+  }
+
   /** Returns the newest block of the replicas that is known to be on a head's chain. */
   async commonBlock(head: HeadContext): Promise<BlockRef | undefined> {
     return this.#check(head)?.common
   }
 
   /**
-   * Sends a call to a replica at its own head, if the result there also holds at `head`. The response may still say that
-   * something is absent, which does not: see `holdsAtLaterHeads`.
+   * Sends a call to a replica at its own head, if the result there also holds at `head`, and then to each that may store
+   * more. The response may still say that something is absent, which does not hold: see `holdsAtLaterHeads`.
    */
   async read(
     call: Call,
@@ -68,14 +79,24 @@ export class EarlierHead {
     const newest = Math.max(...need.blocks.map(({ number = own.head.number }) => number))
     if (newest > own.head.number) return undefined
     const replicas = this.#deps.router.replicasFor(requirementsOf(call.method))
-    const holder = replicas.choose(replicas.list(own, partToCheck(call)))?.holder
-    if (holder === undefined || newest > (await check.common).number) return undefined
-    const { value } = await replicas.send(
-      bodyOf([call], false),
-      { holder, head: own, how: 'unhedged' },
-      limits,
-    )
-    return value?.response
+    const read = { method: call.method, part: partReadBy(call.method, call.params), need }
+    let sources = replicas.list(own, partToCheck(call))
+    if (!sources.some(({ holder }) => holder) || newest > (await check.common).number) return undefined
+    for (let holder; (holder = replicas.choose(sources)?.holder); ) {
+      const { value } = await replicas.send(
+        bodyOf([call], false),
+        { holder, head: own, how: 'unhedged' },
+        limits,
+      )
+      const [item, from] = [value?.response.items[0], holder.link]
+      const isLack = item?.kind === 'forward'
+      sources = sources.filter(({ id }) =>
+        isLack ? mayHaveMore(id, { ...item, from }, read) : !value && id.group !== from.group,
+      )
+      if (sources.length === 0) return value?.response
+      value?.response.free?.()
+    }
+    return undefined
   }
 
   /** Compares the two chains, once for each node head. */

@@ -1,6 +1,6 @@
 /**
  * The reads that the gateway itself makes for subscriptions, filters, sessions and transactions. They are about the
- * replicas' own blocks, so a node serves them only while no replica can, or in a retry after the head has followed it.
+ * replicas' own blocks, so a node serves them only while no replica can, or in a retry if they may have missed one.
  */
 import type { ReplicaResponse } from '#gateway/routing/replica-sources.ts'
 import type { Routed, RouteOptions } from '#gateway/routing/router.ts'
@@ -73,7 +73,7 @@ export class InternalReader {
       )
       const served =
         (await route.fromReplicas()) ??
-        (limits.avoided && this.#deps.earlier?.wasBehind ? undefined : route.lack) ??
+        (limits.avoided && this.#deps.earlier?.mayHaveGaps ? undefined : route.lack) ??
         ((await limits.isAbsent?.(route)) ? toForwardResponse({ result: null }) : await route.fromAnyone())
       if (!isForwarded(served)) return served
       const json = success(call, served).json as string | ByteStream

@@ -32,6 +32,7 @@ import { pin, toCheck } from './pin.ts'
 import { timeoutMsOf, traceOptionsOf } from '#rpc/node-load/trace-options.ts'
 import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
+import { isNodeHead } from '#chain/block/decided-head.ts'
 
 /** Results that a replica has without reading anything. A client's own accounts stay hidden. */
 const CONSTANTS: Readonly<Record<string, unknown>> = { eth_accounts: [], net_listening: true }
@@ -162,9 +163,12 @@ export class StandIn {
     const at = toCheck(head.head)
     if (hasTrait(method, 'lookup'))
       return { ...(await send({ method, params, head, at })), isBeyondReplicas: !this.mayLack('tx') }
-    // Such a response could not be held, because the head does not move.
-    if (methodOf(method)?.data === 'server')
-      return { ...(await send({ method, params })), isBeyondReplicas: isClientOnly(call) }
+    // Any other head stands still, so no response could be held for it, and pruned state is no sign of a reorg.
+    const isMoving = isNodeHead(head)
+    if (methodOf(method)?.data === 'server') {
+      const request = isMoving ? pin(call, { head, chainFrom: head.head.number + 1 }, []) : { method, params }
+      return { ...(await send(request)), isBeyondReplicas: isClientOnly(call) }
+    }
     const parent = method === 'debug_traceBlock' ? parentSelectors((params as [string])[0]) : undefined
     const { blocks } = needOf({ method, params: parent ?? params }, { head }, parent && PARENT)
     const numbers = await this.#numbersOf(blocks, head, send)
@@ -187,8 +191,7 @@ export class StandIn {
     )
     const pinned: ForwardRequest =
       parent && !later ? { method, params, head, at } : pin(call, { head, chainFrom: 0 }, known)
-    // Pruned state is no sign of a reorg here, because the head does not move.
-    const reply = await send({ ...pinned, leftIf: pinned.held && ['unknownBlock'] })
+    const reply = await send(isMoving ? pinned : { ...pinned, leftIf: pinned.held && ['unknownBlock'] })
     const oldest = Math.min(head.head.number, ...numbers.filter((number) => number !== undefined))
     return this.#judge(call, reply, { oldest, head })
   }

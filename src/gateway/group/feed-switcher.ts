@@ -37,8 +37,8 @@ const OBJECTION_MESSAGES = {
 export interface FeedSwitcherDeps {
   readonly feeds: Feeds
   /**
-   * Reads a block hash on the chain of `at` from the replica at `address`. Resolves to undefined if it is not
-   * returned in time.
+   * Reads a block hash on the chain of `at` from the replica at `address`, or else from a node. Resolves to undefined
+   * if it is not returned in time.
    */
   readonly hashAt: (address: string, at: GroupHead, number: number) => Promise<BlockHash | undefined>
   readonly clock: Clock

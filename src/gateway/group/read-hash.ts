@@ -1,24 +1,35 @@
-/** Reads a block hash from a replica of a standby feed, to compare that feed's chain with the served one. */
+/** Reads a block hash on the chain of a standby feed, to compare that chain with the served one. */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
-import { resultOf } from '#rpc/subscriptions/read-block.ts'
-import { utf8 } from '#lib/bytes.ts'
-import type { Link } from '#link/client.ts'
+import { encodeCall } from '#gateway/forward/master-request.ts'
+import { toCheck } from '#gateway/forward/pin.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
+import type { Link } from '#link/client.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
+import { resultOf } from '#rpc/subscriptions/read-block.ts'
 
 /**
- * Returns the hash of block `number` on the chain of `head`, or undefined if the replica does not return it
- * in time.
+ * Returns the hash of block `number` on the chain of `head`, or undefined if nobody returns it in time. A new feed may
+ * start after that block, so a node that has `head` answers for a replica that cannot.
  */
 export async function readHash(
-  link: Link | undefined,
+  { replica, masters }: { readonly replica: Link | undefined; readonly masters: readonly Link[] },
   head: HeadContext,
   number: number,
 ): Promise<BlockHash | undefined> {
-  const call = { jsonrpc: '2.0', id: 1, method: 'eth_getHeaderByNumber', params: [quantityText(number)] }
-  const request = { head, body: utf8(JSON.stringify(call)), deadlineMs: gatewayLimits.headWaitMaxMs.value }
-  const outcome = await link?.request(request, new AbortController())
+  const tag = quantityText(number)
+  const own = await hashFrom(replica, { head, body: encodeCall('eth_getHeaderByNumber', [tag]) })
+  if (own !== undefined) return own
+  const body = encodeCall('eth_getBlockByNumber', [tag, false], { at: toCheck(head.head) })
+  return (await Promise.all(masters.map((master) => hashFrom(master, { body })))).find(Boolean)
+}
+
+async function hashFrom(
+  link: Link | undefined,
+  request: { readonly head?: HeadContext; readonly body: Uint8Array },
+): Promise<BlockHash | undefined> {
+  const deadlineMs = gatewayLimits.headWaitMaxMs.value
+  const outcome = await link?.request({ ...request, deadlineMs }, new AbortController())
   const json = outcome?.kind === 'response' ? await resultOf(outcome.response) : undefined
   return (JSON.parse(json ?? 'null') as { readonly hash?: BlockHash } | null)?.hash
 }

@@ -63,3 +63,23 @@ test('without failover, an order for the served generation moves a group to the 
   assert.equal((await readGroup(groupStore, 'main')).order?.response, SWITCHED)
   assert.equal(stage.gateway.status().head?.number, 107)
 })
+
+for (const branch of [0, 1])
+  test(`a node tells a group that a feed which starts after the served block is of ${branch === 0 ? 'its' : 'another'} chain`, async () => {
+    const node: StubHandler = (_, [number]) => ({ result: block(Number(number), branch) })
+    await using stage = await openHarness({
+      replicas: [{ feed: 'first', respond: () => ({ result: null }) }],
+      masters: [node],
+      isInGroup: true,
+      failoverMs: 1_000,
+    })
+    const old = stage.replicas[0] ?? assert.fail()
+    await stage.clock.advance(2_000)
+    await old.port.close()
+    const start = block(110, branch)
+    const at = { ...headAt(1, block(112, branch)), safe: start, finalized: start }
+    const fresh = await startStubReplica({ address: 'r0:1', feed: 'second', at }, stage)
+    fresh.respond = old.respond
+    await stage.clock.advance(8_000)
+    assert.equal(stage.gateway.status().head?.number, branch === 0 ? 112 : 105)
+  })

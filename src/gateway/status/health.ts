@@ -216,7 +216,7 @@ export class Health {
     const holders = statusesOf('replica').filter(
       ({ head }) => head !== undefined && head.head.number >= served,
     )
-    // Only replicas judge the head's age, but without one the head cannot advance.
+    // Only replicas judge the head's age, so a head that none has is judged by how long it stays.
     const nowMs = this.#deps.clock.nowMs()
     if (holders.length > 0) this.#unheld = undefined
     else if (this.#unheld?.number !== served) this.#unheld = { number: served, sinceMs: nowMs }
