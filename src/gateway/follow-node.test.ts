@@ -35,7 +35,11 @@ async function open(options: Partial<Parameters<typeof openHarness>[0]> = {}) {
     if (method === 'eth_getBlockReceipts')
       return { error: { code: -32000, message: 'receipts length mismatch: 1 vs 0' } }
     if (method.endsWith('ByNumber'))
-      return { result: header(first === 'latest' ? chain.number : Number(first)) }
+      return {
+        result: header(
+          first === 'latest' ? chain.number : first === 'pending' ? chain.number + 1 : Number(first),
+        ),
+      }
     if (method.endsWith('ByHash')) return { result: header(Number(first) >> 4, Number(first) % 16) }
     if (method === 'eth_getLogs') return { result: [{ ...(first as object), removed: false }] }
     return { result: method === NONCE.method ? '0x7' : second }
@@ -59,6 +63,8 @@ async function open(options: Partial<Parameters<typeof openHarness>[0]> = {}) {
     ...stage,
     calls,
     moveNode,
+    /** Moves the node without a status. */
+    slip: (number: number) => void (chain = { ...chain, number }),
     read,
     has: (code: string) => stage.gateway.status().conditions.includes(code),
   }
@@ -88,6 +94,37 @@ for (const isInGroup of [false, true])
     await stage.clock.advance(200)
     assert.deepEqual([await stage.read('latest'), stage.has('gateway/following-node')], ['replica', false])
   })
+
+test('a lookup at a node head reaches the replica that has the oldest blocks', async () => {
+  const receipt = { blockNumber: '0x5' }
+  await using stage = await open({
+    replicas: [100, 50, 1].map((chainFrom) => ({ chainFrom, respond: () => ({ result: receipt }) })),
+  })
+  const lack = {
+    kind: 'forward',
+    reason: 'old_block',
+    blocks: [],
+    otherwise: '{"jsonrpc":"2.0","id":1,"result":null}',
+  } as const
+  for (const replica of stage.replicas.slice(0, 2))
+    replica.respond = async () => ({ batch: false, items: [lack] })
+  await stage.moveNode(110, 5_700)
+  for (let i = 0; i < 6; i++)
+    assert.deepEqual(
+      (await stage.post(rpc('eth_getTransactionReceipt', [block(i).hash]))).json.result,
+      receipt,
+    )
+})
+
+test('a read of pending waits for a node that has rewound since its last status', async () => {
+  await using stage = await open({ replicas: [] })
+  stage.slip(102)
+  stage.clock.after(300, () => stage.slip(105))
+  assert.equal(
+    Number((await stage.post(rpc('eth_getBlockByNumber', ['pending', false]))).json.result.number),
+    106,
+  )
+})
 
 test('a gateway without any replica is ready, and notifies subscribers of every block', async () => {
   await using stage = await open({ replicas: [] })

@@ -221,6 +221,10 @@ export class Forwarder {
     })
     if (response === undefined) return kind === 'left' ? left(retryError('client_on_other_chain')) : { kind }
     if (isAbsent(response) && number + 1 < (call.chainFrom ?? 0)) return { kind: 'refused' }
+    // The client has rewound since its last status.
+    const isOlder = (response.clientHead?.number ?? Infinity) < (head?.head.number ?? 0)
+    if (isOlder && !link.member.isDevNode && needOf(call).isPending)
+      return left(retryError('client_left_block'))
     // The block exists, so null only means that this client lacks it. reth and Besu respond in this way.
     const value = call.held && response.json === 'null' ? UNKNOWN_BLOCK : response
     return call.leftIf?.includes(value.errorKind)

@@ -9,6 +9,7 @@ import type { RpcOutcome } from '#master/client/calls.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import type { ClientProfile } from '#master/profile/profile.ts'
 import { createForwarder } from './forwarder.ts'
+import type { BlockHash } from '#chain/block/block-ref.ts'
 
 interface ForwardResult {
   readonly kind: string
@@ -18,6 +19,10 @@ interface ForwardResult {
 type SendRequest = (method: string, params: readonly unknown[]) => Promise<RpcOutcome>
 
 const CALLS_MAX = 16
+const block = (number: number, branch = 0) => ({
+  number,
+  hash: `0x${(16 * number + branch).toString(16).padStart(64, '0')}` as BlockHash,
+})
 
 function forwarderTo(request: SendRequest, state: ClientState = 'connected', pooled?: SendRequest) {
   const metrics = createMasterMetrics(createMeterRegistry())
@@ -26,6 +31,7 @@ function forwarderTo(request: SendRequest, state: ClientState = 'connected', poo
     callsMax: CALLS_MAX,
     pool: pooled && { request: pooled },
     clientState: () => state,
+    polledHead: () => block(123),
     metrics,
   })
   return async (
@@ -57,6 +63,24 @@ test('the forwarder rejects the calls that sign, control the node or write files
   )
   for (const text of ['{', '7', '[]', '{"method":5}']) assert.equal((await nothing(text)).error?.code, -32600)
 })
+
+for (const [name, heads, expected] of [
+  ['stays', [block(123)], ['responded', 1]],
+  ['grows', [block(125)], ['responded', 1]],
+  ['moves to another branch', [block(124, 1), block(124, 1)], ['responded', 2]],
+  ['is on its way up another branch', [block(121, 1), block(124, 1)], ['retry', 2]],
+  ['keeps changing branches', [block(123, 1), block(123, 2)], ['retry', 2]],
+] as const)
+  test(`a read of pending is never older than a head that ${name}`, async () => {
+    let reads = 0
+    const send = forwarderTo(async (_, [tag]) => {
+      if (tag === 'pending') return { result: ++reads }
+      const head = heads[reads - 1] ?? assert.fail()
+      return { result: tag === 'latest' ? head : block(Number(tag), Number(head.hash) % 16) }
+    })
+    const { kind } = await send({ ...call('eth_getBlockByNumber', ['pending', false]), reportHeadFrom: 0 })
+    assert.deepEqual([kind, reads], expected)
+  })
 
 test('a large call fails for good if the client refuses its size', async () => {
   const large = call('eth_call', ['0'.repeat(4_200_000)])

@@ -22,7 +22,7 @@ import type { RetryItem, RpcResponse } from '#rpc/response.ts'
 import { CODE, errorText, RpcFailure } from '#rpc/errors.ts'
 import { isSend, methodOf } from '#rpc/method-table.ts'
 import { hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
-import type { NamedHash } from '#rpc/need.ts'
+import { type NamedHash, needOf } from '#rpc/need.ts'
 import { lookUp, mayRevealBlock, type Outcome, requestHead } from '#rpc/revealed-head.ts'
 import { CLIENT_HEAD, type ClientState } from '#link/codec/master-status.ts'
 import type { ConnectionPool, PooledCall } from '#master/client/connection-pool.ts'
@@ -60,6 +60,8 @@ import type { Workload } from '#rpc/pass-through/table.ts'
 import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
 import type { Spools } from '#io/storage/spools.ts'
 import { ResponseSpool } from './response-spool.ts'
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
 
 /** A replica requests a proof for every cold read. A client that serves none gets one in this many. */
 const REFUSED_PROOFS_PER_RETRY = 256
@@ -98,6 +100,8 @@ interface Call extends Omit<Body, keyof GatedCall>, GatedCall {
   isSent: boolean
   /** Set if the call sends a transaction. */
   readonly delivery?: Delivery
+  /** Set if the call is repeated because of a reorg: the client's head after the first attempt. */
+  readonly repeatedAt?: BlockRef
 }
 
 export function createForwarder(
@@ -112,6 +116,8 @@ export function createForwarder(
     readonly profile?: () => ClientProfile | undefined
     readonly isProfileStale?: () => boolean
     readonly chain?: () => ChainView | undefined
+    /** Returns the client's head as of the last poll. */
+    readonly polledHead?: () => BlockRef | undefined
     readonly history?: HistoryCache
     /** Receives the client's own message. */
     readonly onTransactionRejected?: (message: string) => void
@@ -200,6 +206,7 @@ export function createForwarder(
   const respond = async (call: Call, signal: AbortSignal, read: Read | undefined): Promise<RpcResponse> => {
     const { method, params, at, reportHeadFrom: from } = call
     const isUnchecked = read !== undefined && history?.mayBeFinal(read) === true
+    const before = call.repeatedAt ?? deps.polledHead?.()
     const wasLocated = read?.location !== undefined
     if (!isUnchecked && !(await isOnChain(client, at))) return retryLater('left')
     const outcome = await (isDoubtedProof(method) ? executeDoubtedProof : execute)(call, signal)
@@ -227,10 +234,29 @@ export function createForwarder(
     if (!(await isOnChain(client, at))) return retryLater('left')
     if (typeof from !== 'number' || !(await mayRevealBlock({ method, params, from }, outcome, request)))
       return response()
+    return withHead(call, { response, before }, signal)
+  }
+
+  /**
+   * Adds the client's head to a response. During a reorg, geth's head passes through each block of the new branch, so a
+   * read at that head may be of a lower block than the client had before and has afterwards. It is repeated once.
+   */
+  const withHead = async (
+    call: Call,
+    { response, before }: { readonly response: () => RpcResponse; readonly before: BlockRef | undefined },
+    signal: AbortSignal,
+  ): Promise<RpcResponse> => {
     const block = await readHead()
-    return block
-      ? { ...response(), block }
-      : retryLater(call.weight > 0 && methodOf(method) ? 'refused' : 'lost', 'it reports no head')
+    const method = methodOf(call.method)
+    if (block === undefined)
+      return retryLater(call.weight > 0 && method ? 'refused' : 'lost', 'it reports no head')
+    const hasMoved = before !== undefined && before.hash !== block.hash
+    if (!hasMoved || !method?.repeatable || !needOf(call).isOpen) return { ...response(), block }
+    if (call.repeatedAt !== undefined) return retryLater('deferred', 'it is in a reorg')
+    const at = { ...before, number: quantityText(before.number) }
+    if (block.number > before.number && (await isOnChain(client, at))) return { ...response(), block }
+    if (call.weight > 0) return retryLater('deferred', 'it has had a reorg')
+    return respond({ ...call, repeatedAt: block }, signal, undefined)
   }
 
   const send = async (call: Call, caller: Caller, read?: Read): Promise<RpcResponse> => {

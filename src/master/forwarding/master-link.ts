@@ -119,6 +119,7 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
             profile: () => statusSource.now()?.profile,
             isProfileStale: () => statusSource.now()?.isProfileStale === true,
             chain: () => statusSource.now()?.chain,
+            polledHead: () => statusSource.now()?.clientChain?.blocks[0],
             history: new HistoryCache({ ...deps, client: statusSource.now }),
             onTransactionRejected: (message) => statusSource.now()?.settings?.onRejection(message),
           }),
