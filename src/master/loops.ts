@@ -283,7 +283,7 @@ async function reportChain(
   head: ClientHead | undefined,
   rest: Finality & { readonly blockTimeMs: number },
 ): Promise<void> {
-  if (head === undefined || session.isDevNode) return
+  if (head === undefined) return
   const before = session.polledChain?.blocks
   session.polledChain = { ...rest, blocks: await recentBlocks(session.deps.client, head, before) }
   if (head.hash !== before?.[0].hash) session.statusChanged()

@@ -29,7 +29,9 @@ export function nodeReports(
     feed,
     nodes: masters.flatMap(({ link, status: { phase, client } }) => {
       const isAvailable = phase === 'ready' && client.state === 'connected' && isResponsive(link, clock)
-      return client.chain === undefined ? [] : { ...client.chain, isAvailable }
+      return client.chain === undefined
+        ? []
+        : { ...client.chain, isAvailable, mayRevert: link.member.isDevNode }
     }),
     isComplete: masters.length >= Math.max(links.members('master').length, Number(usesGossip)),
     read: {

@@ -3,12 +3,11 @@ import { test } from 'node:test'
 import { type DecidedHead, isNodeHead } from '#chain/block/decided-head.ts'
 import { chainAt } from '#gateway/testing/client-chain.ts'
 import { block, headAt } from '#gateway/testing/stub-replica.ts'
-import type { ClientChain } from '#chain/block/client-chain.ts'
-import { FollowNode, type FollowPolicy } from './follow-node.ts'
+import { FollowNode, type FollowPolicy, type Node } from './follow-node.ts'
 
 /** What stays the same for a while. Each field keeps its value until a later phase changes it. */
 interface Phase {
-  readonly nodes?: readonly ClientChain[]
+  readonly nodes?: readonly Omit<Node, 'isAvailable'>[]
   /** The replicas' head. */
   readonly own?: DecidedHead | undefined
   readonly areDown?: boolean
@@ -61,6 +60,12 @@ const CASES: Readonly<Record<string, readonly Phase[]>> = {
   'a quiet chain and a node that is behind leave the head alone': [
     { nodes: [chainAt(105), chainAt(101, B)], areDown: true, forMs: LONG, serves: 'feed 105' },
   ],
+  'only a dev node is followed to a block below all that it has reported': [
+    { nodes: [chainAt(200)], forMs: 6_000, serves: 'node 200' },
+    { nodes: [chainAt(107, { fork: 107 })], forMs: LONG, serves: 'node 200' },
+    { nodes: [{ ...chainAt(107, { fork: 107 }), mayRevert: true }], forMs: 2_100, serves: "node 107'" },
+    { own: headAt(9, block(107, 1)), forMs: 100, serves: "feed 107'" },
+  ],
   'replicas that advance too slowly are left too': [
     { nodes: [chainAt(120)], forMs: 3_000, serves: 'feed 105' },
     { own: headAt(6), forMs: 2_100, serves: 'node 120' },
@@ -82,7 +87,7 @@ const CASES: Readonly<Record<string, readonly Phase[]>> = {
     },
     { nodes: [chainAt(200, { ...B, provenNumber: 105 })], forMs: LONG, serves: 'feed 105' },
     { nodes: [chainAt(200, { provenNumber: 105 })], forMs: LONG, serves: 'feed 105' },
-    { nodes: [chainAt(200)], forMs: 5_100, serves: 'node 200' },
+    { nodes: [chainAt(200)], forMs: 6_000, serves: 'node 200' },
   ],
   'another branch is followed only if it lacks the disproved block': [
     { nodes: [chainAt(112, DISPROVED), chainAt(110, { ...B, fork: 107 })], forMs: LONG, serves: 'feed 105' },

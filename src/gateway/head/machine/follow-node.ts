@@ -31,6 +31,8 @@ const BRANCH_LEAD_BLOCKS = 2
 export interface Node extends ClientChain {
   /** True if it can serve calls now. Otherwise only its veto counts. */
   readonly isAvailable: boolean
+  /** Set for anvil or Hardhat, whose users may revert more blocks than a master reports. */
+  readonly mayRevert?: boolean | undefined
 }
 
 /** What a gateway knows of the nodes, and of the cluster's load. */
@@ -278,7 +280,7 @@ export class FollowNode {
     if (own.number >= head.number) return true
     // A node that has not had the served head may be stuck on an old branch.
     const chain = this.#servedChains.get(node.clientId)
-    const hasLeft = chain && hasBlock(chain, head) && hasBlock(chain, own) === false
+    const hasLeft = chain && hasBlock(chain, head) && forkOf(node, chain) <= own.number
     return hasLeft === true && own.number > finalized.number
   }
 
@@ -330,9 +332,10 @@ function nodeHeadAfter(served: DecidedHead, { head, nodes, ...reported }: Candid
 
 /**
  * Returns the lowest height at which two chains differ. It is Infinity if they are not known to differ, and -Infinity
- * if they differ as far back as both are known.
+ * if they differ as far back as both are known, or if a dev node has reverted to a block before all of `other`'s.
  */
 function forkOf(one: Node, other: Node): number {
+  if (one.mayRevert && other.blocks.every(({ number }) => number > one.blocks[0].number)) return -Infinity
   const verdicts = one.blocks.map((block) => hasBlock(other, block))
   const lowest = one.blocks[verdicts.lastIndexOf(false)]
   return lowest === undefined ? Infinity : verdicts.includes(true) ? lowest.number : -Infinity
