@@ -13,8 +13,8 @@ import { maintainCommand } from '#cli/master/maintain.ts'
 import { registry } from '#cli/commands.ts'
 import { loadCommands, readSources } from '#cli/shared/command.ts'
 import { type Environment, environmentName, parseOptions } from '#cli/shared/options/parse.ts'
-import { ACCEPTED_CREDENTIALS } from '#cli/shared/accepted-credentials.ts'
-import { loadSecretFile } from '#cli/shared/secret.ts'
+import { ACCEPTED_CREDENTIALS, credentialVariables } from '#cli/shared/accepted-credentials.ts'
+import { loadJwtSecret, loadSecretFile } from '#cli/shared/secret.ts'
 import { loadCertificate, loadIdentity } from '#cli/shared/tls.ts'
 import { silent } from '#io/logger.ts'
 import { Fault } from '#lib/fault.ts'
@@ -22,7 +22,7 @@ import { acceptedName } from './accepted.ts'
 import { createCertificates } from './certificates.ts'
 import { parseClusterFile } from './cluster-file.ts'
 import { renderClusterFile } from './init.ts'
-import { checkInputs, keepCredentials } from './inputs.ts'
+import { checkInputs } from './inputs.ts'
 import { keyOf, ROLES, SECTIONS, TOP_KEYS } from './layout.ts'
 import { findMachine, optionsFor } from './machine.ts'
 import { renderSchema } from './schema.ts'
@@ -570,7 +570,7 @@ test('after any rejected edit, services and the status use the last accepted fil
 })
 
 test('a reload rejects a file for etcd or Kafka that is not PEM', () => {
-  for (const flag of ['etcd-ca', 'etcd-cert', 'etcd-key', 'kafka-ca'])
+  for (const flag of ['etcd-ca', 'etcd-cert', 'etcd-key', 'kafka-ca', 'engine-jwt'])
     assert.throws(() => checkInputs([{ [flag]: { text: import.meta.filename, source: flag } }]), Fault)
 })
 
@@ -586,16 +586,17 @@ test('a role restarts with the accepted credentials while one is invalid, and ot
     'tls-cert': cert,
     'tls-key': key,
     'tls-ca': ca,
+    'engine-jwt': 'ab'.repeat(32),
   })
   for (const [flag, text] of files) writeFileSync(at(flag), text)
   const load = () => [
     loadSecretFile('secret-file', at('secret-file')),
     loadIdentity({ tlsCertPath: at('tls-cert'), tlsKeyPath: at('tls-key'), tlsCaPath: at('tls-ca') }),
     loadCertificate(at('tls-cert'), at('tls-key')),
+    loadJwtSecret(at('engine-jwt')),
   ]
   const accepted = load()
-  const options = Object.fromEntries(files.map(([flag]) => [flag, { text: at(flag), source: flag }]))
-  const variables = keepCredentials(options, silent)
+  const variables = () => credentialVariables(silent, (path) => path.startsWith(dir))
   for (const [flag, text] of files) {
     delete process.env[ACCEPTED_CREDENTIALS]
     assert.deepEqual(variables(), {})

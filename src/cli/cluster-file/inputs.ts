@@ -1,21 +1,16 @@
 /** Checks the variables and files that the cluster file refers to, which differ between machines. */
 import { createPrivateKey, X509Certificate } from 'node:crypto'
 import { accessSync, constants, readFileSync } from 'node:fs'
-import { ACCEPTED_CREDENTIALS } from '#cli/shared/accepted-credentials.ts'
+import { loadCredentials } from '#cli/shared/accepted-credentials.ts'
 import { environmentName, type FileOptions } from '#cli/shared/options/parse.ts'
-import { loadSecretFile } from '#cli/shared/secret.ts'
+import { loadJwtSecret, loadSecretFile } from '#cli/shared/secret.ts'
 import { loadCertificate, loadIdentity } from '#cli/shared/tls.ts'
-import type { Logger } from '#io/logger.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { type Machine, mistakesFault } from './cluster-file.ts'
 import { type ClusterContext, requireMachine } from './machine.ts'
 
 /** The files that a process reads at its start. */
 const INPUT_FILES = /^(.*-(file|cert|key|ca)|genesis|engine-jwt|keys)$/
-/** Those that it reads with `loadCredentials`. */
-const KEPT_FILES = /^(.*(secret|token)-file|(tls|https|etcd)-(cert|key|ca))$/
-/** Linux starts no process with a variable of 128 KiB. */
-const VARIABLE_BYTES_MAX = 120 * 1024
 
 /**
  * Returns this machine with the processes that `--roles` selects, after checking their variables and files.
@@ -49,22 +44,16 @@ export function checkInputs(processes: readonly FileOptions[]): void {
   if (mistakes.size > 0) throw mistakesFault([...mistakes])
 }
 
-/** Keeps a process's credentials in memory. Returns a function that gives the variables for each of its starts. */
-export function keepCredentials(options: FileOptions, log: Logger): () => Record<string, string> {
-  const files = Object.entries(options).flatMap(([flag, { text }]) =>
-    KEPT_FILES.test(flag) ? [[text, contentsOf(text)]] : [],
-  )
-  const accepted = JSON.stringify(Object.fromEntries(files))
-  return () => {
-    try {
-      checkInputs([options])
-      return {}
-    } catch (error) {
-      if (Buffer.byteLength(accepted) > VARIABLE_BYTES_MAX) return {}
-      log.error('a file is rejected; using the last accepted credentials', { error: messageOf(error) })
-      return { [ACCEPTED_CREDENTIALS]: accepted }
-    }
-  }
+/** Checks the file of API keys. Only a reload does, because a gateway can start with the last accepted keys. @throws Fault options/keys */
+export async function checkKeys({ processes }: Machine): Promise<void> {
+  const path = processes.find(({ role }) => role === 'gateway')?.options['keys']?.text ?? 'control'
+  if (path === 'control' || process.env[environmentName('keys')] !== undefined) return
+  const [{ installCommittedWasm }, { readKeys }] = await Promise.all([
+    import('#cli/shared/wasm.ts'),
+    import('#cli/gateway/key-sources.ts'),
+  ])
+  installCommittedWasm()
+  readKeys(path)
 }
 
 /** Returns the text of a file, or undefined if it cannot be read. */
@@ -90,6 +79,7 @@ function checkFile(flag: string, options: FileOptions): void {
   if (flag === 'tls-key')
     loadIdentity({ tlsCertPath: pathOf('tls-cert'), tlsKeyPath: path, tlsCaPath: pathOf('tls-ca') })
   if (flag === 'https-key') loadCertificate(pathOf('https-cert'), path)
-  if (/^(etcd|kafka)-(ca|cert)$/.test(flag)) void new X509Certificate(readFileSync(path, 'utf8'))
-  if (flag === 'etcd-key') createPrivateKey(readFileSync(path, 'utf8'))
+  if (/^(etcd|kafka)-(ca|cert)$/.test(flag)) loadCredentials((read) => new X509Certificate(read(path)))
+  if (flag === 'etcd-key') loadCredentials((read) => createPrivateKey(read(path)))
+  if (flag === 'engine-jwt') loadJwtSecret(path)
 }

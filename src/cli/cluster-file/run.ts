@@ -22,10 +22,11 @@ import { parseDuration } from '#cli/shared/options/units.ts'
 import { openScope } from '#lib/scope.ts'
 import { acceptedName, saveAccepted } from './accepted.ts'
 import type { ClusterFile } from './cluster-file.ts'
-import { checkMachine, contentsOf, keepCredentials } from './inputs.ts'
+import { checkKeys, checkMachine, contentsOf } from './inputs.ts'
 import { openCluster } from './machine.ts'
 import type { Process } from './processes.ts'
 import { methodListOptions } from '#gateway/forward/options.ts'
+import { credentialVariables } from '#cli/shared/accepted-credentials.ts'
 
 const MAIN = fileURLToPath(new URL('../main.ts', import.meta.url))
 /** Time for a process to stop after it has drained. A role kills itself sooner if its own shutdown hangs. */
@@ -64,7 +65,7 @@ export const runCommand = defineCommand({
         'drover run needs a cluster file: write one with drover init, or name it with --config',
       )
     const machine = checkMachine(cluster, values.roles)
-    if (values.isDryRun) return
+    if (values.isDryRun) return checkKeys(machine)
     const format = values.logFormat === 'auto' ? (isatty(2) ? 'text' : 'json') : values.logFormat
     const log = loggerFor('run', values)
     const args = [
@@ -87,9 +88,12 @@ export const runCommand = defineCommand({
     const reload = async (): Promise<void> => {
       try {
         const next = await openCluster({ path: cluster.file.path, machine: machine.name }, process.env)
-        const wanted = checkMachine(next, values.roles).processes
+        const wanted = checkMachine(next, values.roles)
+        await checkKeys(wanted)
         saveAccepted(next.file, process.env, log)
-        log.info('reloaded the cluster file', { restarted: await processes.change(wanted, next.file) })
+        log.info('reloaded the cluster file', {
+          restarted: await processes.change(wanted.processes, next.file),
+        })
       } catch (error) {
         if (!(error instanceof Fault)) throw error
         log.error('cannot reload the cluster file; the processes keep running', { error: error.message })
@@ -161,10 +165,10 @@ class Processes {
   #start(process: Process): Running {
     const { args, isText, log } = this.#settings
     const { role, command } = process
-    const credentials = keepCredentials(process.options, log)
+    const isRead = (path: string): boolean => Object.values(process.options).some(({ text }) => text === path)
     const child = superviseChild(role, [MAIN, ...command.split(' '), ...process.args, ...args], {
       log,
-      variables: () => ({ ...this.#variables, ...credentials() }),
+      variables: () => ({ ...this.#variables, ...credentialVariables(log, isRead) }),
       stopMs: stopMsOf(process),
       onLine(line) {
         // A JSON record names its process already, and must stay valid JSON.

@@ -1,8 +1,9 @@
 /**
- * Loads a gateway's API keys from a file or from the control store, and keeps them up to date. Keys from the
- * control store are also cached on disk.
+ * Loads a gateway's API keys from a file or from the control store, and keeps them up to date. Their digests are
+ * cached on disk, for a start while the store is down or the file is invalid.
  */
 import { readFileSync } from 'node:fs'
+import { resolve } from 'node:path'
 import * as v from 'valibot'
 import type { ControlSettings } from '#cli/control/open.ts'
 import type { Runtime } from '#cli/shared/runtime.ts'
@@ -27,6 +28,8 @@ const entryShape = v.pipe(
   v.check(([name, key]) => validateApiKey(name, key) === undefined),
 )
 
+type KeySettings = { readonly keys: string } & Partial<ControlSettings>
+
 /**
  * Calls `onKeys` with the full set of API keys, at startup and after each change. Resolves once the first set
  * has been delivered.
@@ -34,20 +37,15 @@ const entryShape = v.pipe(
  * @throws Fault options/keys, options/control
  */
 export async function followKeys(
-  values: { readonly keys: string } & Partial<ControlSettings>,
+  values: KeySettings,
   onKeys: (keys: ApiKeys) => void,
   runtime: Runtime,
 ): Promise<void> {
-  const { keys: source } = values
-  if (source !== 'control') return watchFiles([source], () => onKeys(readKeys(source)), runtime)
+  if (values.keys !== 'control') return followFile(values, onKeys, runtime)
   if (values.control === undefined) throw keysOptionError('--keys control requires --control')
-  const { CACHED_WAIT_MS, openControlCache, openControl } = await import('#cli/control/open.ts')
+  const { CACHED_WAIT_MS, openControl } = await import('#cli/control/open.ts')
   const settings = values as ControlSettings
-  const cache = openControlCache<[string, ApiKey][]>(
-    { name: 'keys', shape: v.array(entryShape) },
-    settings,
-    runtime.log,
-  )
+  const cache = await openKeyCache(settings, runtime)
   const control = openControl(settings, runtime.log)
   runtime.scope.defer(() => control.close())
   const firstUpdate = Promise.withResolvers<void>()
@@ -67,7 +65,37 @@ export async function followKeys(
   timer?.cancel()
 }
 
-function readKeys(path: string): ApiKeys {
+async function followFile(
+  values: KeySettings,
+  onKeys: (keys: ApiKeys) => void,
+  runtime: Runtime,
+): Promise<void> {
+  const settings = { ...values, control: resolve(values.keys) } as ControlSettings
+  const cache = values.controlCachePath === undefined ? undefined : await openKeyCache(settings, runtime)
+  const load = (): void => {
+    const keys = readKeys(values.keys)
+    onKeys(keys)
+    cache?.write([...keys])
+  }
+  try {
+    watchFiles([values.keys], load, runtime)
+  } catch (error) {
+    const cached = error instanceof Fault ? cache?.read() : undefined
+    if (cached === undefined) throw error
+    runtime.log.error('the file of API keys is rejected; using its last accepted version', {
+      error: messageOf(error),
+    })
+    onKeys(new Map(cached))
+  }
+}
+
+async function openKeyCache(settings: ControlSettings, { log }: Runtime) {
+  const { openControlCache } = await import('#cli/control/open.ts')
+  return openControlCache<[string, ApiKey][]>({ name: 'keys', shape: v.array(entryShape) }, settings, log)
+}
+
+/** Reads a file of API keys. @throws Fault options/keys */
+export function readKeys(path: string): ApiKeys {
   let rows: unknown
   try {
     rows = JSON.parse(readFileSync(path, 'utf8'))

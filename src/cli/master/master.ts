@@ -3,7 +3,6 @@
  * feed and serves the link. An executor thread executes and verifies blocks. Two more threads may keep a local store.
  */
 import { randomBytes } from 'node:crypto'
-import { readFileSync } from 'node:fs'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
 import { resolveClientId, clientHostOf, createSocketClient } from '#cli/shared/client-address.ts'
 import { readExpectedChain } from '#cli/shared/expected-chain.ts'
@@ -35,8 +34,7 @@ import { requireSecretUnlessLocal } from '#net/listen.ts'
 import { listenOptionsOf } from '#net/options.ts'
 import { createPeerDialer } from '#devp2p/rlpx/dialer.ts'
 import { KeccakStream } from '#wasm/keccak-stream.ts'
-import { tryFromHex } from '#lib/bytes.ts'
-import { Fault, messageOf } from '#lib/fault.ts'
+import { Fault } from '#lib/fault.ts'
 import { urlOf, redactUrl } from '#lib/url-format.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
 import { createHttpClient } from '#io/node/http/client.ts'
@@ -80,8 +78,8 @@ import { ConnectionPool } from '#master/client/connection-pool.ts'
 import { clearSpools, openSpools } from '#cli/shared/spools.ts'
 import { describeMaster } from '#master/report.ts'
 import { createUsageReader } from '#io/node/process/listener.ts'
+import { loadJwtSecret } from '#cli/shared/secret.ts'
 
-const JWT_SECRET_BYTES = 32
 /** Shutdown timeout. Most of it is for flushing a local store to disk, without which a reboot loses it. */
 const STOP_MS = storeLimits.closeTimeoutMs.value + 6_000
 
@@ -372,28 +370,7 @@ function openEngineClient(
 ): EngineClient | undefined {
   const { engineUrl: url, engineJwtPath: path, clientTimeoutMs: timeoutMs } = values
   if (url === undefined) return undefined
-  const text = path === undefined ? '' : readJwtSecret(path)
-  const secret = tryFromHex(text.startsWith('0x') ? text : `0x${text}`)
-  if (secret?.length === JWT_SECRET_BYTES) {
-    const token = (issuedAtSeconds: number): string => jsonWebToken(secret, issuedAtSeconds)
-    return createEngineClient({ url, token, timeoutMs }, deps)
-  }
-  const what = path === undefined ? 'set --engine-jwt FILE' : `${path} has ${text.length} characters`
-  throw new Fault(
-    'master/engine-secret',
-    `--engine requires the client's JWT secret (64 hex digits): ${what}`,
-  )
-}
-
-function readJwtSecret(path: string): string {
-  try {
-    return readFileSync(path, 'utf8').trim()
-  } catch (cause) {
-    throw new Fault(
-      'master/engine-secret',
-      `cannot read JWT secret file ${path}: ${messageOf(cause)}`,
-      {},
-      { cause },
-    )
-  }
+  const secret = loadJwtSecret(path)
+  const token = (issuedAtSeconds: number): string => jsonWebToken(secret, issuedAtSeconds)
+  return createEngineClient({ url, token, timeoutMs }, deps)
 }

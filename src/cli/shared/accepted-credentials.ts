@@ -1,19 +1,54 @@
-/** While a role's secrets or certificates are invalid, `drover run` starts it with the last accepted ones in a variable. */
+/**
+ * While a secret or a certificate is invalid, a supervisor starts its children with the last accepted one in a variable.
+ * Nothing is copied to disk, because the files may be on a tmpfs on purpose.
+ */
 import { readFileSync } from 'node:fs'
+import type { Logger } from '#io/logger.ts'
+import { messageOf } from '#lib/fault.ts'
 
 /** The variable. It holds a JSON object with the text of each path. */
 export const ACCEPTED_CREDENTIALS = 'ACCEPTED_CREDENTIALS'
+/** Linux starts no process with a variable of 128 KiB. */
+const VARIABLE_BYTES_MAX = 120 * 1024
 
 export type ReadText = (path: string) => string
+type Texts = Record<string, string>
 
-/** Calls `load` with the files on disk, and if that throws, with their accepted versions if there are any. */
+const readText: ReadText = (path) => readFileSync(path, 'utf8')
+/** The last successful load of each set of files. Like the environment, it belongs to the process. */
+const loaded = new Map<string, { readonly texts: Texts; readonly load: (read: ReadText) => unknown }>()
+
+/** Calls `load` with the files on disk, and if that throws, with the versions that the supervisor has passed. */
 export function loadCredentials<T>(load: (read: ReadText) => T): T {
-  const read: ReadText = (path) => readFileSync(path, 'utf8')
+  const loadWith = (accepted: Texts): T => {
+    const texts: Texts = {}
+    const value = load((path) => (texts[path] = accepted[path] ?? readText(path)))
+    loaded.set(Object.keys(texts).join(), { texts, load })
+    return value
+  }
   try {
-    return load(read)
+    return loadWith({})
   } catch (error) {
     const accepted = process.env[ACCEPTED_CREDENTIALS]
     if (accepted === undefined) throw error
-    return load((path) => (JSON.parse(accepted) as Record<string, string>)[path] ?? read(path))
+    return loadWith(JSON.parse(accepted))
   }
+}
+
+/**
+ * Returns the variables for the start of a child. There are none while the files that this process has loaded are valid.
+ *
+ * @param isRead selects the paths that the child reads
+ */
+export function credentialVariables(log: Logger, isRead: (path: string) => boolean = () => true): Texts {
+  const accepted: Texts = {}
+  for (const { texts, load } of loaded.values())
+    try {
+      if (Object.keys(texts).every(isRead)) load(readText)
+    } catch (error) {
+      log.error('a file is rejected; using the last accepted credentials', { error: messageOf(error) })
+      Object.assign(accepted, texts)
+    }
+  const json = JSON.stringify(accepted)
+  return json === '{}' || Buffer.byteLength(json) > VARIABLE_BYTES_MAX ? {} : { [ACCEPTED_CREDENTIALS]: json }
 }

@@ -2,7 +2,7 @@
  * Opens the feed from command-line options: an embedded feed through its feed host, or a Kafka topic. The
  * rest of the code sees the same record log interface for both.
  */
-import { readFileSync } from 'node:fs'
+import { X509Certificate } from 'node:crypto'
 import { hostname } from 'node:os'
 import type { Role } from '#net/handshake-machine.ts'
 import type { PeerTable } from '#net/peers.ts'
@@ -20,6 +20,7 @@ import { createResolver } from '#io/node/net/resolver.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import type { TrimmableLog } from '#io/record-log/record-log.ts'
+import { loadCredentials } from './accepted-credentials.ts'
 import { readChainId } from './expected-chain.ts'
 import { resolveSecret, secretOptions, resolveTrimSecret, type TrimSecretSettings } from './secret.ts'
 import { tlsOptions, transportFor } from './tls.ts'
@@ -233,7 +234,11 @@ function saslOf({ kafkaSasl, kafkaUser, kafkaPassword }: FeedSettings): KafkaSas
 
 function readAuthorities(path: string): string {
   try {
-    return readFileSync(path, 'utf8')
+    return loadCredentials((read) => {
+      const pem = read(path)
+      void new X509Certificate(pem)
+      return pem
+    })
   } catch (error) {
     throw feedOptionFault(`cannot read --kafka-ca ${path}: ${messageOf(error)}`)
   }

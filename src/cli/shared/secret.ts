@@ -2,6 +2,7 @@
  * Options for the shared secrets that authenticate connections within a cluster. A secret comes from a flag,
  * or from the environment or a file, which keep it out of the process list.
  */
+import { tryFromHex } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { secretsIn } from '#net/handshake-codec.ts'
 import type { OptionTable } from '#lib/options.ts'
@@ -9,6 +10,7 @@ import { loadCredentials, type ReadText } from './accepted-credentials.ts'
 
 /** An attacker who captures one handshake could guess a shorter secret. */
 const SECRET_CHARACTERS_MIN = 16
+const JWT_SECRET_BYTES = 32
 
 /** Options of every process that connects to other members or accepts their connections. */
 export const secretOptions = {
@@ -87,6 +89,20 @@ export function loadSecretFile(flag: string, path: string | undefined): string |
   return path === undefined
     ? undefined
     : loadCredentials((read) => checkLength(flag, readSecret(flag, path, read)))
+}
+
+/** Reads the secret of a node's Engine API. @throws Fault master/engine-secret, options/secret */
+export function loadJwtSecret(path: string | undefined): Uint8Array {
+  return loadCredentials((read) => {
+    const text = path === undefined ? '' : readSecret('engine-jwt', path, read)
+    const secret = tryFromHex(text.startsWith('0x') ? text : `0x${text}`)
+    if (secret?.length === JWT_SECRET_BYTES) return secret
+    const what = path === undefined ? 'set --engine-jwt FILE' : `${path} has ${text.length} characters`
+    throw new Fault(
+      'master/engine-secret',
+      `--engine requires the client's JWT secret (64 hex digits): ${what}`,
+    )
+  })
 }
 
 function checkLength(flag: string, secret: string): string {

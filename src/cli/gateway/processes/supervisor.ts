@@ -11,6 +11,7 @@ import { Fault, messageOf } from '#lib/fault.ts'
 import { Channel } from './channel.ts'
 import { processLimits } from './limits.ts'
 import type { PrimaryMethods, WorkerMethods, WorkerReport } from './protocol.ts'
+import { credentialVariables } from '#cli/shared/accepted-credentials.ts'
 
 const ENTRY = new URL('../workers/gateway-worker.ts', import.meta.url)
 const HEARTBEAT_MS = 250
@@ -37,13 +38,13 @@ export class Worker {
   /** The failure that it has reported before exiting. */
   fault: Fault | undefined
 
-  constructor(index: number) {
+  constructor(index: number, variables: Readonly<Record<string, string>>) {
     const cache = compileCacheDir()
     this.index = index
     this.child = fork(ENTRY, [], {
       stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
       serialization: 'advanced',
-      env: { ...process.env, ...(cache !== undefined && { NODE_COMPILE_CACHE: cache }) },
+      env: { ...process.env, ...variables, ...(cache !== undefined && { NODE_COMPILE_CACHE: cache }) },
     })
     this.channel = new Channel(this.child)
     this.exited = new Promise((resolve) => {
@@ -119,7 +120,7 @@ export class Supervisor {
     const { clock, log } = this.#runtime
     const backoff = new Backoff(RESTART_BACKOFF)
     while (!signal.aborted) {
-      const worker = (this.#workers[index] = new Worker(index))
+      const worker = (this.#workers[index] = new Worker(index, credentialVariables(log)))
       worker.channel.serve({
         started: () => {
           Object.assign(worker, { phase: 'serving', missedBeats: 0 })
