@@ -102,7 +102,7 @@ export interface Gateway {
   /** The methods whose latest calls have all failed. */
   readonly failingMethods: readonly string[]
   /** The ways in which it fails callers although it is ready, so that no load balancer avoids it. */
-  readonly failures: readonly ('stale reads' | 'transactions' | 'most requests')[]
+  readonly failures: readonly ('stale reads' | 'transactions' | 'wallets' | 'most requests')[]
   /** Null if it knows no master. */
   readonly reachesMaster: boolean | null
 }

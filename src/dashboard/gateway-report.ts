@@ -9,6 +9,9 @@ import type { Service } from './contract.ts'
 import type { ClientPhase, ReplicaPhase } from './states.ts'
 import type { SelfCheckReport } from '#link/self-check-report.ts'
 import { lacksState } from '#link/partial-state.ts'
+import { isDevChain } from '#chain/fork/public-chains.ts'
+
+const OVERDUE = { blockTimes: 5, minMs: 30_000 }
 
 export interface GatewayReport {
   readonly id: string
@@ -93,12 +96,17 @@ export function hasPartialState({ replicas }: Pick<GatewayReport, 'replicas'>): 
   return replicas.some(lacksState)
 }
 
-/** Returns true if a replica at the served head reports that the chain is stalled. */
-export function isStalled({ replicas, head: served }: Pick<GatewayReport, 'replicas' | 'head'>): boolean {
-  return replicas.some(
-    ({ conditions, head }) =>
-      conditions.includes('chain/stalled') && (head ?? Infinity) >= (served?.number ?? 0),
-  )
+/** Returns true if no node has a block after the served one, although the next is overdue. */
+export function isStalled(report: GatewayReport): boolean {
+  const { number = 0, ageSeconds = 0 } = report.head ?? {}
+  if (report.masters.some(({ head }) => (head ?? 0) > number)) return false
+  if (!report.conditions.includes('gateway/following-node'))
+    return report.replicas.some(
+      ({ conditions, head = number }) => conditions.includes('chain/stalled') && (head ?? -1) >= number,
+    )
+  // No replica has this head, and so none judges its age.
+  const limitMs = Math.max(OVERDUE.minMs, OVERDUE.blockTimes * (meanBlockTimeMs(report) ?? Infinity))
+  return !isDevChain(BigInt(report.chainId ?? 0)) && 1_000 * ageSeconds > limitMs
 }
 
 /** Returns the mean interval between the latest served heads in milliseconds, or null if it is unknown. */

@@ -13,6 +13,12 @@ const NO_HEAD = atAll({ head: null, service: 'refusing', notReadyReason: 'there 
 const FOLLOWING = atAll({ service: 'through the node', conditions: ['gateway/following-node'] })
 const BEHIND = ['master/client-behind']
 
+function haltedChain(chainId: number): CutCluster {
+  const heads = [7, 6].map((number, i) => ({ number, hash: `0x${number}`, ageMs: 70_000 + i * 12_000 }))
+  const head = { number: 7, hash: '0x7', ageSeconds: 70 }
+  return { stopped: ['f1'], ...atAll({ ...FOLLOWING.gateways.g1, chainId, head, heads }) }
+}
+
 function statusWith(
   changes: Record<string, Partial<MemberReport>>,
   cluster: CutCluster = {},
@@ -44,8 +50,14 @@ const CASES: Readonly<Record<string, readonly [CutCluster, RegExp]>> = {
   ],
   'nonces that fail among many reads': [
     atAll({ recent: { requests: 9_000, failed: 1 }, failingMethods: ['eth_getTransactionCount'] }),
-    /^warning: All gateways are failing requests.*eth_getTransactionCount fail/,
+    /^critical: All gateways are failing requests.*eth_getTransactionCount fail/,
   ],
+  'traces that fail among many reads': [
+    atAll({ recent: { requests: 9_000, failed: 1 }, failingMethods: ['debug_traceCall'] }),
+    /^warning: All gateways are failing requests.*debug_traceCall fail/,
+  ],
+  'a chain that halts while gateways follow the node': [haltedChain(1), /^critical: Chain stalled/],
+  'a dev chain that is idle while gateways follow the node': [haltedChain(1_337), /^warning: Feed stalled/],
   'a head that lacks a quorum': [atAll({ conditions: ['gateway/head-stalled'] }), /^critical/],
   'requests that mostly fail': [atAll({ recent: { requests: 90, failed: 80 } }), /^critical/],
   'a gateway that stops while etcd is down': [

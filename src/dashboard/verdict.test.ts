@@ -285,3 +285,8 @@ test('masters that have not read the feed are no outage while their nodes serve 
   assert.equal(computeVerdict(served).effect, 'The gateway sends reads to an execution client.')
   assert.match(computeVerdict(cluster(members, NO_SENDS)).effect, /Transactions are rejected/)
 })
+
+test('no member that is stalled is part of a healthy verdict', () => {
+  for (const id of ['client', 'm1', 'm2', 'r1'])
+    assert.notEqual(computeVerdict(cluster({ [id]: { state: 'stalled' } })).level, 'ok', id)
+})

@@ -211,7 +211,10 @@ const RULES = {
   masterStarts: ({ masters }) => nonEmpty(masters.filter(isJoining)),
   missing: ({ members }) => nonEmpty(members.filter(({ state }) => state === 'missing')),
   gatewayDegraded: (facts) => gatewaysWhere(facts, isDegraded),
-  notReady: ({ members }) => nonEmpty(members.filter(({ notReadyReason }) => notReadyReason !== undefined)),
+  notReady: ({ members }) =>
+    nonEmpty(
+      members.filter(({ state, notReadyReason }) => state === 'stalled' || notReadyReason !== undefined),
+    ),
   diskLow: ({ network }) => (network.lowDisks.length > 0 ? [] : undefined),
   // These can last for months, so they must not hide another problem.
   differsFromNode: ({ selfCheck }) => (selfCheck?.differences.length ? [] : undefined),
@@ -418,7 +421,8 @@ function findingOf(
   const causes = [...hosts, ...cuts.filter(isAbout), ...services, ...cuts.filter((cut) => !isAbout(cut))]
   const explain = (all: readonly string[]): string =>
     sentences(...all.slice(0, CAUSES_MAX).map((one) => `${one}.`))
-  if (problem === 'notReady') return ['', sentence(about[0]?.notReadyReason ?? '')]
+  if (problem === 'notReady')
+    return ['', sentence(about[0]?.notReadyReason ?? 'a new block is waiting there')]
   if (problem === 'unreachable' || problem === 'oneClientDown') return [[...cuts, ...services][0] ?? '', '']
   if (
     problem === 'feedStalled' &&

@@ -9,6 +9,8 @@ import { sum } from './traffic.ts'
 /** A gateway counts as failing requests if this many, and this share, have failed in the last few seconds. */
 const FAILURES_MIN = { count: 2, share: 0.01 }
 const MOST_FAILURES_MIN = { count: 10, share: 0.5 }
+/** A wallet can do nothing without these, however many reads succeed. */
+const WALLET_METHODS = ['eth_getTransactionCount', 'eth_sendRawTransaction', 'eth_getTransactionReceipt']
 const FORWARDED_MAX = 5
 
 /** Lists the gateways by name. One without a current status is `unknown`. */
@@ -58,6 +60,7 @@ function failuresOf(status: GatewayReport): Gateway['failures'] {
   const found = [
     (syncing !== undefined || isStalled || conditions.includes('gateway/head-held')) && 'stale reads',
     masters.length > 0 && !masters.some(isUsable) && 'transactions',
+    WALLET_METHODS.some((method) => status.failingMethods?.includes(method)) && 'wallets',
     fails(status, MOST_FAILURES_MIN) && 'most requests',
   ] as const
   return found.filter((failure) => failure !== false)

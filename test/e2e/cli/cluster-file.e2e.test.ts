@@ -96,6 +96,7 @@ test(
     assert.equal(members.match(/ (leader|voter) /g)?.length, 3, members)
     const untilStatus = (pattern: RegExp) =>
       waitFor(`the status ${pattern}`, WAIT_MS, async () => {
+        await rig.network.block() // a stalled chain would be the greater problem
         const { output } = await DroverProcess.run('status', '--config', path, '--machine', 'n1')
         assert.match(output, pattern)
         return true

@@ -6,7 +6,7 @@
  * timestamp, so it also catches a node that is still far behind. Other chains may have artificial timestamps, so the
  * time since the head last moved is used. A dev chain that mines on demand has no block time and is never overdue.
  */
-import { publicBlockTimeMs } from '#chain/fork/public-chains.ts'
+import { isDevChain, publicBlockTimeMs } from '#chain/fork/public-chains.ts'
 import { medianMs } from '#chain/header/timestamps.ts'
 import type { Clock } from '#io/clock.ts'
 import { syncLimits } from '#replica/sync/limits.ts'
@@ -19,8 +19,6 @@ import { headerBlockTimeMs } from './state-history.ts'
 const OVERDUE_BLOCK_TIMES = 5
 const STALLED_MS_MIN = syncLimits.chainStalledMinMs.value
 const STALE_MS_MIN = syncLimits.headStaleMinMs.value
-/** The chain IDs of geth, reth and Besu in dev mode, and of anvil and Hardhat. */
-const DEV_CHAIN_IDS: readonly bigint[] = [1_337n, 31_337n]
 /** A script that waits for each receipt makes a dev chain mine faster than this. */
 const DEV_BLOCK_TIME_MS_MIN = 900
 const RECENT_BLOCKS = 16
@@ -96,7 +94,7 @@ export function readChainPace(
   if (timestamp === undefined) return undefined
   const headTimestampMs = 1_000 * timestamp
   const identity = snapshot.identity()
-  if (isDevNode || DEV_CHAIN_IDS.includes(identity.chainId)) {
+  if (isDevNode || isDevChain(identity.chainId)) {
     const recent = Array.from({ length: Math.min(number, RECENT_BLOCKS) }, (_, i) => number - i)
     // Mining on demand puts each transaction in a block of its own.
     const singles = recent.filter((each) => snapshot.transactionHashes(each)?.length === 1)
