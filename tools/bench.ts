@@ -27,6 +27,7 @@ const { bench } = (await import(join(dir, `${name}.bench.ts`))) as { bench: Benc
 const known = { names: bench.flags, switches: ['quick', 'json'] } as const
 const { switches, flags } = readSubcommandFlags(`bench ${name}`, known, args)
 console.error(`${bench.name}: ${bench.summary}`)
+process.env['DROVER_FOLLOW_NODE'] ??= 'never' // a node must not answer for the replicas
 await startProcessesFromBundle()
 const {
   rows,

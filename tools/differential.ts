@@ -52,6 +52,8 @@ import { compareStackEdges } from '#test/differential/stack-edges.ts'
 import { compareTraceEdges } from '#test/differential/trace-edges.ts'
 import { readFlags, exitWithError, integerFlag, choiceFlag } from './flags.ts'
 
+process.env['DROVER_FOLLOW_NODE'] ??= 'never' // a node must not answer for the replicas
+
 const values = readFlags('differential', {
   requests: { type: 'string', default: '2000' },
   seed: { type: 'string', default: '1' },
