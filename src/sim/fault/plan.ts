@@ -162,7 +162,7 @@ function processFaults({ world, network, cluster }: Deps, isOver: () => boolean)
 }
 
 /** Faults that hit several processes at once. They begin once the cluster has served a head. */
-function collectiveFaults({ world: { scheduler }, network, cluster }: Deps): Effects {
+function collectiveFaults({ world: { scheduler, seed }, network, cluster }: Deps): Effects {
   let nextMs = 0
   const during = (ms: number, everyMs: number, begin: () => () => void): void => {
     if (scheduler.nowMs() < nextMs || cluster.runningGateway()?.isReady() !== true) return
@@ -192,7 +192,7 @@ function collectiveFaults({ world: { scheduler }, network, cluster }: Deps): Eff
   ]
   /** Restarts gateways or masters at some time during a stall, or while the replicas catch up. */
   const restartSome = (random: Prng): void => {
-    const victims = random.pick([[], [], [random.pick(cluster.gateways)], cluster.gateways, masters])
+    const victims = [masters, cluster.gateways, [random.pick(cluster.gateways)], []][seed % 4] ?? []
     scheduler.after(random.between(0, STALL_MS + 500), undefined, () =>
       scheduler.after(300, undefined, killAll([...victims])),
     )
@@ -201,7 +201,8 @@ function collectiveFaults({ world: { scheduler }, network, cluster }: Deps): Eff
     pipelineStall: (random) =>
       during(STALL_MS, Infinity, () => {
         restartSome(random)
-        return random.pick(stalls)()
+        // Any 20 consecutive seeds combine each stall with each kind of restart.
+        return (stalls[seed % stalls.length] ?? killAll)()
       }),
     replicaOutage: (random) => during(2_000, 3_500, random.chance(0.5) ? killAll : () => pauseAll(replicas)),
     // Long enough for the clients to prune the state at the end of the feed, unless blocks are slow.

@@ -44,15 +44,18 @@ export const followNodeMutants: readonly (Mutant | TestedMutant)[] = [
     'mayFollowNodeHead(served, own) &&',
     'false &&',
   ]),
-  inStalls(
-    ['live'],
-    [
-      'a master without the feed serves nobody',
-      'master/publish/join-from-checkpoint',
-      'FEED_WAIT_MS = 2_000',
-      'FEED_WAIT_MS = 200_000',
-    ],
-  ),
+  {
+    ...inStalls(
+      ['live'],
+      [
+        'a master without the feed serves nobody',
+        'master/publish/join-from-checkpoint',
+        'FEED_WAIT_MS = 2_000',
+        'FEED_WAIT_MS = 200_000',
+      ],
+    ),
+    firstSeed: 8,
+  },
   inTest(GROUP_TEST, 'does not return to the end', [
     'the record does not say that the group follows',
     COORDINATOR,
