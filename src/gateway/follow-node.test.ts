@@ -42,7 +42,7 @@ async function open(options: Partial<Parameters<typeof openHarness>[0]> = {}) {
       }
     if (method.endsWith('ByHash')) return { result: header(Number(first) >> 4, Number(first) % 16) }
     if (method === 'eth_getLogs') return { result: [{ ...(first as object), removed: false }] }
-    return { result: method === NONCE.method ? '0x7' : second }
+    return { result: method === NONCE.method ? (chain.number < 105 ? '0x6' : '0x7') : second }
   }
   const metrics = createMasterMetrics(createMeterRegistry())
   master.forward = createForwarder({
@@ -124,6 +124,9 @@ test('a read of pending waits for a node that has rewound since its last status'
     Number((await stage.post(rpc('eth_getBlockByNumber', ['pending', false]))).json.result.number),
     106,
   )
+  stage.slip(102)
+  stage.clock.after(300, () => stage.slip(105))
+  assert.equal((await stage.post(NONCE)).json.result, '0x7')
 })
 
 test('a gateway without any replica is ready, and notifies subscribers of every block', async () => {

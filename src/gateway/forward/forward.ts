@@ -105,6 +105,7 @@ export class Forwarder {
     const attempts: Sent<ForwardResponse>[] = []
     const sendTo = (link: Link) => async (each: CallLimits) => {
       const reply = await this.#askNode(link, call, each)
+      if (reply.kind === 'left') return { kind: 'deferred' as const } // this call is never rebound
       return reply.kind === 'answer' ? { ...reply, kind: 'tentative' as const } : reply
     }
     const view = () => ({
@@ -221,13 +222,9 @@ export class Forwarder {
     })
     if (response === undefined) return kind === 'left' ? left(retryError('client_on_other_chain')) : { kind }
     if (isAbsent(response) && number + 1 < (call.chainFrom ?? 0)) return { kind: 'refused' }
-    // The client has rewound since its last status.
-    const isOlder = (response.clientHead?.number ?? Infinity) < (head?.head.number ?? 0)
-    if (isOlder && !link.member.isDevNode && needOf(call).isPending)
-      return left(retryError('client_left_block'))
     // The block exists, so null only means that this client lacks it. reth and Besu respond in this way.
     const value = call.held && response.json === 'null' ? UNKNOWN_BLOCK : response
-    return call.leftIf?.includes(value.errorKind)
+    return call.leftIf?.includes(value.errorKind) || hasRewound(link, call, response)
       ? left(retryError('client_left_block'))
       : { kind: outcomeOf(method, value), value }
   }
@@ -239,6 +236,12 @@ export class Forwarder {
       value: this.#deps.clock.nowMs() < untilMs ? HEAVY_CALL_LOST : gatewayError(TIMED_OUT),
     }
   }
+}
+
+/** Returns true if a read of `pending` was served below its head. A dev node's user has asked for that. */
+function hasRewound({ member }: Link, call: ForwardRequest, { clientHead }: ForwardResponse): boolean {
+  const isOlder = (clientHead?.number ?? Infinity) < (call.head?.head.number ?? 0)
+  return isOlder && !member.isDevNode && needOf(call).isPending
 }
 
 function outcomeOf(method: string, response: ForwardResponse): Outcome['kind'] {

@@ -82,6 +82,16 @@ for (const [name, heads, expected] of [
     assert.deepEqual([kind, reads], expected)
   })
 
+test('a client without eth_getHeaderBy* is asked for the block', async () => {
+  const send = forwarderTo(async (method) =>
+    method.includes('Header')
+      ? { error: { code: -32601, message: 'Method not found' } }
+      : { result: { number: '0x7', size: '0x200', transactions: [], uncles: [] } },
+  )
+  for (const one of [call('eth_getHeaderByNumber', ['0x7']), call('eth_getHeaderByHash', [block(7).hash])])
+    assert.deepEqual((await send(one)).result, { number: '0x7' })
+})
+
 test('a large call fails for good if the client refuses its size', async () => {
   const large = call('eth_call', ['0'.repeat(4_200_000)])
   const cause = new Fault('net/lost', 'closed', { closeCode: 1009 })

@@ -7,26 +7,54 @@ import type { ClientProfile } from './profile.ts'
 type Request = (method: string, params: readonly unknown[]) => Promise<RpcOutcome>
 
 const HASH = /^0x[0-9a-f]{64}$/i
+const BODY_FIELDS = ['size', 'transactions', 'uncles', 'withdrawals']
 const NOT_FOUND: RpcOutcome = { error: { code: -32000, message: 'header not found' } }
+
+/** The methods that some clients lack, and that can be derived from others. */
+const DERIVED = new Map<string, (request: Request, params: readonly unknown[]) => Promise<RpcOutcome>>([
+  ['eth_getAccountInfo', accountInfo],
+  [
+    'eth_getHeaderByHash',
+    (request, [hash]) => request('eth_getBlockByHash', [hash, false]).then(withoutBody),
+  ],
+  [
+    'eth_getHeaderByNumber',
+    (request, [tag]) => request('eth_getBlockByNumber', [tag, false]).then(withoutBody),
+  ],
+])
 
 /**
  * Creates a function that sends a call through `request`, under the client's name for the method and with its kind of
- * block selector. Once the client has refused `eth_getAccountInfo`, that method is composed of others.
+ * block selector. Once the client has refused a method that can be derived, it is not asked for it again.
  */
 export function createCallAdapter(): typeof requestAdapted {
-  let lacksAccountInfo = false
+  const refused = new Set<string>()
   return async (request, profile, [method, params]) => {
-    if (method !== 'eth_getAccountInfo') return requestAdapted(request, profile, [method, params])
-    if (!lacksAccountInfo) {
+    const derive = DERIVED.get(method)
+    if (derive === undefined) return requestAdapted(request, profile, [method, params])
+    if (!refused.has(method)) {
       const outcome = await request(method, params)
       if ('result' in outcome || classifyError(outcome.error) !== 'unsupported') return outcome
-      lacksAccountInfo = true
+      refused.add(method)
     }
-    const composed = await composeAccountInfo(
-      (part) => request(part, params),
-      (outcome) => ('result' in outcome ? outcome.result : undefined),
-    )
-    return 'failure' in composed ? composed.failure : composed
+    return derive(request, params)
+  }
+}
+
+async function accountInfo(request: Request, params: readonly unknown[]): Promise<RpcOutcome> {
+  const composed = await composeAccountInfo(
+    (part) => request(part, params),
+    (outcome) => ('result' in outcome ? outcome.result : undefined),
+  )
+  return 'failure' in composed ? composed.failure : composed
+}
+
+function withoutBody(outcome: RpcOutcome): RpcOutcome {
+  if ('error' in outcome || !outcome.result) return outcome
+  return {
+    result: Object.fromEntries(
+      Object.entries(outcome.result).filter(([name]) => !BODY_FIELDS.includes(name)),
+    ),
   }
 }
 

@@ -10,6 +10,7 @@ import { type Invariant, Violation } from './violation.ts'
 const TRACE_LINES_MAX = 20_000
 
 export interface World {
+  readonly seed: number
   readonly random: Prng
   readonly scheduler: Scheduler
   readonly trace: Trace
@@ -24,6 +25,7 @@ export function createWorld(seed: number, verbosity: 'short' | 'full'): World {
   const trace = createTrace(() => scheduler.nowMs())
   let violation: Violation | undefined
   return {
+    seed,
     random: createPrng(seed),
     scheduler,
     trace,

@@ -60,11 +60,13 @@ const CASES: Readonly<Record<string, readonly Phase[]>> = {
   'a quiet chain and a node that is behind leave the head alone': [
     { nodes: [chainAt(105), chainAt(101, B)], areDown: true, forMs: LONG, serves: 'feed 105' },
   ],
-  'only a dev node is followed to a block below all that it has reported': [
+  'only a dev node is followed when it reverts, however far': [
     { nodes: [chainAt(200)], forMs: 6_000, serves: 'node 200' },
     { nodes: [chainAt(107, { fork: 107 })], forMs: LONG, serves: 'node 200' },
     { nodes: [{ ...chainAt(107, { fork: 107 }), mayRevert: true }], forMs: 2_100, serves: "node 107'" },
-    { own: headAt(9, block(107, 1)), forMs: 100, serves: "feed 107'" },
+    { forMs: 100, serves: "node 107'" },
+    { nodes: [{ ...chainAt(106), mayRevert: true }], forMs: 2_100, serves: 'node 106' },
+    { own: headAt(9, block(106)), forMs: 100, serves: 'feed 106' },
   ],
   'replicas that advance too slowly are left too': [
     { nodes: [chainAt(120)], forMs: 3_000, serves: 'feed 105' },

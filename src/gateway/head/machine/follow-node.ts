@@ -31,7 +31,7 @@ const BRANCH_LEAD_BLOCKS = 2
 export interface Node extends ClientChain {
   /** True if it can serve calls now. Otherwise only its veto counts. */
   readonly isAvailable: boolean
-  /** Set for anvil or Hardhat, whose users may revert more blocks than a master reports. */
+  /** Set for anvil or Hardhat, whose users may revert blocks without replacing them. */
   readonly mayRevert?: boolean | undefined
 }
 
@@ -278,10 +278,18 @@ export class FollowNode {
       node.finalized.number === finalized.number && !sameBlock(node.finalized, finalized)
     if (finalized.number > 0 && (isFinalElsewhere || hasBlock(node, finalized) === false)) return false
     if (own.number >= head.number) return true
-    // A node that has not had the served head may be stuck on an old branch.
+    return this.#hasLeft(node, head) && own.number >= finalized.number
+  }
+
+  /** Returns true if a node had a block, and has left it. One that never had it may be stuck on an old branch. */
+  #hasLeft(node: Node, block: BlockRef): boolean {
     const chain = this.#servedChains.get(node.clientId)
-    const hasLeft = chain && hasBlock(chain, head) && forkOf(node, chain) <= own.number
-    return hasLeft === true && own.number > finalized.number
+    const hasReverted = this.#wasFollowing && node.mayRevert && node.blocks[0].number < block.number
+    return (
+      chain !== undefined &&
+      hasBlock(chain, block) === true &&
+      (hasReverted || forkOf(node, chain) <= block.number)
+    )
   }
 
   /** Returns true if `head` is `block`, or is at least as high and has not been replaced. */
@@ -291,10 +299,8 @@ export class FollowNode {
 
   /** Returns true if no node has a block, and one has left its branch. */
   #isOrphaned(block: BlockRef): boolean {
-    const hasLeft = (node: Node, chain = this.#servedChains.get(node.clientId)): boolean =>
-      chain !== undefined && hasBlock(chain, block) === true && forkOf(node, chain) <= block.number
     const verdicts = this.#available.map(
-      (node) => hasBlock(node, block) ?? (hasLeft(node) ? false : undefined),
+      (node) => hasBlock(node, block) ?? (this.#hasLeft(node, block) ? false : undefined),
     )
     return verdicts.includes(false) && !verdicts.includes(true)
   }
@@ -332,10 +338,9 @@ function nodeHeadAfter(served: DecidedHead, { head, nodes, ...reported }: Candid
 
 /**
  * Returns the lowest height at which two chains differ. It is Infinity if they are not known to differ, and -Infinity
- * if they differ as far back as both are known, or if a dev node has reverted to a block before all of `other`'s.
+ * if they differ as far back as both are known.
  */
 function forkOf(one: Node, other: Node): number {
-  if (one.mayRevert && other.blocks.every(({ number }) => number > one.blocks[0].number)) return -Infinity
   const verdicts = one.blocks.map((block) => hasBlock(other, block))
   const lowest = one.blocks[verdicts.lastIndexOf(false)]
   return lowest === undefined ? Infinity : verdicts.includes(true) ? lowest.number : -Infinity
