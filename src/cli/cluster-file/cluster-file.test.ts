@@ -603,9 +603,12 @@ test('a role restarts with the accepted credentials while one is invalid, and ot
     writeFileSync(at(flag), flag === 'tls-key' ? other.key : 'invalid')
     assert.throws(load, Fault)
     Object.assign(process.env, variables())
+    assert.equal(JSON.parse(process.env[ACCEPTED_CREDENTIALS] ?? '')[at(flag)], text)
     assert.deepEqual(load(), accepted, flag)
     writeFileSync(at(flag), text)
   }
   writeFileSync(at('secret-file'), 'n'.repeat(16))
   assert.equal(load()[0], 'n'.repeat(16))
+  writeFileSync(at('secret-file'), 'invalid')
+  assert.equal(load()[0], 'n'.repeat(16), 'a superseded secret does not return')
 })

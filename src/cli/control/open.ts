@@ -3,7 +3,7 @@
  * is the built-in Raft store or etcd.
  */
 import { createHash, createPrivateKey, X509Certificate } from 'node:crypto'
-import { readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { readFileSync, renameSync, unlink, writeFileSync } from 'node:fs'
 import { homedir, hostname } from 'node:os'
 import { join } from 'node:path'
 import * as v from 'valibot'
@@ -112,9 +112,11 @@ export function readEtcdTls(
 /**
  * Opens a JSON file that caches data from the control store and is shared by the processes of one machine. A
  * missing or corrupt file reads as undefined. Writes are atomic, and a failed write is only logged.
+ *
+ * @param options.isStaleUnsafe makes a failed write delete the file
  */
 export function openControlCache<T>(
-  { name, shape }: { name: string; shape: Schema },
+  { name, shape, isStaleUnsafe }: { name: string; shape: Schema; isStaleUnsafe?: true },
   settings: ControlSettings,
   log: Logger,
 ) {
@@ -139,6 +141,7 @@ export function openControlCache<T>(
         writeFileSync(`${path}.${process.pid}`, JSON.stringify(content), { flush: true })
         renameSync(`${path}.${process.pid}`, path)
       } catch (error) {
+        if (isStaleUnsafe) unlink(path, () => {}) // the warning covers a directory that is read-only
         log.warn('cannot write control store cache: set --control-cache-dir to a writable directory', {
           error: messageOf(error),
         })

@@ -91,7 +91,11 @@ async function followFile(
 
 async function openKeyCache(settings: ControlSettings, { log }: Runtime) {
   const { openControlCache } = await import('#cli/control/open.ts')
-  return openControlCache<[string, ApiKey][]>({ name: 'keys', shape: v.array(entryShape) }, settings, log)
+  return openControlCache<[string, ApiKey][]>(
+    { name: 'keys', shape: v.array(entryShape), isStaleUnsafe: true },
+    settings,
+    log,
+  )
 }
 
 /** Reads a file of API keys. @throws Fault options/keys */

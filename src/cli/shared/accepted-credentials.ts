@@ -31,7 +31,8 @@ export function loadCredentials<T>(load: (read: ReadText) => T): T {
   } catch (error) {
     const accepted = process.env[ACCEPTED_CREDENTIALS]
     if (accepted === undefined) throw error
-    return loadWith(JSON.parse(accepted))
+    // What this process has loaded since is newer.
+    return loadWith(Object.assign(JSON.parse(accepted), ...[...loaded.values()].map(({ texts }) => texts)))
   }
 }
 
