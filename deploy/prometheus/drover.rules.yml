@@ -497,6 +497,15 @@ groups:
           summary: "{{ $labels.instance }}: the execution client's branch forks below the oldest block that can be undone: this master publishes no blocks"
           description: If the client is on a stale branch, check its consensus client; if the chain has reorged below the feed's start block or finalized block, start a new feed.
           runbook: docs/operations/runbooks.md#drovermasterreorgtoodeep
+      - alert: DroverMasterPipelineFailed
+        expr: drover_master_condition{code="master/pipeline-failed"} == 1
+        for: 15s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: proving or publishing has failed: this master only forwards calls until it restarts"
+          description: The master's log has the error; if it recurs, fix its cause and restart the master.
+          runbook: docs/operations/runbooks.md#drovermasterpipelinefailed
       - alert: DroverMasterLocalStore
         expr: drover_master_condition{code="master/local-store"} == 1
         for: 5m

@@ -18,7 +18,7 @@ import type { Phase } from '#feed/records/records.ts'
 import { SafeReports } from './session/safe-reports.ts'
 import { SharedFinality } from './session/shared-finality.ts'
 import { createClientCareTracker } from './session/client-care-status.ts'
-import { aborted } from '#lib/abort.ts'
+import { aborted, orAborted } from '#lib/abort.ts'
 import { createNotify } from './notify.ts'
 import { type BlockTime, createBlockTime } from './block-time.ts'
 import { createMasterConditions } from './metrics.ts'
@@ -67,6 +67,7 @@ import type { StopReport } from '#link/codec/master-status.ts'
 import { SettingsTracker } from './profile/settings-tracker.ts'
 import { traceFormatField } from '#chain/trace-format.ts'
 import { RecentBlocks } from '#master/session/recent-blocks.ts'
+import { forwardUntilRestart, mayOutlive } from './session/pipeline-failure.ts'
 
 /** How long a stopping master waits for its last records to reach the feed. */
 const SHUTDOWN_FLUSH_MS_MAX = 2_000
@@ -136,14 +137,30 @@ export function createFollower(options: FollowerOptions, given: FollowerDeps): F
     async run(signal) {
       assert(session.phase === 'syncing', 'a follower runs once')
       const scope = openScope('follower')
-      scope.defer(() => deps.executor.close())
+      const pipeline = openScope('pipeline')
+      pipeline.defer(() => deps.executor.close())
+      scope.defer(() => pipeline.close())
+      const shared: FollowDeps = { maintenance, opened, statusSource, forwarding: scope }
+      const outlive = async (error: unknown): Promise<never> => {
+        if (!mayOutlive(session, error)) throw error
+        fencing = maintenanceFeed = undefined
+        pipeline.close().catch(() => {}) // it rejects with this error
+        await shared.joinFromCheckpoint?.()
+        if (statusSource.now() !== undefined) await forwardUntilRestart(session, error, signal)
+        throw error
+      }
       try {
         scope.spawn('client', (until) => deps.client.run(onHead, until))
         scope.spawn('watch client and feed', (until) => watchHealth(session, until))
-        scope.spawn('follow', (until) => follow(session, { maintenance, opened, statusSource }, scope, until))
-        await Promise.race([scope.failed, aborted(signal)])
+        pipeline.spawn(
+          'executor',
+          async (until) => deps.executorFailed && orAborted(deps.executorFailed, until),
+        )
+        pipeline.spawn('follow', (until) => follow(session, shared, pipeline, until))
+        const failed = Promise.race([scope.failed, pipeline.failed.catch(outlive)])
+        await Promise.race([failed, aborted(signal)])
         setPhase(session, 'draining')
-        await Promise.race([session.flushBeforeExit(), scope.failed, deps.clock.sleep(SHUTDOWN_FLUSH_MS_MAX)])
+        await Promise.race([session.flushBeforeExit(), failed, deps.clock.sleep(SHUTDOWN_FLUSH_MS_MAX)])
       } finally {
         await scope.close() // not `await using`, which would wrap the error that the scope failed with
       }
@@ -156,6 +173,10 @@ interface FollowDeps {
   readonly maintenance: Maintenance
   readonly opened: (maintenanceFeed: MaintenanceFeed, fencing: PublishFence) => void
   readonly statusSource: StatusTracker
+  /** Owns the tasks that gateways depend on. They outlive those that prove and publish. */
+  readonly forwarding: Scope
+  /** Set once the client is identified. */
+  joinFromCheckpoint?: () => Promise<void>
 }
 
 /** The components through which a master reads and writes the feed that it has joined. */
@@ -167,24 +188,26 @@ interface JoinedFeed {
 }
 
 async function follow(session: Session, given: FollowDeps, scope: Scope, signal: AbortSignal): Promise<void> {
-  const { maintenance, statusSource } = given
+  const { maintenance, statusSource, forwarding } = given
   const { options, deps, announced } = session
   await session.headChanged.wait(signal)
   const clientSync = new ClientSync(session)
-  scope.spawn('watch client sync', (until) => clientSync.watch(until))
+  forwarding.spawn('watch client sync', (until) => clientSync.watch(until))
   const chain = await retryForever(session, () => identifyClient(deps), signal)
   session.source = chain.source
   session.profile = chain.profile
   session.isDevNode = chain.profile.now().isDev
-  scope.spawn('probe client', (until) => chain.profile.run(() => reportProfile(session), until))
-  if (!session.isDevNode) await followSettings(session, scope)
+  forwarding.spawn('probe client', (until) => chain.profile.run(() => reportProfile(session), until))
+  if (!session.isDevNode) await followSettings(session, forwarding)
   const { readBack, work, onRecord } = createFeedReader(session, given)
   const { folder } = deps
   const blockTime = createBlockTime()
   const safeReports = new SafeReports(() => readBack.heads()?.safe)
-  scope.spawn('poll', (until) => pollClient(session, safeReports, blockTime, until))
-  const accept: ChainSource['accept'] = (found) => retryForever(session, () => chain.accept(found), signal)
-  const early = joinFromCheckpoint(session, { statusSource, accept }, scope)
+  forwarding.spawn('poll', (until) => pollClient(session, safeReports, blockTime, until))
+  const accept: ChainSource['accept'] = (found) =>
+    retryForever(session, () => chain.accept(found), forwarding.signal)
+  const early = joinFromCheckpoint(session, { statusSource, accept }, forwarding)
+  given.joinFromCheckpoint = early.join
   const from = folder && resumeFromCheckpoint({ ...deps, folder, readBack, onOpen: early.onFeedOpen })
   const openLog = (): Promise<RecordLog> =>
     retryRestore(() => deps.openLog(chain.chainId), { ...deps, conditions: session.conditions }, signal)

@@ -27,6 +27,18 @@ export const masterLimits = {
     over: 'the others are not read until there is room; after 9 s, when geth gives up on a response, its call is repeated',
   },
   ...nodeLimits,
+  restartDelayMs: {
+    value: 30_000,
+    unit: 'ms',
+    what: 'random time for which a master only forwards calls, after proving or publishing has failed',
+    over: 'it exits, so that its supervisor restarts it',
+  },
+  repeatedRestartDelayMs: {
+    value: 600_000,
+    unit: 'ms',
+    what: "that time, if the master has not reached its execution client's head since it started",
+    over: 'it exits, so that its supervisor restarts it',
+  },
   clientStallTimeoutMs: {
     value: 1_000,
     unit: 'ms',

@@ -16,6 +16,7 @@ export const MASTER_CONDITIONS = [
   'master/block-rejected',
   'master/reorg-too-deep',
   'master/local-store',
+  'master/pipeline-failed',
   'fork/stopped',
   'fork/no-rules',
   'fork/ahead',

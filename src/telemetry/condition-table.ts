@@ -375,6 +375,13 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'warn',
   },
+  'master/pipeline-failed': {
+    message: 'proving or publishing has failed: this master only forwards calls until it restarts',
+    resolved: 'this master publishes blocks again',
+    remedy: "the master's log has the error; if it recurs, fix its cause and restart the master",
+    ready: 'unready',
+    level: 'error',
+  },
   'master/local-store': {
     message: "the local store cannot be used: this master needs its execution client's state for each block",
     resolved: 'the local store is in use or being filled again',

@@ -79,6 +79,8 @@ import { clearSpools, openSpools } from '#cli/shared/spools.ts'
 import { describeMaster } from '#master/report.ts'
 import { createUsageReader } from '#io/node/process/listener.ts'
 import { loadJwtSecret } from '#cli/shared/secret.ts'
+import { openScope } from '#lib/scope.ts'
+import { CHECKPOINT_FILE } from '#master/publish/checkpoint.ts'
 
 /** Shutdown timeout. Most of it is for flushing a local store to disk, without which a reboot loses it. */
 const STOP_MS = storeLimits.closeTimeoutMs.value + 6_000
@@ -190,11 +192,13 @@ export const masterCommand = defineCommand({
       )
 
       const channel = new MessageChannel()
+      const executorScope = openScope('executor')
+      scope.defer(() => executorScope.close())
       const startExecutor = () =>
         startExecutorThread(
           { ...values, genesisConfig: genesis && configText(genesis.config.json) },
           channel.port2,
-          runtime,
+          { ...runtime, scope: executorScope },
         )
       // With snapshots, the executor starts only once the feed is open, because the feed determines whether
       // the store must be restored first.
@@ -211,6 +215,7 @@ export const masterCommand = defineCommand({
         // Only a master with a store can build all payloads for a lagging client.
         engine: genesis && engine,
         executor: createExecutorClient(createMailbox<ExecutorRequest, ExecutorReply>(channel.port1)),
+        executorFailed: executorScope.failed,
         source:
           genesis === undefined
             ? statelessSource({
@@ -218,6 +223,7 @@ export const masterCommand = defineCommand({
                 bestEffortCalls,
                 engine,
                 fetchReplicaState,
+                isMember: (await folder.readAll(CHECKPOINT_FILE)) !== undefined,
                 local: localHost && { host: localHost, waitMs: values.stateWaitMs },
                 expected,
                 peer,
@@ -343,6 +349,7 @@ function followerOptions(values: MasterOptions & FeedSettings): FollowerOptions 
     generation: resolveGeneration(values),
     traceFormat: previousTraceFormat(values.dataPath, resolveGeneration(values)),
     agree: values.agree,
+    outlivesPipeline: true,
     heartbeatMs: HEARTBEAT_MS,
     clientId: resolveClientId(values),
     flushEveryMs: values.flushEveryMs,

@@ -26,6 +26,7 @@ const STALLING: Readonly<Record<'master' | 'replica', readonly ConditionCode[]>>
     'master/block-rejected',
     'master/reorg-too-deep',
     'master/client-unsupported',
+    'master/pipeline-failed',
     'fork/stopped',
     'store/disk-low',
   ],

@@ -15,6 +15,8 @@ import { isOtherClient } from '#master/profile/remedies.ts'
 import { type ClientChain, hasBlock } from '#chain/block/client-chain.ts'
 import type { TraceFormat } from '#chain/trace-format.ts'
 
+const OFF_FEED = ['feed/unreachable', 'feed/silent', 'master/pipeline-failed'] as const
+
 export interface MasterStatusSource {
   /** Resolves once this master has joined its feed. */
   readonly joined: Promise<StoreIdentity>
@@ -87,7 +89,7 @@ export function createStatusTracker(session: () => Session): StatusTracker {
       const { phase, maintaining, clientHead, polledNumber, options, isDevNode, conditions } = session()
       const clientNumber = Math.max(clientHead?.number ?? 0, polledNumber ?? 0)
       const heads = readBack.heads()
-      const hasFeed = !conditions.has('feed/unreachable') && !conditions.has('feed/silent')
+      const hasFeed = !OFF_FEED.some((code) => conditions.has(code))
       const highest = heads?.head.number ?? 0
       return {
         isDraining: phase === 'draining',

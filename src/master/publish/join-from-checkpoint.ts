@@ -25,9 +25,7 @@ export function joinFromCheckpoint(session: Session, { statusSource, accept }: D
   const { options, deps } = session
   const { folder, clock, random, log } = deps
   let feed: string | undefined
-  const join = async (signal: AbortSignal): Promise<void> => {
-    await clock.sleep(FEED_WAIT_MS, signal)
-    if (feed !== undefined) await clock.sleep(JOIN_WAIT_MS, signal)
+  const tryJoin = async (): Promise<void> => {
     const bytes = statusSource.now() === undefined ? await folder?.readAll(CHECKPOINT_FILE) : undefined
     const checkpoint = bytes && decodeCheckpoint(bytes)
     if (checkpoint === undefined) return
@@ -45,13 +43,19 @@ export function joinFromCheckpoint(session: Session, { statusSource, accept }: D
     log.info('serving gateways from the feed checkpoint until the feed is joined')
     statusSource.join({ cluster, chainId, genesisHash, generation, feed }, readBack, checkpoint.position)
   }
-  scope.spawn('join from the checkpoint', (signal) =>
-    join(signal).catch((error: unknown) => {
+  const join = (): Promise<void> =>
+    tryJoin().catch((error: unknown) => {
       // The checkpoint may be left over from another chain. The feed decides whether that is an error.
       if (faultCode(error) === undefined) throw error
-    }),
-  )
+    })
+  scope.spawn('join from the checkpoint', async (signal) => {
+    await clock.sleep(FEED_WAIT_MS, signal)
+    if (feed !== undefined) await clock.sleep(JOIN_WAIT_MS, signal)
+    await join()
+  })
   return {
+    /** Joins without waiting any longer, if there is a usable checkpoint. */
+    join,
     /** @throws Fault feed/replaced if gateways were told of another feed */
     async onFeedOpen(identity: string): Promise<void> {
       if (identity === (feed ??= identity)) return

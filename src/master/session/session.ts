@@ -43,6 +43,8 @@ export interface FollowerOptions {
   readonly heartbeatMs: number
   /** Identifies the execution client. All masters of one client share it, and it differs between clients. */
   readonly clientId: string
+  /** Set if the master goes on forwarding for a while when it can no longer publish (pipeline-failure.ts). */
+  readonly outlivesPipeline?: boolean
   /** Maximum frame bytes per record. Defaults to the wire format's limit. */
   readonly partBytesMax?: number
   /** Overrides the limit of the same name, for simulations. */
@@ -61,6 +63,8 @@ export interface PeeringOptions {
 export interface FollowerDeps {
   readonly client: ExecutionClient
   readonly executor: ExecutorClient
+  /** Rejects if the executor's thread fails. */
+  readonly executorFailed?: Promise<void>
   readonly source: Source
   /** The client's Engine API, if the master may send it blocks from the feed. */
   readonly engine?: EngineClient | undefined
@@ -176,7 +180,7 @@ const TRANSIENT_CLIENT_ERRORS: ReadonlySet<string> = new Set([
   'master/client-bad-response',
   'master/no-replica',
   'master/store-not-ready',
-  'master/no-state', // fatal only at startup; later the client is probed until it serves state again
+  'master/no-state', // fatal only at the first start; later the client is probed until it serves state again
   'net/unreachable',
   'net/timeout',
   'net/response-too-large',

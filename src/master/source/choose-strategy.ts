@@ -21,6 +21,8 @@ import { witnessStrategy } from './witness-strategy.ts'
 export interface StrategyDeps extends ProofDeps {
   /** A dedicated connection for witnesses, so that small calls do not queue behind megabytes. */
   readonly heavy: ExecutionClient
+  /** Set if this master has joined a feed before. It then starts without a source of state too, and forwards calls. */
+  readonly isMember?: boolean
   readonly log: Logger
 }
 
@@ -47,7 +49,8 @@ export async function chooseStrategy(
     })
     return unprovenStrategy(client, deps)
   }
-  const canDoWithout = deps.mayHaveStore && first.notReadyReason === undefined && !lacksRecentBlocks(first)
+  const canDoWithout =
+    first.notReadyReason === undefined && (deps.isMember || (deps.mayHaveStore && !lacksRecentBlocks(first)))
   if (!canStart(first) && !canDoWithout && !profile.servesChanges()) throw noStateFault(first)
   const usesProofs = (): boolean => stateSourceOf(profile.now()) === 'proofs'
   const hasLists = usesProofs() && (await servesAccessLists({ client, engine: deps.engine }))

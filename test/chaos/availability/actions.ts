@@ -5,7 +5,7 @@ import { USUAL_PORTS } from '#net/options.ts'
 import type { Drop } from '#test/chaos/hosts/network.ts'
 import { SERVICE_PORTS } from '#test/chaos/hosts/services.ts'
 import { BLOCK_MS, type Cluster, type Role, rolesOn, until } from './cluster.ts'
-import { type Impairment, type Machine, MACHINES } from './judge.ts'
+import { type Impairment, type Machine, MACHINES, NODE_MACHINES } from './judge.ts'
 
 /** HAProxy uses a server again after two checks, which are a second apart. */
 export const RISE_MS = 2_200
@@ -73,6 +73,28 @@ export async function waitUntilInService(cluster: Cluster, machine: Machine): Pr
     20_000,
   )
   await sleep(RISE_MS)
+}
+
+/** Makes each master's executor crash at every block, also after a restart. The healing restarts them in turn. */
+export async function crashExecutors(scene: Scene): Promise<void> {
+  const { cluster } = scene
+  const releases = NODE_MACHINES.map((name) => cluster.keepDown(name, 'executor'))
+  scene.onHeal(async () => {
+    for (const release of releases) release()
+    for (const name of NODE_MACHINES) {
+      await cluster.signal(name, 'master', 'SIGTERM')
+      await until(`the master on ${name} to be ready`, () => cluster.responds(name, 'master', '/ready'))
+    }
+  })
+  await waitForNewMasters(cluster)
+}
+
+/** Waits until each master has exited by itself, and has been restarted. */
+export async function waitForNewMasters(cluster: Cluster): Promise<void> {
+  for (const [name, pid] of NODE_MACHINES.map((one) => [one, cluster.pid(one, 'master')] as const)) {
+    await until(`the master on ${name} to exit`, () => cluster.pid(name, 'master') !== pid, 60_000)
+    await waitUntilLive(cluster, [name, 'master'])
+  }
 }
 
 export function pause(scene: Scene, [machine, role]: Process): Promise<void> {

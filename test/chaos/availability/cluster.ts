@@ -45,7 +45,8 @@ const SERVICE_OFFSET = 6
 /**
  * Runs first in each child of `drover run`: waits while the role is kept from starting, and then records the process ID.
  * A gateway also gets a larger share of the CPU where Linux allows it. Callers may wait for its restart, which takes
- * several times as long if it competes with the processes of all three machines.
+ * several times as long if it competes with the processes of all three machines. An executor that is kept down
+ * crashes instead of replying.
  */
 const PRELOAD = `const fs = require('node:fs')
 const role = process.argv[2]
@@ -53,6 +54,11 @@ if (/^(gateway|replica|master|feed)$/.test(role) && require('node:worker_threads
   while (fs.existsSync(role + '.down')) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100)
   fs.writeFileSync(role + '.pid', String(process.pid))
   if (role === 'gateway') fs.writeFile('/proc/self/autogroup', '-10', () => {})
+}
+if (/executor/.test(role)) {
+  const { postMessage } = MessagePort.prototype
+  const { follower } = require('node:worker_threads').workerData
+  follower.postMessage = (...args) => fs.existsSync('executor.down') ? process.exit(1) : postMessage.apply(follower, args)
 }`
 
 export type Role = 'gateway' | 'replica' | 'master' | 'feed'
@@ -198,7 +204,7 @@ export class Cluster {
   }
 
   /** Keeps a role from starting until the returned function is called. */
-  keepDown(machine: Machine, role: Role): () => void {
+  keepDown(machine: Machine, role: Role | 'executor'): () => void {
     const file = join(this.network.host(machine).dir, `${role}.down`)
     writeFileSync(file, '')
     return () => rmSync(file, { force: true })

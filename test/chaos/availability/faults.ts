@@ -146,6 +146,8 @@ const TABLE: Readonly<Record<string, Omit<Fault, 'name'>>> = {
   },
   'file-rejected': { isStrict: true, inject: steps(routine.reloadBadFile, act.crashGatewaysInTurn) },
   'credentials-rotated': { isStrict: true, inject: routine.rotateCredentials },
+  'executors-crashing': { isStrict: true, inject: act.crashExecutors },
+  'feed-wiped': { only: 'built-in', isStrict: true, isLast: true, inject: routine.wipeFeed },
   'feed-replaced': { isStrict: true, isLast: true, inject: routine.replaceFeed },
 
   'all-replicas-down-300-blocks': {

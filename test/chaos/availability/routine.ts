@@ -1,12 +1,12 @@
 /** An operator's routine work, as the pages in docs/operations describe it. */
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
-import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { makeLaterRelease } from '#test/e2e/cluster/later-release.ts'
 import { identityOf, makeAuthority } from '#test/support/certificates.ts'
-import { RISE_MS, type Scene, waitUntilInService } from './actions.ts'
+import { RISE_MS, type Scene, waitForNewMasters, waitUntilInService } from './actions.ts'
 import { type Cluster, rolesOn, until } from './cluster.ts'
 import { type Machine, MACHINES } from './judge.ts'
 
@@ -60,6 +60,17 @@ export async function replaceFeed({ cluster }: Scene): Promise<void> {
   cluster.file['feed'] = { ...(broker ? feed : { embedded: feedMachine }), generation: generation + 1 }
   cluster.writeFile()
   await reloadInTurn(cluster, new Set([feedMachine, ...MACHINES]))
+}
+
+/** Loses the embedded feed's data, and waits until each master has restarted. The operator then starts a new generation. */
+export async function wipeFeed(scene: Scene): Promise<void> {
+  const { cluster } = scene
+  const release = cluster.keepDown(cluster.feedMachine, 'feed')
+  await cluster.signal(cluster.feedMachine, 'feed', 'SIGKILL')
+  rmSync(join(cluster.dataDir(cluster.feedMachine), 'feed'), { recursive: true })
+  release()
+  scene.onHeal(() => replaceFeed(scene))
+  await waitForNewMasters(cluster)
 }
 
 async function reloadInTurn(cluster: Cluster, machines: Iterable<Machine>): Promise<void> {

@@ -1,0 +1,38 @@
+/**
+ * Delays the exit of a master that can no longer prove or publish blocks. Such a fault usually strikes all masters
+ * at once, and gateways need one of them to reach a node (P9). So each goes on forwarding, and they restart at
+ * different times.
+ */
+import { faultCode, messageOf } from '#lib/fault.ts'
+import { masterLimits } from '#master/limits.ts'
+import { type Session, setPhase } from './session.ts'
+
+/** After these faults, a master must not act as a member of its cluster at all. */
+const EXCLUDING =
+  /^(options\/|handshake\/|store\/(foreign|locked)|master\/(fenced|duplicate-id|foreign-|quorum-mismatch))/
+
+/** Returns true if a master may go on forwarding after this failure of its pipeline. */
+export function mayOutlive({ options }: Session, error: unknown): boolean {
+  return options.outlivesPipeline === true && !EXCLUDING.test(faultCode(error) ?? '')
+}
+
+/** Reports the failure, and resolves when the master should exit or the signal is aborted. */
+export async function forwardUntilRestart(
+  session: Session,
+  error: unknown,
+  signal: AbortSignal,
+): Promise<void> {
+  const { clock, random } = session.deps
+  // Another restart is unlikely to cure a fault that has kept this run from reaching the client's head.
+  const mayRecur = session.processedHead === undefined && faultCode(error) !== 'feed/replaced'
+  const delayMs = random.unit() * masterLimits[mayRecur ? 'repeatedRestartDelayMs' : 'restartDelayMs'].value
+  session.heartbeatNow = session.onFinality = session.clusterHead = () => undefined
+  setPhase(session, 'syncing')
+  session.conditions.set('master/pipeline-failed', true, {
+    cause: faultCode(error),
+    error: error instanceof Error && faultCode(error) === undefined ? error.stack : messageOf(error),
+    exitInSeconds: Math.ceil(delayMs / 1_000),
+  })
+  session.statusChanged()
+  await clock.sleep(delayMs, signal).catch(() => {}) // aborted: it exits now
+}
