@@ -68,6 +68,8 @@ export class FeedSwitcher {
   #waitsSinceMs = -Infinity
   /** A block number that another feed had at `sinceMs`, and that the served feed has not reached yet. */
   #behind: { readonly number: number; readonly sinceMs: number } | undefined
+  /** True if, at the last step, some gateway had replicas of a feed that could take over. */
+  #hasAlternative = false
 
   constructor(state: Coordinator, settings: GroupSettings, deps: FeedSwitcherDeps) {
     this.#state = state
@@ -78,7 +80,7 @@ export class FeedSwitcher {
   /** Returns true if another feed is about to take over, which is better than following a node. */
   isFailingOver(): boolean {
     const { failoverMs, leaseDurationMs } = this.#settings
-    const dueMs = (this.#behind?.number ? this.#behind.sinceMs : -Infinity) + failoverMs
+    const dueMs = (this.#hasAlternative && this.#behind ? this.#behind.sinceMs : -Infinity) + failoverMs
     return Math.abs(this.#deps.clock.nowMs() - dueMs) < 2 * leaseDurationMs
   }
 
@@ -167,6 +169,7 @@ export class FeedSwitcher {
     })
     // A feed that has lost a part of the chain may still advance, and briefly be ahead of the others.
     const ahead = [...better.map((to) => to.head.number), ...elsewhere.map(({ head }) => head)]
+    this.#hasAlternative = [...better, ...elsewhere].some(({ feed }) => feed !== served.feed)
     const isWhole = mine.has(served.feed)
     // Every feed is behind a node head for a moment after each block.
     if (failoverMs === 0 || (isWhole && ahead.length === 0 && !isNodeHead(served))) this.#behind = undefined

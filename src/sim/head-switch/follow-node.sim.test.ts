@@ -30,8 +30,9 @@ async function setup() {
     })
     return [...new Set(sources)].join()
   }
-  for (const { process } of harness.gateways) {
-    process.start()
+  for (const gateway of harness.gateways) {
+    gateway.settings = { failoverMs: 5_000 }
+    gateway.process.start()
     await run(1)
   }
   assert.equal(await run(1), 'feed')
@@ -60,6 +61,16 @@ test('a coordinator that reaches no node gives way', async () => {
   coordinator.lacksNodes = true
   assert.equal(await run(10), 'node')
 })
+
+for (const seconds of [0, 1, 2])
+  test(`the head follows in time if the coordinator is the first to lose all replicas, ${seconds} s into a stall`, async () => {
+    const { harness, feed, run, coordinator } = await setup()
+    await run(seconds)
+    coordinator.lost.add(feed)
+    await run(1)
+    for (const { lost } of harness.gateways) lost.add(feed)
+    assert.equal(await run(5 - seconds), 'node')
+  })
 
 test('the next coordinator goes on from the node head', async () => {
   const { run, coordinator } = await setup()
