@@ -146,7 +146,8 @@ export function createFollower(options: FollowerOptions, given: FollowerDeps): F
         fencing = maintenanceFeed = undefined
         pipeline.close().catch(() => {}) // it rejects with this error
         await shared.joinFromCheckpoint?.()
-        if (statusSource.now() !== undefined) await forwardUntilRestart(session, error, signal)
+        const masters = statusSource.masters()
+        if (masters !== undefined) await forwardUntilRestart(session, { error, masters }, signal)
         throw error
       }
       try {

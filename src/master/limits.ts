@@ -27,17 +27,17 @@ export const masterLimits = {
     over: 'the others are not read until there is room; after 9 s, when geth gives up on a response, its call is repeated',
   },
   ...nodeLimits,
-  restartDelayMs: {
+  restartTurnMs: {
     value: 30_000,
     unit: 'ms',
-    what: 'random time for which a master only forwards calls, after proving or publishing has failed',
-    over: 'it exits, so that its supervisor restarts it',
+    what: 'time between the exits of two masters whose proving or publishing has failed',
+    over: 'the next one exits, so that its supervisor restarts it. Until then, it forwards calls',
   },
-  repeatedRestartDelayMs: {
-    value: 600_000,
+  restartBackoffMs: {
+    value: 300_000,
     unit: 'ms',
-    what: "that time, if the master has not reached its execution client's head since it started",
-    over: 'it exits, so that its supervisor restarts it',
+    what: "time for which such a master only forwards calls, if it had not reached its execution client's head",
+    over: 'it exits at its next turn',
   },
   clientStallTimeoutMs: {
     value: 1_000,

@@ -21,6 +21,10 @@ export class HeadWatch {
     this.#done = this.#run()
   }
 
+  reset(): void {
+    this.highest = -1
+  }
+
   async stop(): Promise<void> {
     this.#running = false
     await this.#done

@@ -62,6 +62,8 @@ export interface MasterStatusSnapshot {
 export interface StatusTracker extends MasterStatusSource {
   /** @param position the last position that `readBack` covers, if it has read no record itself */
   join(identity: StoreIdentity, readBack: ReadBack, position?: number): void
+  /** Returns the ids of the masters on the feed, or undefined until this one has joined. */
+  masters(): readonly string[] | undefined
   changed(): void
 }
 
@@ -77,6 +79,7 @@ export function createStatusTracker(session: () => Session): StatusTracker {
       readBack = its
       joined.resolve(identity)
     },
+    masters: () => readBack && [...readBack.clients().keys()],
     changed() {
       for (const listener of listeners) listener()
     },

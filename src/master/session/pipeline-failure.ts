@@ -1,12 +1,12 @@
 /**
  * Delays the exit of a master that can no longer prove or publish blocks. Such a fault usually strikes all masters
- * at once, and gateways need one of them to reach a node (P9). So each goes on forwarding, and they restart at
- * different times.
+ * at once, and gateways need one of them to reach a node (P9). So each goes on forwarding, and they restart in turn.
  */
 import { faultCode, messageOf } from '#lib/fault.ts'
 import { masterLimits } from '#master/limits.ts'
 import { type Session, setPhase } from './session.ts'
 
+const TURN_MS = masterLimits.restartTurnMs.value
 /** After these faults, a master must not act as a member of its cluster at all. */
 const EXCLUDING =
   /^(options\/|handshake\/|store\/(foreign|locked)|master\/(fenced|duplicate-id|foreign-|quorum-mismatch))/
@@ -16,16 +16,33 @@ export function mayOutlive({ options }: Session, error: unknown): boolean {
   return options.outlivesPipeline === true && !EXCLUDING.test(faultCode(error) ?? '')
 }
 
+/**
+ * Returns the time until a master's next turn to restart, of at least `minMs`. Turns go by the wall clock, because the
+ * masters may have lost the feed, which is all that connects them.
+ */
+export function restartDelayMs(
+  id: string,
+  masters: readonly string[],
+  { wallMs, minMs }: Record<'wallMs' | 'minMs', number>,
+): number {
+  const order = [...new Set([id, ...masters])].sort()
+  const roundMs = order.length * TURN_MS
+  return order.length === 1
+    ? minMs
+    : minMs + roundMs - ((wallMs + minMs - order.indexOf(id) * TURN_MS) % roundMs)
+}
+
 /** Reports the failure, and resolves when the master should exit or the signal is aborted. */
 export async function forwardUntilRestart(
   session: Session,
-  error: unknown,
+  { error, masters }: { readonly error: unknown; readonly masters: readonly string[] },
   signal: AbortSignal,
 ): Promise<void> {
-  const { clock, random } = session.deps
+  const { clock } = session.deps
   // Another restart is unlikely to cure a fault that has kept this run from reaching the client's head.
   const mayRecur = session.processedHead === undefined && faultCode(error) !== 'feed/replaced'
-  const delayMs = random.unit() * masterLimits[mayRecur ? 'repeatedRestartDelayMs' : 'restartDelayMs'].value
+  const minMs = mayRecur ? masterLimits.restartBackoffMs.value : 0
+  const delayMs = restartDelayMs(session.options.id, masters, { wallMs: clock.wallMs(), minMs })
   session.heartbeatNow = session.onFinality = session.clusterHead = () => undefined
   setPhase(session, 'syncing')
   session.conditions.set('master/pipeline-failed', true, {

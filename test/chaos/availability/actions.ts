@@ -21,6 +21,8 @@ export interface Scene {
   onHeal(step: () => unknown): void
   /** Starts further callers, directly at a gateway that the fault must not affect. */
   addBystander(machine: Machine): void
+  /** Forgets the head of a replica that has moved to a new feed, which starts at the finalized block. */
+  forgetHead(machine: Machine): void
 }
 
 type Process = readonly [Machine, Role]
@@ -92,7 +94,7 @@ export async function crashExecutors(scene: Scene): Promise<void> {
 /** Waits until each master has exited by itself, and has been restarted. */
 export async function waitForNewMasters(cluster: Cluster): Promise<void> {
   for (const [name, pid] of NODE_MACHINES.map((one) => [one, cluster.pid(one, 'master')] as const)) {
-    await until(`the master on ${name} to exit`, () => cluster.pid(name, 'master') !== pid, 60_000)
+    await until(`the master on ${name} to exit`, () => cluster.pid(name, 'master') !== pid, 90_000)
     await waitUntilLive(cluster, [name, 'master'])
   }
 }

@@ -55,9 +55,9 @@ if (/^(gateway|replica|master|feed)$/.test(role) && require('node:worker_threads
   fs.writeFileSync(role + '.pid', String(process.pid))
   if (role === 'gateway') fs.writeFile('/proc/self/autogroup', '-10', () => {})
 }
-if (/executor/.test(role)) {
-  const { postMessage } = MessagePort.prototype
-  const { follower } = require('node:worker_threads').workerData
+const follower = require('node:worker_threads').workerData?.follower
+if (follower) {
+  const { postMessage } = follower
   follower.postMessage = (...args) => fs.existsSync('executor.down') ? process.exit(1) : postMessage.apply(follower, args)
 }`
 

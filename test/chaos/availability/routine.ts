@@ -53,13 +53,13 @@ export async function rotateCredentials({ cluster }: Scene): Promise<void> {
 }
 
 /** Starts the next generation of the feed. An embedded feed also moves to another machine. */
-export async function replaceFeed({ cluster }: Scene): Promise<void> {
+export async function replaceFeed({ cluster, forgetHead }: Scene): Promise<void> {
   const { generation = 1, ...feed } = cluster.file['feed'] as { generation?: number }
   if (cluster.broker === undefined) cluster.feedMachine = cluster.feedMachine === 'node1' ? 'node2' : 'node1'
   const { feedMachine, broker } = cluster
   cluster.file['feed'] = { ...(broker ? feed : { embedded: feedMachine }), generation: generation + 1 }
   cluster.writeFile()
-  await reloadInTurn(cluster, new Set([feedMachine, ...MACHINES]))
+  await reloadInTurn(cluster, new Set([feedMachine, ...MACHINES]), forgetHead)
 }
 
 /** Loses the embedded feed's data, and waits until each master has restarted. The operator then starts a new generation. */
@@ -73,9 +73,14 @@ export async function wipeFeed(scene: Scene): Promise<void> {
   await waitForNewMasters(cluster)
 }
 
-async function reloadInTurn(cluster: Cluster, machines: Iterable<Machine>): Promise<void> {
+async function reloadInTurn(
+  cluster: Cluster,
+  machines: Iterable<Machine>,
+  onReloaded?: (machine: Machine) => void,
+): Promise<void> {
   for (const name of machines) {
     assert.equal(await cluster.reload(name), 'reloaded')
+    onReloaded?.(name)
     for (const role of rolesOn(name))
       await until(`the ${role} on ${name} to be ready`, () => cluster.responds(name, role, '/ready'))
     await sleep(RISE_MS)

@@ -24,6 +24,7 @@ import {
   judge,
   type Judgement,
   type Machine,
+  MACHINES,
   NODE_MACHINES,
   type Observations,
   type Truth,
@@ -79,6 +80,7 @@ export class Trial {
     const scene: Scene = {
       cluster,
       onHeal: (step) => void healing.push(step),
+      forgetHead: (machine) => watches[MACHINES.indexOf(machine)]?.reset(),
       addBystander: (machine) =>
         void this.#bystanders.push(
           new Callers(cluster.endpoint(machine), cluster.chain, this.#options.readers),

@@ -1,0 +1,26 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import fc from 'fast-check'
+import { restartDelayMs } from './pipeline-failure.ts'
+
+test('masters exit at least 30 s apart and within one round, whenever each has failed', () => {
+  const failure = fc.record({
+    wallMs: fc.integer({ min: 1e9, max: 1e9 + 400_000 }),
+    minMs: fc.constantFrom(0, 300_000),
+  })
+  fc.assert(
+    fc.property(fc.array(failure, { minLength: 2, maxLength: 5 }), (failures) => {
+      const ids = failures.map((_, i) => `m${i}`)
+      const exits = failures.map((one, i) => {
+        const delayMs = restartDelayMs(`m${i}`, i % 2 ? ids : ids.toReversed(), one)
+        assert.ok(delayMs >= one.minMs && delayMs <= one.minMs + 30_000 * ids.length)
+        return one.wallMs + delayMs
+      })
+      return exits.every((one, i) => exits.slice(0, i).every((other) => Math.abs(one - other) >= 30_000))
+    }),
+  )
+})
+
+test('a single master waits for no turn', () => {
+  assert.equal(restartDelayMs('m1', ['m1'], { wallMs: 1e9, minMs: 0 }), 0)
+})
