@@ -143,7 +143,7 @@ test(
       () => !orphans.some(isAlive) || undefined,
     )
     await servesNextBlock(hosts.slice(0, 2))
-    await untilStatus(new RegExp(`^Host ${hosts[2]} is unreachable\\. `))
+    await untilStatus(new RegExp(`^Drover is starting or stopped on ${hosts[2]}\\. `))
 
     assert.equal(await n1.kill('SIGTERM'), 0)
     const stopped = [...n1.log.matchAll(/^(\w+) +\| \S+ info  (?:stopping|drain requested) /gm)].map(
