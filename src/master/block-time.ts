@@ -3,7 +3,7 @@
  * is catching up delivers heads in bursts, which would skew the estimate. Each sample therefore spans at
  * least one second, and is clamped by the blocks' timestamps if they are far enough apart.
  */
-import { isPlausibleBlockTime } from '#chain/header/timestamps.ts'
+import { isPlausibleBlockTime, medianMs } from '#chain/header/timestamps.ts'
 
 export interface BlockTime {
   /** Records the arrival of a head. Its `timestamp` is in seconds, if known. */
@@ -15,6 +15,8 @@ export interface BlockTime {
   pauseDuring<T>(work: () => Promise<T>): Promise<T>
   /** Returns the estimate in milliseconds, or undefined until the first sample is complete. */
   ms(): number | undefined
+  /** Returns the median of the recent samples, which a pause of the chain does not raise. */
+  medianMs(): number | undefined
 }
 
 interface HeadArrival {
@@ -26,11 +28,13 @@ interface HeadArrival {
 /** Weight of the newest sample. It is small so that one missed slot barely moves the average. */
 const SMOOTHING_FACTOR = 0.2
 const SAMPLE_MS_MIN = 1_000
+const RECENT_SAMPLES = 9
 
 export function createBlockTime(): BlockTime {
   let start: HeadArrival | undefined
   let mean: number | undefined
   let isPaused = false
+  const recent: number[] = []
   return {
     recordHead(nowMs, { number, timestamp }) {
       if (isPaused) return
@@ -38,6 +42,7 @@ export function createBlockTime(): BlockTime {
       if (start !== undefined && number > start.number) {
         if (nowMs - start.atMs < SAMPLE_MS_MIN) return
         const pace = msPerBlock(start, head)
+        if (recent.push(pace) > RECENT_SAMPLES) recent.shift()
         mean = mean === undefined ? pace : mean + SMOOTHING_FACTOR * (pace - mean)
       }
       start = head
@@ -52,6 +57,7 @@ export function createBlockTime(): BlockTime {
       }
     },
     ms: () => mean,
+    medianMs: () => medianMs(recent),
   }
 }
 
