@@ -23,8 +23,8 @@ const STOP_MS = 30_000
 const PROBE_EVERY_MS = 30
 /** anvil finalizes a block after two epochs. Users can revert (`evm_revert`) fewer blocks than that. */
 const EPOCH_BLOCKS = 128
-/** Time for anvil to finish the block that it is mining. */
-const MINING_GRACE_MS = 50
+/** Time for anvil to finish the block that it is mining, and for the cluster to serve it. */
+const MINING_GRACE_MS = 500
 
 export interface Anvil {
   readonly http: string

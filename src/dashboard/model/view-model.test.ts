@@ -24,9 +24,14 @@ class Cluster {
 
   /** Produces a block. Unless it is withheld, it is published after 20 ms, applied after 30 and served after 40. */
   block(hash: string, parent: string, fate?: 'withheld'): ClusterStatus {
+    this.produce(hash, parent, fate)
+    return this.collect(0)
+  }
+
+  /** Like `block`, without a report. */
+  produce(hash: string, parent: string, fate?: 'withheld'): void {
     this.at += 1_000
     this.#blocks.push({ number: Number(hash.slice(1)), hash, parent, at: this.at, isPublished: !fate })
-    return this.collect(0)
   }
 
   collect(afterMs: number): ClusterStatus {
@@ -121,6 +126,12 @@ test('a reorg and a new leader are logged', () => {
     status.blocks.flatMap(({ hash, replaced }) => (replaced ? hash : [])),
     ['a4', 'a5'],
   )
+})
+
+test('a reorg counts a block that was served only between two reports', () => {
+  const cluster = new Cluster()
+  cluster.produce('a6', 'a5')
+  assert.match(textsOf(cluster.block('b5', 'a4')).join(), /^Reorg replaced 2 blocks/)
 })
 
 test('traffic is unknown while the gateways are down, and the last head stays', () => {

@@ -207,7 +207,10 @@ export class ViewModel {
       this.#eventLog.addEvent('ok', `${leader} took over from ${before.leader} as leader.`, at)
     // A gateway that lags serves an ancestor of the head, which is not a reorg.
     if (head === null || this.#timelines.isCanonical(head.hash)) return
-    const replaced = this.#timelines.setHead(head.hash)
+    // A block may have been served and replaced between two reports.
+    const known = report.heads.findIndex(({ hash }) => this.#timelines.isCanonical(hash))
+    const since = [head, ...report.heads.slice(0, Math.max(0, known))]
+    const replaced = since.reduceRight((count, { hash }) => count + this.#timelines.setHead(hash), 0)
     const from = before?.head?.number ?? 0
     if (replaced > 0)
       this.#eventLog.addEvent(
