@@ -9,7 +9,7 @@ import type { Service } from './contract.ts'
 import type { ClientPhase, ReplicaPhase } from './states.ts'
 import type { SelfCheckReport } from '#link/self-check-report.ts'
 import { lacksState } from '#link/partial-state.ts'
-import { isDevChain } from '#chain/fork/public-chains.ts'
+import { DEV_CHAIN_IDS } from '#chain/fork/public-chains.ts'
 
 const OVERDUE = { blockTimes: 5, minMs: 30_000 }
 
@@ -106,7 +106,7 @@ export function isStalled(report: GatewayReport): boolean {
     )
   // No replica has this head, and so none judges its age.
   const limitMs = Math.max(OVERDUE.minMs, OVERDUE.blockTimes * (meanBlockTimeMs(report) ?? Infinity))
-  return !isDevChain(BigInt(report.chainId ?? 0)) && 1_000 * ageSeconds > limitMs
+  return !DEV_CHAIN_IDS.includes(BigInt(report.chainId ?? 0)) && 1_000 * ageSeconds > limitMs
 }
 
 /** Returns the mean interval between the latest served heads in milliseconds, or null if it is unknown. */

@@ -12,6 +12,8 @@ const atAll = (status: Partial<GatewayReport>) => ({ gateways: { g1: status, g2:
 const NO_HEAD = atAll({ head: null, service: 'refusing', notReadyReason: 'there is no head' })
 const FOLLOWING = atAll({ service: 'through the node', conditions: ['gateway/following-node'] })
 const BEHIND = ['master/client-behind']
+const FORKED = ['master/reorg-too-deep']
+const STALE = ['chain/stalled', 'head/stale']
 
 function haltedChain(chainId: number): CutCluster {
   const heads = [7, 6].map((number, i) => ({ number, hash: `0x${number}`, ageMs: 70_000 + i * 12_000 }))
@@ -76,6 +78,14 @@ const CASES: Readonly<Record<string, readonly [CutCluster, RegExp]>> = {
   'one node that has rewound': [
     { conditions: { m1: BEHIND } },
     /^warning: m1: the execution client is behind/,
+  ],
+  'all nodes having rewound, once replicas take the chain for stalled': [
+    { conditions: { m1: BEHIND, m2: BEHIND, r1: STALE, r2: STALE, r3: STALE } },
+    /^critical: m1 and m2: the execution client is behind.*Transactions are rejected/,
+  ],
+  'all nodes having left the finalized block': [
+    { conditions: { m1: FORKED, m2: FORKED, r1: STALE, r2: STALE, r3: STALE } },
+    /^critical: m1 and m2: .*forks below.*start a new feed/,
   ],
   'all nodes having rewound': [
     { conditions: { m1: BEHIND, m2: BEHIND } },

@@ -136,7 +136,8 @@ const RULES = {
   mastersDiffer: ({ members }) =>
     notDown(members.filter(({ conditions }) => conditions.includes('feed/disputed'))),
   clientDown: ({ client }) => (client?.state === 'down' ? [client] : undefined),
-  chainStalled: ({ client }) => (client?.state === 'stalled' ? [client] : undefined),
+  chainStalled: ({ client, masters }) =>
+    client?.state === 'stalled' && !notDown(masters)?.every(hasLostChain) ? [client] : undefined,
   feedStalled({ masters, replicas, network: { feed } }) {
     if (feed?.members.every(({ isReachable }) => !isReachable)) return []
     // Without a master, a working feed is silent too.
@@ -158,7 +159,7 @@ const RULES = {
   allImpaired: ({ masters, replicas, gatewayMembers }) =>
     [masters, replicas, gatewayMembers]
       .map(notDown)
-      .find((role) => role?.every((member) => worstOf(member)?.level === 'error')),
+      .find((role) => role?.every((member) => worstOf(member)?.level === 'error' || hasLostChain(member))),
   mastersStalled: ({ masters }) =>
     masters.some(({ state }) => state === 'stalled') &&
     masters.every((master) => isOffFeed(master) || master.state === 'stalled')
@@ -242,6 +243,11 @@ function isUnheard(member: MemberSummary): boolean {
 
 function isBehind({ conditions }: MemberSummary): boolean {
   return conditions.includes('gateway/head-behind')
+}
+
+/** One such master is a warning. If all are, it is the cause of whatever else is wrong. */
+function hasLostChain({ conditions }: MemberSummary): boolean {
+  return conditions.includes('master/client-behind') || conditions.includes('master/reorg-too-deep')
 }
 
 function followsNode({ conditions }: MemberSummary): boolean {
@@ -366,7 +372,7 @@ const UNSEEN_BY_GATEWAYS: readonly Problem[] = [
   'chainStalled',
   'headStale',
 ]
-const DESCRIBES_HARM: readonly Problem[] = ['clientDown', 'noMaster', 'noMasterReachable', 'chainStalled']
+const DESCRIBES_HARM: readonly Problem[] = ['clientDown', 'noMaster', 'noMasterReachable']
 
 /** Judges what callers get behind a load balancer, which uses the gateways that are ready. */
 function levelOf(problem: Problem, facts: Facts): Level {

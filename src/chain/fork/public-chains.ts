@@ -22,7 +22,5 @@ export function publicBlockTimeMs(chain: {
   return presetNameOf(chain.genesisHash) === undefined ? BLOCK_TIMES_MS[String(chain.chainId)] : SLOT_MS
 }
 
-/** Returns true for the chain IDs of geth, reth and Besu in dev mode, and of anvil and Hardhat, which may mine on demand. */
-export function isDevChain(chainId: bigint): boolean {
-  return chainId === 1_337n || chainId === 31_337n
-}
+/** The chain IDs of geth, reth and Besu in dev mode, and of anvil and Hardhat, which may mine on demand. */
+export const DEV_CHAIN_IDS: readonly bigint[] = [1_337n, 31_337n]

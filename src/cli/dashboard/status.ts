@@ -196,7 +196,7 @@ function masterLines(report: GatewayReport, status: ClusterStatus, rowsMax: numb
   const { shown, rest } = limitRows(report.masters, rowsMax, ({ client }) => client === 'connected')
   // Replicas report the other conditions too, or the table shows them.
   const isOwn = (code: string): boolean =>
-    /^(fork|member)\//.test(code) || /^master\/client-(unsupported|syncing)$/.test(code)
+    /^(fork|member|master)\//.test(code) && code !== 'master/client-unreachable'
   return [
     ...formatColumns([
       ['master', 'client', 'head', 'lag', 'source', 'address'],

@@ -6,7 +6,7 @@
  * timestamp, so it also catches a node that is still far behind. Other chains may have artificial timestamps, so the
  * time since the head last moved is used. A dev chain that mines on demand has no block time and is never overdue.
  */
-import { isDevChain, publicBlockTimeMs } from '#chain/fork/public-chains.ts'
+import { DEV_CHAIN_IDS, publicBlockTimeMs } from '#chain/fork/public-chains.ts'
 import { medianMs } from '#chain/header/timestamps.ts'
 import type { Clock } from '#io/clock.ts'
 import { syncLimits } from '#replica/sync/limits.ts'
@@ -94,7 +94,7 @@ export function readChainPace(
   if (timestamp === undefined) return undefined
   const headTimestampMs = 1_000 * timestamp
   const identity = snapshot.identity()
-  if (isDevNode || isDevChain(identity.chainId)) {
+  if (isDevNode || DEV_CHAIN_IDS.includes(identity.chainId)) {
     const recent = Array.from({ length: Math.min(number, RECENT_BLOCKS) }, (_, i) => number - i)
     // Mining on demand puts each transaction in a block of its own.
     const singles = recent.filter((each) => snapshot.transactionHashes(each)?.length === 1)
