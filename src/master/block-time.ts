@@ -16,7 +16,7 @@ export interface BlockTime {
   /** Returns the estimate in milliseconds, or undefined until the first sample is complete. */
   ms(): number | undefined
   /** Returns the median of the recent samples, which a pause of the chain does not raise. */
-  medianMs(): number | undefined
+  medianMs(): number | null
 }
 
 interface HeadArrival {

@@ -46,7 +46,7 @@ for (const failure of ['hangs', 'refuses every call', 'syncs anew'])
       heartbeatNow() {},
       statusChanged() {},
     } as unknown as Session
-    const blockTime = { recordHead() {}, ms: () => undefined } as never
+    const blockTime = { recordHead() {}, ms: () => undefined, medianMs: () => null } as never
     const { signal } = new AbortController()
     void followHeads(
       session,

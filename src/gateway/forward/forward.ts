@@ -44,6 +44,7 @@ import { isAbsent } from './transaction-lookup.ts'
 import type { Upstream } from './upstreams.ts'
 import { isHeavy } from '#rpc/node-load/workload.ts'
 import { headId } from '#chain/block/decided-head.ts'
+import { hasBlock } from '#chain/block/client-chain.ts'
 
 const UNKNOWN_BLOCK: ForwardResponse = {
   kind: 'error',
@@ -105,7 +106,6 @@ export class Forwarder {
     const attempts: Sent<ForwardResponse>[] = []
     const sendTo = (link: Link) => async (each: CallLimits) => {
       const reply = await this.#askNode(link, call, each)
-      if (reply.kind === 'left') return { kind: 'deferred' as const } // this call is never rebound
       return reply.kind === 'answer' ? { ...reply, kind: 'tentative' as const } : reply
     }
     const view = () => ({
@@ -204,6 +204,7 @@ export class Forwarder {
     const { method, params, head, mayStream } = call
     const { explain } = limits.caller
     explain?.(`forwarded ${method} to the execution client of ${link.member.name}`)
+    const floor = this.#floorOf(link, call)
     const history = historyOf(call)
     const body = encodeCall(method, params, { ...call, finalized: history && finalizedFor(link, history) })
     const { kind, value: response } = await requestMaster(link, body, {
@@ -222,11 +223,20 @@ export class Forwarder {
     })
     if (response === undefined) return kind === 'left' ? left(retryError('client_on_other_chain')) : { kind }
     if (isAbsent(response) && number + 1 < (call.chainFrom ?? 0)) return { kind: 'refused' }
+    if (hasRewound(link, response, floor)) return { kind: 'deferred' }
     // The block exists, so null only means that this client lacks it. reth and Besu respond in this way.
     const value = call.held && response.json === 'null' ? UNKNOWN_BLOCK : response
-    return call.leftIf?.includes(value.errorKind) || hasRewound(link, call, response)
+    return call.leftIf?.includes(value.errorKind)
       ? left(retryError('client_left_block'))
       : { kind: outcomeOf(method, value), value }
+  }
+
+  /**
+   * Returns the lowest head at which a node may serve a call. It may have rewound since its last status, which only a
+   * dev node's user asks for.
+   */
+  #floorOf({ member }: Link, call: ForwardRequest): number {
+    return !member.isDevNode && needOf(call).isPending ? this.#deps.masters.served : 0
   }
 
   #afterLoss(call: ForwardRequest, { untilMs }: CallLimits): Reply<ForwardResponse> {
@@ -238,10 +248,11 @@ export class Forwarder {
   }
 }
 
-/** Returns true if a read of `pending` was served below its head. A dev node's user has asked for that. */
-function hasRewound({ member }: Link, call: ForwardRequest, { clientHead }: ForwardResponse): boolean {
-  const isOlder = (clientHead?.number ?? Infinity) < (call.head?.head.number ?? 0)
-  return isOlder && !member.isDevNode && needOf(call).isPending
+/** Returns true if a node has responded from below `floor` on its own chain. A response from another branch is held. */
+function hasRewound(link: Link, { clientHead }: ForwardResponse, floor: number): boolean {
+  const chain = clientOf(link)?.chain
+  if (chain === undefined || clientHead === undefined) return false
+  return clientHead.number < floor && hasBlock(chain, clientHead) !== false
 }
 
 function outcomeOf(method: string, response: ForwardResponse): Outcome['kind'] {

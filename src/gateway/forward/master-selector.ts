@@ -81,6 +81,11 @@ export class MasterSelector {
     return this.#nodes
   }
 
+  /** The number of the served head. */
+  get served(): number {
+    return this.#served
+  }
+
   /** Returns the number of masters in the directory, connected or not. */
   count(): number {
     return this.#deps.links.members('master').length

@@ -14,14 +14,12 @@ import { resendOne } from './rebroadcast.ts'
 import type { Submit } from './submit.ts'
 import type { PendingEntry, Tracking, TransactionTracker, Visibility } from './tracker.ts'
 import type { MasterSelector } from '#gateway/forward/master-selector.ts'
-import type { Router } from '#gateway/routing/router.ts'
 
 /** How often polls for the status of a transaction check that a pool still has it. */
 const STATUS_CHECK_MS = 12_000
 
 interface Deps extends Tracking, ReceiptPollDeps {
   readonly forward: Forwarder
-  readonly router: Pick<Router, 'boundNow'>
   readonly masters: MasterSelector
   readonly lanes: Readonly<Record<Visibility, Submit>>
 }
@@ -37,14 +35,8 @@ export async function pendingNonce(
 ): Promise<ForwardResponse | undefined> {
   const { forward, tracker, sync } = deps
   if (sync !== undefined) await sync()
-  const head = deps.router.boundNow({ minBlock: 0, caller: limits.caller })
   const responses = await forward.requestAll(
-    {
-      method: 'eth_getTransactionCount',
-      params: [address, 'pending'],
-      reportHeadFrom: 0,
-      ...(head && { head }),
-    },
+    { method: 'eth_getTransactionCount', params: [address, 'pending'], reportHeadFrom: 0 },
     limits,
   )
   const nonces = responses.flatMap(({ kind, json }) => (kind === 'result' ? Number(JSON.parse(json)) : []))
