@@ -296,7 +296,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the feed responds, but has no new records"
+          summary: "{{ $labels.instance }}: the feed is connected, but delivers no records"
           description: Check that a master is running, and see its log for why it cannot append.
           runbook: docs/operations/runbooks.md#droverfeedsilent
       - alert: DroverFeedStale

@@ -161,7 +161,7 @@ export const CONDITIONS = {
     level: 'warn',
   },
   'feed/silent': {
-    message: 'the feed responds, but has no new records',
+    message: 'the feed is connected, but delivers no records',
     resolved: 'the feed is delivering records again',
     remedy: 'check that a master is running, and see its log for why it cannot append',
     ready: 'ready',

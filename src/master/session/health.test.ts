@@ -82,7 +82,7 @@ test('watchHealth reports a silent feed if no heartbeat is read back, and /ready
   await pass(2_000)
   seen.isReceiving = false
   await pass(20_000)
-  assert.deepEqual(lines, ['the feed responds, but has no new records'])
+  assert.deepEqual(lines, ['the feed is connected, but delivers no records'])
   assert.equal(ready(), '200 ready')
   session.conditions.set('feed/unreachable', true)
   await pass(20_000)
