@@ -245,7 +245,7 @@ function isBehind({ conditions }: MemberSummary): boolean {
   return conditions.includes('gateway/head-behind')
 }
 
-/** One such master is a warning. If all are, it is the cause of whatever else is wrong. */
+/** Returns true for a master whose execution client is far behind the served chain, or has left it for good. */
 function hasLostChain({ conditions }: MemberSummary): boolean {
   return conditions.includes('master/client-behind') || conditions.includes('master/reorg-too-deep')
 }

@@ -261,7 +261,7 @@ export async function pollClient(
         reader?.(safeReports.filter(safe, client.connection?.().id), finalized)
         await session.finality?.observe({ head, finalized, connection })
       }
-      await reportChain(session, head, { ...finality, blockTimeMs: Math.round(blockTime.medianMs() ?? 0) })
+      await reportChain(session, head, { ...finality, blockTimeMs: blockTime.medianMs() ?? 0 })
     } catch (error) {
       if (signal.aborted || !isTransientClientError(error)) throw error
       log.debug('cannot poll execution client', { reason: messageOf(error) })

@@ -163,7 +163,7 @@ export class StandIn {
     const at = toCheck(head.head)
     if (hasTrait(method, 'lookup'))
       return { ...(await send({ method, params, head, at })), isBeyondReplicas: !this.mayLack('tx') }
-    // Any other head stands still, so no response could be held for it, and pruned state is no sign of a reorg.
+    // Without replicas, only a node head moves. At any other, no response can be held, and pruned state shows no reorg.
     const isMoving = isNodeHead(head)
     if (methodOf(method)?.data === 'server') {
       const request = isMoving ? pin(call, { head, chainFrom: head.head.number + 1 }, []) : { method, params }

@@ -206,7 +206,7 @@ export function createForwarder(
   const respond = async (call: Call, signal: AbortSignal, read: Read | undefined): Promise<RpcResponse> => {
     const { method, params, at, reportHeadFrom: from } = call
     const isUnchecked = read !== undefined && history?.mayBeFinal(read) === true
-    const before = call.repeatedAt ?? deps.polledHead?.()
+    const before = typeof from === 'number' ? (call.repeatedAt ?? deps.polledHead?.()) : undefined
     const wasLocated = read?.location !== undefined
     if (!isUnchecked && !(await isOnChain(client, at))) return retryLater('left')
     const outcome = await (isDoubtedProof(method) ? executeDoubtedProof : execute)(call, signal)
