@@ -28,6 +28,7 @@ import { estimateStore } from '#store/size-estimate.ts'
 import { replicaOptions } from '#replica/rpc/options.ts'
 import { stateSyncOptions } from '#replica/state-sync/options.ts'
 import { backfillOptions } from '#replica/sync/backfill/options.ts'
+import { SHORTEST_WINDOW } from '#replica/sync/follow/state-history.ts'
 import { baseOptions, type RepositoryOptions } from '#snapshot/options.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import { createProcessMeter } from '#telemetry/node/process-meter.ts'
@@ -92,6 +93,8 @@ function threadOptions(settings: Settings): ApplierThreadData['options'] {
     ...settings,
     id: `${settings.id}/store`,
     dataPath: localStorePath(settings),
+    // Engine API catch-up executes the blocks that the node lacks, so it needs a replica's state history.
+    ...(settings.engineUrl === undefined && { horizon: SHORTEST_WINDOW }),
     serve: 'state',
     trie: true,
     isLocalStore: true,

@@ -212,8 +212,7 @@ export const masterCommand = defineCommand({
       clearSpools(values)
       const follower = createFollower(followerOptions(values), {
         client,
-        // Only a master with a store can build all payloads for a lagging client.
-        engine: genesis && engine,
+        engine,
         executor: createExecutorClient(createMailbox<ExecutorRequest, ExecutorReply>(channel.port1)),
         executorFailed: executorScope.failed,
         source:

@@ -15,7 +15,6 @@ import { faultCode, messageOf } from '#lib/fault.ts'
 import type { BlockTime } from '#master/block-time.ts'
 import { BEHIND_BLOCKS_MAX } from '#master/session/health.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'
-import type { FeedFrame } from '#master/execute/messages.ts'
 import type { FrameReader } from '#master/feed/feed-frames.ts'
 import { isTransient } from '#master/feed/feed-link.ts'
 import { fetchRef } from '#master/client/fetch.ts'
@@ -24,15 +23,11 @@ import { masterLimits } from '#master/limits.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import { isTransientClientError, type Session } from '#master/session/session.ts'
 
-/** How long to wait for a block's parent in the master's store before restarting from the client's head. */
-const PARENT_TIMEOUT_MS = 30_000
 /** Cap of the backoff between attempts to send the client its missing blocks. */
 const BACKOFF_MAX_MS = 30_000
 const BEHIND_MS_MIN = masterLimits.clientLagTimeoutMs.value
 /** The client's head is updated after this many blocks, and after the last one. */
 const BATCH_BLOCKS = 64
-/** Interval at which to check whether the master's store has reached a block. */
-const STORE_POLL_MS = 50
 
 export interface EngineCatchUpDeps {
   readonly readBack: ReadBack
@@ -149,7 +144,7 @@ async function sendBlocks(
       signal.throwIfAborted()
       const frame = await feed.frames.at(position)
       if (frame === undefined || frame.parent !== at.hash) break
-      const call = await payloadOf(session, frame, move, signal)
+      const call = await session.deps.executor.request('payload', frame)
       if ('reason' in call) {
         if (await move())
           clientCare.report(
@@ -170,27 +165,5 @@ async function sendBlocks(
     }
     if (blocks === 0 || !(await move())) return done()
     blocks = 0
-  }
-}
-
-/**
- * Builds the `engine_newPayload` call for a frame, or returns why it cannot. Some fields require executing
- * the block, so this waits until the master's store has the parent.
- */
-async function payloadOf(
-  session: Session,
-  frame: FeedFrame,
-  move: () => Promise<boolean>,
-  signal: AbortSignal,
-): Promise<{ method: string; params: readonly unknown[] } | { reason: string }> {
-  const { executor, clock } = session.deps
-  const endMs = clock.nowMs() + PARENT_TIMEOUT_MS
-  for (let isMoved = false; ; ) {
-    const response = await executor.request('payload', frame)
-    if (response.kind === 'payload') return response
-    if (response.kind === 'never' || clock.nowMs() > endMs) return { reason: response.reason }
-    if (!isMoved && !(await move())) return { reason: "another program is moving the client's head" }
-    isMoved = true
-    await clock.sleep(STORE_POLL_MS, signal)
   }
 }

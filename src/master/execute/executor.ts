@@ -153,10 +153,9 @@ export function createExecutor(
       buildPayload(named, {
         config: genesis.config,
         compress: deps.compress,
-        unknown: NEEDS_PARENT,
         execute(block) {
           if (block.header.parentHash === deferred.block()?.hash) deferred.flush()
-          return reexecute(block, deps)
+          return reexecute(block, deps) ?? NEEDS_PARENT
         },
       }),
     compare: (frames) => compareFrames(frames, deps.compress),

@@ -37,6 +37,7 @@ import { stateAfter } from '#store/branch-snapshot.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { changesOfRows } from '#store/trie/state-changes.ts'
+import type { PayloadExtras } from './engine-payload.ts'
 import type { StoreObstacle } from './messages.ts'
 
 /** More than a master executes while it waits for a quorum. */
@@ -104,6 +105,25 @@ export class LocalProver {
       const { frame, rows } = proof
       this.#keep({ block: { header: block.header }, delta: frame.delta, rows })
       return { frame, isFlatStateWrong: proof !== flat && flat !== UNLISTED_SLOTS }
+    })
+  }
+
+  /**
+   * Executes a block of the feed again, for the requests and the access list that its frame lacks. The header commits to
+   * both, so the state need not be proven.
+   */
+  reexecute(block: Block, rules: Rules): PayloadExtras | { readonly reason: string } {
+    const parent = { number: block.header.number - 1, hash: block.header.parentHash }
+    return this.#read((snapshot) => {
+      if (parent.number < snapshot.historyFrom)
+        return { reason: `the store has no state as old as block ${parent.number}` }
+      if (snapshot.catchingUpTo !== undefined || snapshot.hashAt(parent.number) !== parent.hash)
+        return { reason: 'the store is catching up with the feed' }
+      const view = withVerifiedCode(snapshot.stateAt(parent.number), snapshot.trieRows(parent.number))
+      const checked = checkBlock(block, rules, { parent, view })
+      if (checked.kind !== 'different') return checked
+      const { missing, difference } = checked
+      return { reason: missing ? 'the store is not filled yet' : `the result differs in ${difference.field}` }
     })
   }
 
@@ -206,11 +226,11 @@ function proveOn(
  * Treats code that does not match its hash as missing. The EVM caches code by hash, so the block would otherwise
  * fail with its witness too, and so would every later one that runs this code.
  */
-function withVerifiedCode(view: StateView, trie: TrieReader): StateView {
+function withVerifiedCode(view: StateView, trie: TrieReader | undefined): StateView {
   return {
     account: (address, out) => view.account(address, out),
     slot: (address, slot, out) => view.slot(address, slot, out),
-    hasStorage: (address) => trie.get(rootKey(storageOwner(keccak256(address)))) !== undefined,
+    hasStorage: (address) => trie?.get(rootKey(storageOwner(keccak256(address)))) !== undefined,
     blockHash: (number, out) => view.blockHash(number, out),
     code(hash) {
       const expected = hash.slice() // it may be a view of WebAssembly memory

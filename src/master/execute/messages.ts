@@ -90,9 +90,7 @@ export interface StatelessStart {
   readonly chain: readonly BlockRef[]
 }
 
-export type PayloadResult =
-  | ({ readonly kind: 'payload' } & EngineCall)
-  | { readonly kind: 'never' | 'later'; readonly reason: string }
+export type PayloadResult = EngineCall | { readonly reason: string }
 
 /** The requests that only an attached master sends, about its local store. */
 interface LocalStoreMethods {
@@ -119,10 +117,7 @@ interface ExecutorMethods extends LocalStoreMethods {
   accept: { params: ProvenBlock; result: ExecutionResult }
   /** Applies another master's verified frame on top of the head. `why` is set if it was rejected. */
   apply: { params: FeedFrame; result: { reason?: string } }
-  /**
-   * Builds the Engine API call that sends this block to a client. `later` means that the local store needs
-   * the parent first.
-   */
+  /** Builds the Engine API call that sends this block to a node, or returns why it cannot. */
   payload: { params: FeedFrame; result: PayloadResult }
   /** Finds the first key in which two frames of one block differ. Undefined if either cannot be decoded. */
   compare: { params: readonly [FeedFrame, FeedFrame]; result: DeltaDifference | undefined }

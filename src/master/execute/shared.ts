@@ -29,11 +29,6 @@ import { withPrefetch } from './prefetch.ts'
 import { type DeltaDifference, firstDifference } from '#chain/delta/delta-difference.ts'
 import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
 
-const NEEDS_RULES = {
-  kind: 'never',
-  reason: 'its payload requires executing it, and it has no trusted rules',
-} as const
-
 /** Encodes and compresses a frame for the feed, and attaches the metadata that its records carry. */
 export function toEncodedFrame(frame: Frame, compress: Compressor): EncodedFrame {
   const { header } = frame.block
@@ -142,34 +137,30 @@ export function compareFrames(
 /**
  * Builds the `engine_newPayload` call for a frame from the feed.
  *
- * @param deps.execute returns the fields that require executing the block
- * @param deps.unknown the result if `execute` cannot provide them
+ * @param parts.execute returns the fields that require executing the block, or why it cannot
  */
 export function buildPayload(
   feedFrame: FeedFrame,
   parts: {
     readonly config: ChainConfig
     readonly compress: Compressor
-    readonly execute: (block: Block) => PayloadExtras | undefined
-    readonly unknown: PayloadResult
+    readonly execute: (block: Block, rules: Rules) => PayloadExtras | { readonly reason: string }
   },
 ): PayloadResult {
   const verdict = checkFrame(feedFrame.bytes, feedFrame, 'strict', parts.compress)
-  if (verdict.kind === 'bad') return { kind: 'never', reason: verdict.reason }
+  if (verdict.kind === 'bad') return { reason: verdict.reason }
   const { block, receipts } = verdict.frame
   const isUnknown =
     hasUnknownParts(verdict.frame) ||
     parts.config.noRules !== undefined ||
     parts.config.unknownForks.some((fork) => hasReached(block.header, fork))
   const reason = isUnknown ? 'this release does not support its fork' : noPayloadReason(block)
-  if (reason !== undefined) return { kind: 'never', reason }
-  const { withoutRules } = verdict.frame
-  const outside =
-    withoutExecution(block, receipts, parts.config) ?? (withoutRules ? undefined : parts.execute(block))
-  if (outside === undefined) return withoutRules ? NEEDS_RULES : parts.unknown
+  if (reason !== undefined) return { reason }
   const { number, timestamp, withdrawalsRoot } = block.header
-  const isOwnRoot = parts.config.rulesAt(number, timestamp).set.withdrawalsAccount !== undefined
-  return { kind: 'payload', ...newPayload(block, { ...outside, ...(isOwnRoot && { withdrawalsRoot }) }) }
+  const rules = parts.config.rulesAt(number, timestamp)
+  const extras = withoutExecution(block, receipts, rules) ?? parts.execute(block, rules)
+  if ('reason' in extras) return { reason: `it must be executed on the local store, but ${extras.reason}` }
+  return newPayload(block, { ...extras, ...(rules.set.withdrawalsAccount && { withdrawalsRoot }) })
 }
 
 /**
@@ -180,13 +171,13 @@ export function buildPayload(
 function withoutExecution(
   { header }: Block,
   receipts: readonly Receipt[],
-  config: ChainConfig,
+  rules: Rules,
 ): PayloadExtras | undefined {
   if (header.requestsHash === undefined) return {}
   if (header.blockAccessListHash !== undefined) return undefined
   const deposits = depositsIn(
     receipts.flatMap(({ logs }) => logs),
-    config.rulesAt(header.number, header.timestamp),
+    rules,
   )
   const requests = deposits instanceof Uint8Array ? [concatBytes(Uint8Array.of(0), deposits)] : []
   return equalBytes(requestsHash(requests), header.requestsHash) ? { requests } : undefined

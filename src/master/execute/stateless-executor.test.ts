@@ -134,7 +134,7 @@ test('the stateless executor builds a payload that needs no execution', async ()
   const executor = createExecutor()
   await begin(executor, chain)
   const response = await executor.request('payload', toFeedFrame(await frameOf(executor, chain.blocks[0])))
-  assert.equal(response.kind === 'payload' ? response.method : response.reason, 'engine_newPayloadV4')
+  assert.equal('method' in response ? response.method : response.reason, 'engine_newPayloadV4')
 })
 
 test('the stateless executor uses the chain config that comes with a block', async () => {

@@ -57,11 +57,6 @@ const STORE_CLOSED = { obstacle: 'unproven', reason: 'the store is not open' } a
 const WRONG_FLAT_STATE =
   'local store has a wrong or missing value; proved the block on its trie, which is slower. If this recurs, stop the master and delete local-store'
 
-const NEEDS_STORE = {
-  kind: 'never',
-  reason: 'its payload requires executing it, and this master did not start at genesis',
-} as const
-
 /**
  * Starts the stateless executor, which serves the follower's requests from `mailbox` until the thread exits.
  */
@@ -170,8 +165,7 @@ export function createStatelessExecutor(
       buildPayload(feedFrame, {
         config: current().config,
         compress,
-        execute: () => undefined,
-        unknown: NEEDS_STORE,
+        execute: (block, rules) => local?.prover.reexecute(block, rules) ?? STORE_CLOSED,
       }),
     compare: (frames) => compareFrames(frames, deps.compress),
     undoTo({ number }) {

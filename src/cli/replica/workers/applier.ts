@@ -155,7 +155,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
   scope.spawn('follow the feed', (signal) =>
     followFeed(
       {
-        horizon: options.isLocalStore || holds === 'index' ? SHORTEST_WINDOW : options.horizon,
+        horizon: holds === 'index' ? SHORTEST_WINDOW : options.horizon,
         staleAfterMs: options.staleAfterMs,
         traceFormat: options.traceFormat,
         isLocalStore: options.isLocalStore,
