@@ -73,7 +73,7 @@ export const masterLimits = {
     value: 2_000,
     unit: 'ms',
     what: "time that the execution client may be more than 3 blocks behind the cluster's head",
-    over: 'the master enters the condition `master/client-behind`; with `--engine` it sends the client the missing blocks',
+    over: 'the master enters the condition `master/client-behind`',
   },
   feedSilenceTimeoutMs: {
     value: 12_000, // a master reads back its own heartbeats, which are at most 10 s apart

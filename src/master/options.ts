@@ -151,7 +151,7 @@ export const masterOptions = {
     secret: 'url',
     value: 'url',
     group: 'Execution client',
-    help: 'Engine API endpoint (http://). With --genesis, used to send blocks from the feed to a lagging client; otherwise to read block access lists from a client without execution witnesses',
+    help: 'Engine API endpoint (http://). Used to send blocks from the feed to a node whose consensus client is away, and to read block access lists from a node without execution witnesses',
   },
   engineJwtPath: {
     flag: 'engine-jwt',

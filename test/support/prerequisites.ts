@@ -19,6 +19,7 @@ export const KAFKA_LIBS = join(root, '.peers', 'kafka')
 export const KUBERNETES = join(root, '.peers', 'kubernetes')
 export const LIBRARIES = join(root, '.peers', 'libraries')
 export const PROGRAMS = join(root, '.peers', 'programs')
+export const LODESTAR = join(root, '.peers', 'lodestar')
 export const OP_STACK = join(root, '.peers', 'op-stack')
 export const WORKLOAD_BEDS = join(root, '.peers', 'workload')
 export const TRACER_VECTORS = join(root, '.peers', 'tracer-vectors', GETH_VERSION)
@@ -68,6 +69,7 @@ const isInstalled: Record<Program, () => boolean> = {
   'old-geth': () => existsSync(OLD_GETH),
   'tracer-vectors': () => existsSync(join(TRACER_VECTORS, '.done')),
   'reth-binary': () => RETH !== undefined && existsSync(RETH),
+  lodestar: () => existsSync(join(LODESTAR, '.done')),
   'op-geth': () => existsSync(join(OP_STACK, '.done')),
   'op-revm': () => existsSync(OP_REVM),
   s3: () => existsSync(VERSITYGW),
@@ -89,6 +91,7 @@ const remedy: Record<Program, string> = {
   'old-geth': 'the older geth is not installed: npm run setup:peers -- --old-geth',
   'tracer-vectors': 'geth’s tracer vectors are not installed: npm run setup:peers',
   'reth-binary': 'DROVER_RETH does not name a reth binary: see docs/internals/testing.md',
+  lodestar: 'Lodestar is not installed: npm run setup:peers -- --lodestar',
   'op-geth': 'op-geth is not installed: npm run setup:peers -- --op-stack',
   'op-revm': 'op-revm is not installed: npm run setup:peers -- --op-revm',
   s3: 'versitygw is not installed: npm run setup:peers -- --s3',
@@ -113,6 +116,7 @@ type Program =
   | 'old-geth'
   | 'tracer-vectors'
   | 'reth-binary'
+  | 'lodestar'
   | 'op-geth'
   | 'op-revm'
   | 'anvil'

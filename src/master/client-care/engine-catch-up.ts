@@ -1,33 +1,44 @@
 /**
- * Engine API catch-up: brings a lagging execution client to the feed's head, if the operator allows it
- * (`--engine`).
+ * Engine API catch-up: brings a node whose consensus client is away to the feed's head, if the operator allows it
+ * (`--engine`). `catch-up-policy.ts` decides when.
  *
- * The master sends verified blocks from the feed with `engine_newPayload`, always on top of the client's own
- * head. After each batch it calls `engine_forkchoiceUpdated` and reads the head back, because the response
- * alone does not show that it moved. Each attempt without progress doubles the retry delay.
+ * The master sends the feed's next block with `engine_newPayload`, asks the policy again, and makes the block the head
+ * with `engine_forkchoiceUpdated`. The Engine API has no compare-and-swap, so an update that lands between the last two
+ * steps is overwritten until the consensus client's next one.
  *
- * If a consensus client moves the head meanwhile, the catch-up stops and retries later. The Engine API has no
- * compare-and-swap, so an update that lands between the master's check and its own update is overwritten
- * until the consensus client's next one.
+ * Invariant: the master never sets the node's safe or finalized block. geth ignores a head below the latter, so a
+ * consensus client that returns could not take the node back.
  */
-import { type BlockRef, describeBlock, sameBlock } from '#chain/block/block-ref.ts'
+import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
+import { Backoff } from '#lib/backoff.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { BlockTime } from '#master/block-time.ts'
-import { BEHIND_BLOCKS_MAX } from '#master/session/health.ts'
+import type { RpcOutcome } from '#master/client/calls.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'
+import { fetchRef } from '#master/client/fetch.ts'
+import type { FeedFrame } from '#master/execute/messages.ts'
 import type { FrameReader } from '#master/feed/feed-frames.ts'
 import { isTransient } from '#master/feed/feed-link.ts'
-import { fetchRef } from '#master/client/fetch.ts'
-import { moveHead, rejectionReason, ENGINE_CATCH_UP } from './move-head.ts'
-import { masterLimits } from '#master/limits.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import { isTransientClientError, type Session } from '#master/session/session.ts'
+import { CatchUpPolicy, type CatchUpStep } from './catch-up-policy.ts'
 
-/** Cap of the backoff between attempts to send the client its missing blocks. */
+/** Cap of the backoff between attempts that move nothing. */
 const BACKOFF_MAX_MS = 30_000
-const BEHIND_MS_MIN = masterLimits.clientLagTimeoutMs.value
-/** The client's head is updated after this many blocks, and after the last one. */
-const BATCH_BLOCKS = 64
+/** How far the master follows a reorg of the blocks that it has sent. It is geth's limit. */
+const REORG_BLOCKS_MAX = 32
+/** As the safe or finalized block, it leaves the node's value unchanged. */
+const NO_BLOCK = `0x${'00'.repeat(32)}`
+
+/** What the log and `drover maintain --status` say while the master sends nothing. */
+const STATES = {
+  level: () => 'on: the node is at the head',
+  busy: () => 'waiting: the node is syncing or under maintenance',
+  watching: () => 'waiting: the node is behind, but its consensus client may be running',
+  probing: () => 'waiting: sent one block, to see whether a consensus client moves the head back',
+  yielding: (idleMs) =>
+    `waiting: another program has moved the node's head back; no block is sent until the node has been idle for ${idleMs / 60_000} minutes, or this master restarts`,
+} satisfies Record<Exclude<CatchUpStep, 'send'>, (idleMs: number) => string>
 
 export interface EngineCatchUpDeps {
   readonly readBack: ReadBack
@@ -35,135 +46,167 @@ export interface EngineCatchUpDeps {
   readonly blockTime: BlockTime
 }
 
-/**
- * Catches the client up whenever it lags, until the signal is aborted. Returns immediately without an Engine
- * API client.
- */
+/** Catches the node up whenever the policy allows, until the signal is aborted. Returns at once without `--engine`. */
 export async function runEngineCatchUp(
   session: Session,
   feed: EngineCatchUpDeps,
   signal: AbortSignal,
 ): Promise<void> {
-  const { client, engine, clock, log } = session.deps
-  if (engine === undefined) return
-  const { heartbeatMs } = session.options
-  let pauseMs = heartbeatMs
-  let inSyncAtMs = clock.nowMs()
-  while (!signal.aborted) {
+  const { engine } = session.deps
+  if (engine !== undefined) await new EngineCatchUp(session, { ...feed, engine }).run(signal)
+}
+
+class EngineCatchUp {
+  readonly #session: Session
+  readonly #deps: EngineCatchUpDeps & { readonly engine: EngineClient }
+  readonly #policy = new CatchUpPolicy()
+  /** The block that `debug_setHead` should have deleted, until the head moves. */
+  #deleted: string | undefined
+
+  constructor(session: Session, deps: EngineCatchUpDeps & { readonly engine: EngineClient }) {
+    this.#session = session
+    this.#deps = deps
+  }
+
+  async run(signal: AbortSignal): Promise<void> {
+    const { client, clock } = this.#session.deps
+    const backoff = new Backoff({ minMs: this.#session.options.heartbeatMs, maxMs: BACKOFF_MAX_MS })
+    while (!signal.aborted) {
+      let problem: string | undefined
+      try {
+        const head = await this.#movableHead()
+        problem = head && (await this.#deps.blockTime.pauseDuring(() => this.#sendBlocks(head, signal)))
+      } catch (error) {
+        const isRetryable =
+          isTransientClientError(error) || isTransient(error) || faultCode(error) === 'feed/too-old'
+        if (signal.aborted || !isRetryable) throw error
+        // An unreachable node has its own condition.
+        if (client.connected()) problem = `failing: ${messageOf(error)}`
+      }
+      if (problem === undefined) backoff.reset()
+      else this.#session.clientCare.report('engine catch-up', problem, 'warn')
+      await clock.sleep(backoff.nextMs(), signal)
+    }
+  }
+
+  /** Reads the node's head, and returns it if the policy allows moving it. */
+  async #movableHead(): Promise<BlockRef | undefined> {
+    const { client, clock } = this.#session.deps
+    let head: BlockRef | undefined
     try {
-      const behind = session.maintaining ? undefined : await laggingHead(session, feed)
-      if (behind === undefined) {
-        inSyncAtMs = clock.nowMs()
-        pauseMs = heartbeatMs
-      } else if (clock.nowMs() - inSyncAtMs >= BEHIND_MS_MIN) {
-        const hasAdvanced = await feed.blockTime.pauseDuring(() =>
-          catchUpOnce(session, engine, feed, behind, signal),
-        )
-        pauseMs = hasAdvanced ? heartbeatMs : Math.min(2 * pauseMs, BACKOFF_MAX_MS)
-      }
-    } catch (error) {
-      const isRetryable =
-        isTransientClientError(error) || isTransient(error) || faultCode(error) === 'feed/too-old'
-      if (signal.aborted || !isRetryable) throw error
-      log.debug('cannot catch up execution client through the Engine API; retrying', {
-        reason: messageOf(error),
-      })
-      // An unreachable client has its own condition.
-      if (client.connected()) {
-        session.clientCare.report(ENGINE_CATCH_UP, `failing: ${messageOf(error)}`, 'warn')
-        pauseMs = Math.min(2 * pauseMs, BACKOFF_MAX_MS)
-      }
+      head = await fetchRef(client, 'latest')
+    } finally {
+      if (head === undefined) this.#policy.interrupt(clock.nowMs())
     }
-    await clock.sleep(pauseMs, signal)
+    if (head === undefined) return undefined
+    const { options, polledChain, maintaining, conditions, clientCare } = this.#session
+    const { readBack } = this.#deps
+    // Another master of this node may hold the lease.
+    const isLeased = maintaining || readBack.leases.open().some((lease) => lease.client === options.clientId)
+    const reading = {
+      head,
+      finality: `${polledChain?.safe?.hash} ${polledChain?.finalized?.hash}`,
+      connection: client.connection?.().id,
+      lag: (readBack.heads()?.head.number ?? 0) - head.number,
+      isBusy: isLeased || conditions.has('master/client-syncing'),
+    }
+    const step = this.#policy.decide(reading, clock.nowMs())
+    if (step === 'send') return head
+    clientCare.report('engine catch-up', STATES[step](this.#policy.idleMs()), 'info')
+    return undefined
   }
-}
 
-/** Returns the client's head if it lags behind the feed, or undefined otherwise. */
-async function laggingHead(
-  { deps, clientCare }: Session,
-  feed: EngineCatchUpDeps,
-): Promise<BlockRef | undefined> {
-  const start = await fetchRef(deps.client, 'latest')
-  const head = feed.readBack.heads()?.head
-  if (start === undefined || head === undefined) return undefined
-  if (head.number - start.number > BEHIND_BLOCKS_MAX) return start
-  clientCare.report(ENGINE_CATCH_UP, 'on: client is at the head', 'info')
-  return undefined
-}
-
-/** Makes one catch-up attempt and returns whether the client's head advanced. */
-async function catchUpOnce(
-  session: Session,
-  engine: EngineClient,
-  feed: EngineCatchUpDeps,
-  start: BlockRef,
-  signal: AbortSignal,
-): Promise<boolean> {
-  const { log, clock, metrics } = session.deps
-  const startedMs = clock.nowMs()
-  const sent = await sendBlocks(session, engine, feed, start, signal)
-  if (sent.blocks === 0) return false
-  metrics.engineBlocks.add(sent.blocks)
-  log.info('sent blocks from the feed to execution client', {
-    from: describeBlock(start),
-    to: describeBlock(sent.to),
-    blocks: sent.blocks,
-    ms: Math.round(clock.nowMs() - startedMs),
-  })
-  return true
-}
-
-async function sendBlocks(
-  session: Session,
-  engine: EngineClient,
-  feed: EngineCatchUpDeps,
-  start: BlockRef,
-  signal: AbortSignal,
-): Promise<{ readonly to: BlockRef; readonly blocks: number }> {
-  const { clientCare } = session
-  let moved = start
-  let at = start
-  let blocks = 0
-  const done = (): { to: BlockRef; blocks: number } => ({ to: moved, blocks: moved.number - start.number })
-  const move = async (): Promise<boolean> => {
-    if (sameBlock(at, moved)) return true
-    if (!(await moveHead(session, engine, feed.readBack, moved, at))) return false
-    moved = at
-    return true
-  }
-  for (;;) {
-    signal.throwIfAborted()
-    const positions = feed.readBack.index.above(at, BATCH_BLOCKS)
-    if (positions.length === 0 && sameBlock(at, start))
-      clientCare.report(
-        ENGINE_CATCH_UP,
-        'waiting: client is on a branch that is not on the feed, or is behind the start of the feed',
-        'warn',
-      )
-    for (const position of positions) {
+  /** Sends blocks for as long as the policy allows. Returns the problem, if one has stopped the very first. */
+  async #sendBlocks(start: BlockRef, signal: AbortSignal): Promise<string | undefined> {
+    const { log, metrics, clock } = this.#session.deps
+    let to = start
+    do {
       signal.throwIfAborted()
-      const frame = await feed.frames.at(position)
-      if (frame === undefined || frame.parent !== at.hash) break
-      const call = await session.deps.executor.request('payload', frame)
-      if ('reason' in call) {
-        if (await move())
-          clientCare.report(
-            ENGINE_CATCH_UP,
-            `stopped below block ${frame.block.number}: ${call.reason}`,
-            'warn',
-          )
-        return done()
+      const next = await this.#sendNext(to)
+      if (typeof next !== 'object') {
+        if (to === start) return next
+        break
       }
-      const reason = rejectionReason(await engine.request(call.method, call.params), (result) => result)
-      if (reason !== undefined) {
-        if (await move())
-          clientCare.report(ENGINE_CATCH_UP, `client rejected block ${frame.block.number}: ${reason}`, 'warn')
-        return done()
-      }
-      at = frame.block
-      blocks++
-    }
-    if (blocks === 0 || !(await move())) return done()
-    blocks = 0
+      to = next
+      this.#deleted = undefined
+      this.#policy.moved(to, clock.nowMs())
+      metrics.engineBlocks.add(1)
+      this.#session.clientCare.report('engine catch-up', 'on: the node is behind, sending blocks', 'info')
+    } while (await this.#movableHead())
+    log.info('sent blocks from the feed to the node', { from: describeBlock(start), to: describeBlock(to) })
+    return undefined
   }
+
+  /** Moves the head to the feed's next block. Returns that block, a problem, or undefined if the policy objects. */
+  async #sendNext(head: BlockRef): Promise<BlockRef | string | undefined> {
+    const { client, executor } = this.#session.deps
+    const { engine } = this.#deps
+    const frame = await this.#nextFrame(head)
+    if (frame === undefined)
+      return 'waiting: the node is on a branch that is not on the feed, or is behind the start of the feed'
+    const { block } = frame
+    const call = await executor.request('payload', frame)
+    if ('reason' in call) return `stopped below block ${block.number}: ${call.reason}`
+    const invalid = rejectionReason(await engine.request(call.method, call.params))
+    if (invalid !== undefined) return `the node rejected block ${block.number}: ${invalid}`
+    if (!(await this.#movableHead())) return undefined
+    const state = { headBlockHash: block.hash, safeBlockHash: NO_BLOCK, finalizedBlockHash: NO_BLOCK }
+    const refused = rejectionReason(await engine.request('engine_forkchoiceUpdatedV3', [state, null]))
+    if (refused !== undefined) return `the node rejected block ${block.number} as its head: ${refused}`
+    // If a consensus client has moved the head straight back, the block is no longer canonical.
+    const isAt = async (tag: string | number, { hash }: BlockRef) =>
+      (await fetchRef(client, tag))?.hash === hash
+    const isIgnored = (await isAt('latest', head)) && (await isAt(block.number, block))
+    return isIgnored ? this.#deleteFrom(block) : block
+  }
+
+  /** Returns the frame that follows `head` on the feed, or its last canonical ancestor if this master has set it. */
+  async #nextFrame(head: BlockRef): Promise<FeedFrame | undefined> {
+    const { readBack, frames } = this.#deps
+    const lowest = this.#policy.ownsHead() ? Math.max(0, head.number - REORG_BLOCKS_MAX) : head.number
+    for (let parent: BlockRef | undefined = head; parent !== undefined; ) {
+      const [position] = readBack.index.above(parent, 1)
+      const frame = position === undefined ? undefined : await frames.at(position)
+      if (frame?.parent === parent.hash) return frame
+      parent =
+        parent.number > lowest ? await fetchRef(this.#session.deps.client, parent.number - 1) : undefined
+    }
+    return undefined
+  }
+
+  /**
+   * After a crash, a path-scheme geth may keep blocks above its head without their state. It responds VALID to them and to
+   * a fork choice update that names them, but its head does not move. `debug_setHead` to its current head deletes them,
+   * so that they can be sent again. Returns the problem if that fails.
+   */
+  async #deleteFrom(block: BlockRef): Promise<string | undefined> {
+    const { client, log } = this.#session.deps
+    const head = await this.#movableHead()
+    if (head === undefined) return undefined
+    const stuck = `stuck: the node has blocks without state above its head ${head.number}`
+    if (this.#deleted === block.hash) return `${stuck}, and debug_setHead had no effect: restart the node`
+    const number = `0x${head.number.toString(16)}`
+    const outcome = await client.request('debug_setHead', [number])
+    if ('error' in outcome)
+      return `${stuck}, and debug_setHead failed (${outcome.error.message}): enable the debug namespace on the --client endpoint, or run debug.setHead("${number}") in the node's console`
+    log.info("deleted the node's blocks without state, to send them again", { above: head.number })
+    this.#deleted = block.hash
+    return undefined
+  }
+}
+
+interface PayloadStatus {
+  readonly status?: string
+  readonly validationError?: string | null
+}
+
+/**
+ * Returns why an Engine API call failed, or undefined if its status is VALID. SYNCING and ACCEPTED mean that the node
+ * lacks the ancestors or their state.
+ */
+function rejectionReason(outcome: RpcOutcome): string | undefined {
+  if ('error' in outcome) return outcome.error.message
+  const result = outcome.result as (PayloadStatus & { readonly payloadStatus?: PayloadStatus }) | null
+  const { status = 'no status', validationError } = result?.payloadStatus ?? result ?? {}
+  return status === 'VALID' ? undefined : `${status}${validationError ? ` (${validationError})` : ''}`
 }

@@ -84,3 +84,11 @@ test("peerClients removes the client of a forgotten master, unless it is another
   ])
   assert.deepEqual(await ordersAfter({}), [])
 })
+
+test('peerClients does not remove a peer that it has not added', async () => {
+  await using scope = openScope('test')
+  const ordersAfter = await peered(scope)
+  await ordersAfter({ enode: enodeAt(2, 'ef'), isConnected: true })
+  assert.deepEqual(await ordersAfter({ enode: enodeAt(3, 'ee') }), [])
+  assert.deepEqual(await ordersAfter({ master: 'new', enode: enodeAt(4, 'ff') }), [])
+})

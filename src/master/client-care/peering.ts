@@ -5,7 +5,7 @@
  *
  * Each master advertises its client's enode in its heartbeats and adds the other masters' enodes to its own
  * client. Clients keep added peers only in memory, so the master checks them periodically. When a client
- * moves, or its master is fenced or forgotten, its old enode is removed.
+ * moves, or its master is fenced or forgotten, its old enode is removed, provided that this master has added it.
  */
 import { Backoff } from '#lib/backoff.ts'
 import { messageOf } from '#lib/fault.ts'
@@ -50,10 +50,11 @@ export async function peerClients(
   if (peering === undefined) return
   const { clock, log } = session.deps
   const addedPeers = new Map<string, AddedPeer>()
+  const dialed = new Set<string>()
   const backoff = new Backoff({ minMs: PEER_CHECK_INTERVAL_MS, maxMs: REFUSED_MS_MAX })
   while (!signal.aborted) {
     try {
-      if (await checkPeers(session, peering, clients(), addedPeers)) backoff.reset()
+      if (await checkPeers(session, peering, clients(), { addedPeers, dialed })) backoff.reset()
     } catch (error) {
       if (signal.aborted || !isTransientClientError(error)) throw error
       log.debug('cannot check peers of execution client', { reason: messageOf(error) })
@@ -66,13 +67,14 @@ export async function peerClients(
 /**
  * Checks the client's peers once and adds the missing ones. Returns false if the client refuses.
  *
- * @param addedPeers the enodes added so far, by master
+ * @param addedPeers the enodes wanted so far, by master
+ * @param dialed those passed to `admin_addPeer`. Any other may be a peer that the operator has configured.
  */
 async function checkPeers(
   session: Session,
   peering: PeeringOptions,
   clients: ReadonlyMap<string, Heartbeat['client']>,
-  addedPeers: Map<string, AddedPeer>,
+  { addedPeers, dialed }: { readonly addedPeers: Map<string, AddedPeer>; readonly dialed: Set<string> },
 ): Promise<boolean> {
   const { client, log } = session.deps
   const info = await client.request('admin_nodeInfo', [])
@@ -93,11 +95,15 @@ async function checkPeers(
   }
   const peers = await peerKeys(session)
   const wanted = othersIn(clients, session.options.clientId, own)
+  const remove = async (enode: string): Promise<void> => {
+    if (dialed.has(enode)) await client.request('admin_removePeer', [enode])
+    dialed.delete(enode)
+  }
   for (const [master, { enode }] of addedPeers) {
     if (clients.has(master)) continue
     // A master with a new ID may run beside the same client.
     const isWanted = [...clients.values()].some((other) => keyOf(other.enode ?? '') === keyOf(enode))
-    if (!isWanted) await client.request('admin_removePeer', [enode])
+    if (!isWanted) await remove(enode)
     addedPeers.delete(master)
   }
   for (const [master, enode] of wanted) {
@@ -106,12 +112,13 @@ async function checkPeers(
     if (before !== undefined && before.enode !== enode) {
       // geth removes peers by key, so this would also close the connection that the moved client has opened.
       if (isConnected && keyOf(before.enode) === keyOf(enode)) continue
-      await client.request('admin_removePeer', [before.enode])
+      await remove(before.enode)
     }
     if (before?.enode !== enode) log.info('adding peer to execution client', { master, enode })
     const missed = isConnected ? 0 : before?.enode === enode ? before.missed + 1 : 1
     addedPeers.set(master, { enode, missed })
     if (missed >= (dialsFirst(own, enode) ? 1 : MISSED_BEFORE_BOTH_DIAL)) {
+      dialed.add(enode)
       const outcome = await client.request('admin_addPeer', [enode])
       if ('error' in outcome) {
         session.clientCare.report('peering', `rejected by the client: ${outcome.error.message}`, 'warn')

@@ -16,7 +16,7 @@ const MASTER_METHODS: ReadonlySet<string> = new Set([
   // With --trie-flush-interval only.
   'debug_getTrieFlushInterval',
   'debug_setTrieFlushInterval',
-  // With --engine only, for a client that has left the cluster's chain.
+  // With --engine only, for a node that has lost the state of its newest blocks.
   'debug_setHead',
   'admin_nodeInfo',
   'debug_chainConfig',

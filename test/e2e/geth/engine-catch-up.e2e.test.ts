@@ -1,140 +1,115 @@
 /**
- * Engine catch-up: a master sends the feed's blocks to a lagging geth through the Engine API. The blocks are
- * edge cases with all kinds of requests, and the geth has none of them. Catch-up also works alongside an
- * active consensus client. A geth that is ahead or on another branch is sent no blocks.
+ * Engine API catch-up in an attached cluster: a master sends the feed's blocks to a geth on default flags. The test
+ * is that geth's consensus client. The blocks have blobs, requests and, from Amsterdam on, access lists.
  */
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
 import test from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { fromHex } from '#lib/bytes.ts'
-import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
-import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
-import { type RunningMaster, startMaster } from '#test/e2e/master/one-master.ts'
+import { IDLE_MS, PROBE_MS } from '#master/client-care/catch-up-policy.ts'
 import { needs } from '#test/support/prerequisites.ts'
-import { FULL_SIZE_ONLY, sized } from '#test/support/size.ts'
-import { scaled, waitFor } from '#test/support/wait.ts'
-import { type BuiltBlock, Devnet, type Hex } from './devnet.ts'
+import { scaled } from '#test/support/wait.ts'
+import { addEngineMaster, headOf, SENT_METRIC, until } from './attached/engine-catch-up.ts'
+import { startPool } from './attached/pool.ts'
+import { type BuildOptions, type BuiltBlock, Devnet, type Hex } from './devnet.ts'
 import type { GethNode } from './node.ts'
 import { createScenario } from './scenario.ts'
 import { fund, Wallet } from './wallet.ts'
 
-const WAIT_MS = 60_000
-/** `BLOCKS=300` measures a longer catch-up. */
-const BLOCKS = Number(process.env['BLOCKS'] ?? sized(24, 60))
-const BLOCKS_MORE = Math.ceil(BLOCKS / 2)
+/** More than the 128 states that a local store keeps without `--engine`. */
+const BLOCKS = 200
 /** EIP-7002. */
-const WITHDRAWAL_REQUESTS: Hex = '0x00000961ef480eb55e80d19ad83579a64c007002'
+const WITHDRAWAL_REQUEST = {
+  to: '0x00000961ef480eb55e80d19ad83579a64c007002',
+  data: `0x${'11'.repeat(48)}${'00'.repeat(7)}01`,
+  value: 1_000_000n,
+  gas: 300_000n,
+} as const
+const OPTIONS = { ...needs('geth'), timeout: scaled(400_000) }
 
-const head = async (node: GethNode, tag = 'latest'): Promise<{ number: number; hash: string }> => {
-  const { number, hash } = (await node.rpc('eth_getBlockByNumber', tag, false)) as Record<string, string>
-  return { number: Number(number), hash: String(hash) }
-}
-const state = (master: RunningMaster): string | undefined =>
-  master.follower.maintenance.status().clientCare.find(({ task }) => task === 'engine catch-up')?.state
-
-for (const { fork, gasScale } of [
-  { fork: 'osaka', gasScale: 1n },
-  { fork: 'amsterdam', gasScale: 5n },
-] as const) {
-  test(`engine catch-up brings a lagging geth to the head of the feed with ${fork} blocks`, {
-    ...needs('geth'),
-    ...(fork === 'amsterdam' && FULL_SIZE_ONLY),
-    timeout: scaled(400_000),
-  }, async (t) => {
-    Wallet.gasScale = gasScale
-    const scenario = createScenario()
-    const requester = new Wallet('requester')
-    const net = await Devnet.start({ alloc: { ...scenario.alloc, ...fund(requester) }, fork })
-    const masters: RunningMaster[] = []
-    try {
-      const [leading] = net.nodes as [GethNode]
-      const log = createMemoryRecordLog()
-      const genesisText = readFileSync(net.genesisFile, 'utf8')
-      const start = (id: string, node: GethNode): RunningMaster => {
-        const secret = fromHex(`0x${node.settings.jwtSecret}`)
-        const master = startMaster({
-          url: node.webSocket,
-          genesisText,
-          kv: memoryKeyValue(),
-          id,
-          openLog: async () => ({ ...log, close: async () => {} }),
-          engine: { url: `http://127.0.0.1:${node.ports.auth}`, secret },
-        })
-        masters.push(master)
-        return master
-      }
-      const produce = async (to: readonly GethNode[] = [leading]): Promise<BuiltBlock> => {
-        const data: Hex = `0x${'11'.repeat(48)}${'00'.repeat(7)}01`
-        const request = requester.sign({ to: WITHDRAWAL_REQUESTS, data, value: 1_000_000n, gas: 300_000n })
-        return net.produce({ txs: [await request], to })
-      }
-      const level = async (node: GethNode): Promise<void> => {
-        const wanted = await head(leading)
-        await waitFor(`block ${wanted.number}`, WAIT_MS, async () =>
-          (await head(node)).hash === wanted.hash ? true : undefined,
-        )
-      }
-      for (let i = 0; i < BLOCKS; i++) await scenario.block(net)
-      const requested = await produce()
-      assert.ok(requested.requests.length > 0, 'a block with requests')
-      const first = start('m1', leading)
-      await waitFor('m1 to serve', WAIT_MS, () => (first.follower.phase() === 'serving' ? true : undefined))
-      const lagging = await net.addNode()
-      const second = start('m2', lagging)
-
-      await t.test(`it imports ${BLOCKS} blocks and one with requests, starting at genesis`, async () => {
-        const startedMs = performance.now()
-        await level(lagging)
-        t.diagnostic(`${BLOCKS + 1} blocks in ${Math.round(performance.now() - startedMs)} ms`)
-        await waitFor('m2 to serve', WAIT_MS, () =>
-          second.follower.phase() === 'serving' ? true : undefined,
-        )
-        // The master counts the blocks only after it has read the client's new head back.
-        const counted = new RegExp(`engine_blocks_total ${BLOCKS + 1}$`, 'm')
-        await waitFor(`${counted}`, WAIT_MS, () => counted.test(second.metrics) || undefined)
-        // Check this only after the count: geth moves its head first and its finalized block afterwards.
-        assert.equal((await head(lagging, 'finalized')).hash, (await head(leading, 'finalized')).hash)
-      })
-      await t.test('it runs again, even while a consensus client sends blocks', async () => {
-        const blocks: BuiltBlock[] = []
-        for (let i = 0; i < BLOCKS_MORE; i++) blocks.push(await produce())
-        let highest = 0
-        for (const block of blocks) {
-          await net.importBlock(lagging, block)
-          const { number } = await head(lagging)
-          assert.ok(number >= highest, `from ${highest} back to ${number}`)
-          highest = number
-          if (number < block.number) await net.setHead(lagging, block.hash)
-        }
-        await level(lagging)
-      })
-      await t.test(
-        'it sends no blocks to a client that is ahead of the feed or on another branch',
-        async () => {
-          await first.stop()
-          const parent = (await head(lagging)).hash as Hex
-          const own = await net.build(lagging, { parent, timestamp: Math.floor(Date.now() / 1_000) })
-          await net.importBlock(lagging, own)
-          await net.setHead(lagging, own.hash)
-          await second.stop()
-          // The feed continues on another, longer branch.
-          for (let i = 0; i < 8; i++) await produce()
-          const fresh = start('m1', leading)
-          await waitFor('m1 to serve', WAIT_MS, () =>
-            fresh.follower.phase() === 'serving' ? true : undefined,
-          )
-          const third = start('m2', lagging)
-          await waitFor('the engine catch-up status', WAIT_MS, () =>
-            /another|branch/.test(state(third) ?? '') ? true : undefined,
-          )
-          await sleep(500)
-          assert.equal((await head(lagging)).hash, own.hash)
-        },
-      )
-    } finally {
-      await Promise.all(masters.map((master) => master.stop().catch(() => {})))
-      await net.stop()
+/** Starts two nodes with a master each, and waits until the second master proves blocks on its local store. */
+async function startRig(fork: 'osaka' | 'amsterdam', stack: AsyncDisposableStack) {
+  Wallet.gasScale = fork === 'amsterdam' ? 5n : 1n
+  const scenario = createScenario()
+  const requester = new Wallet('requester')
+  const net = await Devnet.start({ alloc: { ...scenario.alloc, ...fund(requester) }, fork })
+  stack.defer(() => net.stop())
+  const builder = net.nodes[0] as GethNode
+  const leading = await net.addNode({ kind: 'ordinary' })
+  const node = await net.addNode({ kind: 'ordinary' })
+  const grow = async (blocks: number, ...more: readonly GethNode[]): Promise<void> => {
+    const produce = async (options: BuildOptions): Promise<BuiltBlock> => {
+      const txs = [...(options.txs as Hex[])]
+      if (scenario.chain.length % 3 === 0) txs.push(await requester.sign(WITHDRAWAL_REQUEST))
+      return net.produce({ ...options, txs, to: [builder, leading, ...more] })
     }
+    for (let i = 0; i < blocks; i++) await scenario.block({ nodes: net.nodes, produce })
+  }
+  await grow(2, node)
+  const pool = await startPool(leading.ipc)
+  stack.defer(pool.stop)
+  const master = await addEngineMaster(pool, node, '--state-sync', '--sync-duty-cycle', '100')
+  await until(pool, 'local proving', async () => {
+    await grow(1, node)
+    await sleep(500)
+    return (await master.metric('drover_master_local_proving')) === 1
   })
+  const untilLevel = (): Promise<void> =>
+    until(pool, 'the node to catch up', async () => (await headOf(node)) === scenario.chain.length)
+  const untilPublished = (): Promise<void> =>
+    until(
+      pool,
+      'the feed',
+      async () => (await pool.master.metric('drover_master_head_block')) === scenario.chain.length,
+    )
+  return { net, node, pool, master, chain: scenario.chain, grow, untilLevel, untilPublished }
 }
+
+for (const fork of ['osaka', 'amsterdam'] as const)
+  test(
+    `an attached geth whose consensus client is away catches up ${BLOCKS} ${fork} blocks`,
+    OPTIONS,
+    async (t) => {
+      await using stack = new AsyncDisposableStack()
+      const { net, node, pool, master, chain, grow, untilLevel, untilPublished } = await startRig(fork, stack)
+      // Otherwise the master would keep the node from falling this far behind. Its store still follows the feed.
+      await node.stop()
+      for (let i = 0; i < BLOCKS; i += 50) await grow(50).then(untilPublished)
+      assert.ok(chain.slice(-BLOCKS).some(({ requests }) => requests.length > 0))
+      assert.ok(chain.slice(-BLOCKS).some(({ versionedHashes }) => versionedHashes.length > 0))
+      if (fork === 'amsterdam') {
+        await master.process.kill('SIGKILL')
+        await master.process.start()
+      }
+      await node.start()
+      await untilLevel()
+      await until(pool, 'the count', async () => (await master.metric(SENT_METRIC)) === BLOCKS)
+      await until(pool, 'the master to serve', async () => (await fetch(`${master.url}/ready`)).ok)
+
+      if (fork === 'osaka')
+        await t.test(
+          'and again after a kill, although it treats blocks with lost state as known',
+          async () => {
+            await node.stop('SIGKILL')
+            await grow(6)
+            await node.start()
+            assert.ok((await headOf(node)) < chain.length - 6, 'the kill must lose some state')
+            await untilLevel()
+          },
+        )
+      else
+        await t.test('beside one that keeps naming an older head, the master makes one attempt', async () => {
+          const older = chain.at(-20) as BuiltBlock
+          const insist = async (ms: number): Promise<void> => {
+            for (const endMs = Date.now() + ms; Date.now() < endMs; await sleep(3_000))
+              await net.setHead(node, older.hash)
+            assert.equal(await headOf(node), older.number)
+          }
+          await insist(IDLE_MS + 5_000)
+          assert.equal(await master.metric(SENT_METRIC), BLOCKS, 'none if it has seen the head move back')
+          await master.process.kill('SIGTERM')
+          await master.process.start()
+          await insist(2 * IDLE_MS + PROBE_MS)
+          assert.equal(await master.metric(SENT_METRIC), 1)
+        })
+    },
+  )

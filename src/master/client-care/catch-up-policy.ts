@@ -1,0 +1,99 @@
+/**
+ * Decides when a master may move its node's head, which belongs to the node's consensus client.
+ *
+ * A node does not report who calls its Engine API, so a consensus client shows only in changes that the master has not
+ * made. One that keeps naming the same head looks like one that is away. The master therefore waits until a lagging
+ * node is idle, moves its head by one block as a probe, and sends the others only if that block stays the head. A
+ * longer first step would lock the consensus client out, because geth refuses to go back more than 32 blocks.
+ *
+ * Invariant: after another program has moved the head back, the master sends nothing until that program has brought the
+ * node to the cluster's head, or the node has been idle for `YIELD.minMs`. That time doubles with each such move.
+ */
+import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
+import { BEHIND_BLOCKS_MAX } from '#master/session/health.ts'
+
+/** How long a probe must stay the head. A consensus client names its head in every slot of 12 s. */
+export const PROBE_MS = 15_000
+/** How long a node must be idle before a probe. It exceeds `PROBE_MS`, so that of two masters the first one goes on. */
+export const IDLE_MS = 20_000
+/** What replaces `IDLE_MS` once another program has moved the head back. */
+export const YIELD = { minMs: 600_000, maxMs: 86_400_000 }
+
+/** One reading of the node. */
+export interface NodeReading {
+  readonly head: BlockRef
+  /** Changes with the node's safe or finalized block. */
+  readonly finality: string
+  /** Changes when the node restarts. */
+  readonly connection: number | undefined
+  /** How many blocks the node is behind the cluster's head. */
+  readonly lag: number
+  /** True while the node is under maintenance, or syncs from its peers. */
+  readonly isBusy: boolean
+}
+
+/**
+ * - `level`: the node needs no blocks.
+ * - `busy`, `watching`, `probing`, `yielding`: it lags, and the master waits.
+ * - `send`: the master may move the head to the next block.
+ */
+export type CatchUpStep = 'level' | 'busy' | 'watching' | 'probing' | 'yielding' | 'send'
+
+export class CatchUpPolicy {
+  #last: NodeReading | undefined
+  #ownsHead = false
+  /** When the current wait began. */
+  #sinceMs = 0
+  #idleMs = IDLE_MS
+  /** True from the first block that is sent until the node has the last. */
+  #isCatchingUp = false
+
+  /** Takes a reading into account, and returns what to do now. */
+  decide(node: NodeReading, nowMs: number): CatchUpStep {
+    this.#observe(node, nowMs)
+    if (node.lag <= 0) this.#isCatchingUp = false
+    if (node.lag <= BEHIND_BLOCKS_MAX && !this.#isCatchingUp) return 'level'
+    if (node.isBusy) return 'busy'
+    const waitedMs = nowMs - this.#sinceMs
+    if (this.#ownsHead) return waitedMs >= PROBE_MS ? 'send' : 'probing'
+    if (waitedMs >= this.#idleMs) return 'send'
+    return this.#idleMs > IDLE_MS ? 'yielding' : 'watching'
+  }
+
+  /** Records that the node has accepted `head` from this master. */
+  moved(head: BlockRef, nowMs: number): void {
+    if (!this.#ownsHead) this.#sinceMs = nowMs
+    this.#ownsHead = true
+    this.#last &&= { ...this.#last, head }
+    this.#isCatchingUp = true
+  }
+
+  /** Starts the wait again, because another program has been active, or may have been unable to reach the node. */
+  interrupt(nowMs: number): void {
+    this.#ownsHead = false
+    this.#sinceMs = nowMs
+    this.#isCatchingUp = false
+  }
+
+  /** Returns whether this master has set the node's current head. */
+  ownsHead(): boolean {
+    return this.#ownsHead
+  }
+
+  /** Returns how long the node must be idle before the next probe. */
+  idleMs(): number {
+    return this.#idleMs
+  }
+
+  #observe(node: NodeReading, nowMs: number): void {
+    const last = this.#last
+    this.#last = node
+    // A node that has crashed moves its head back by itself.
+    if (last === undefined || last.connection !== node.connection) return this.interrupt(nowMs)
+    if (node.head.number < last.head.number)
+      this.#idleMs = Math.min(Math.max(2 * this.#idleMs, YIELD.minMs), YIELD.maxMs)
+    else if (node.head.number > last.head.number && node.lag <= BEHIND_BLOCKS_MAX) this.#idleMs = IDLE_MS
+    if (node.isBusy || node.finality !== last.finality || !sameBlock(node.head, last.head))
+      this.interrupt(nowMs)
+  }
+}
