@@ -234,7 +234,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }}: the state trie cannot be built: this replica has no source of the full state"
-          description: Add --state-sync, --state-from or --snapshots, or load a dump with `drover state import`; otherwise remove --trie.
+          description: Set --state sync, --state-from or --snapshots, or load a dump with `drover state import`; otherwise remove --trie.
           runbook: docs/operations/runbooks.md#drovertrienostate
       - alert: DroverTrieStalled
         expr: drover_replica_condition{code="trie/stalled"} == 1

@@ -99,7 +99,7 @@ export const CONDITIONS = {
     message: 'the state trie cannot be built: this replica has no source of the full state',
     resolved: 'the state trie has a source of the full state',
     remedy:
-      'add --state-sync, --state-from or --snapshots, or load a dump with `drover state import`; otherwise remove --trie',
+      'set --state sync, --state-from or --snapshots, or load a dump with `drover state import`; otherwise remove --trie',
     ready: 'ready',
     level: 'warn',
   },

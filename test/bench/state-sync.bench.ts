@@ -41,7 +41,7 @@ export const bench: Bench = {
 type Round = Awaited<ReturnType<typeof syncOnce>>
 
 async function syncOnce(load: number, rig: AttachedRig, pool: Pool) {
-  const replica = await pool.replica('r1', '--state-sync', '--sync-duty-cycle', `${load}`)
+  const replica = await pool.replica('r1', '--state=sync', '--sync-duty-cycle', `${load}`)
   const startNs = stateSyncCpuNs(replica)
   const samples = await sampleProgress(replica)
   const [fromMs, toMs] = [samples[0]?.atMs ?? 0, performance.now()]

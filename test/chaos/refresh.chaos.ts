@@ -105,7 +105,7 @@ async function startGeneration(number: number, { socket }: AttachedRig, { dir, f
         replica,
         '--masters',
         master,
-        '--state-sync',
+        '--state=sync',
         '--sync-duty-cycle',
         '100',
         '--min-free-disk',

@@ -80,7 +80,7 @@ test('ids, addresses, seeds, the topic and the control members follow from the m
     host: '127.0.0.1',
     feed: 'kafka://k1:9092,k2:9092/eu',
     chain: '1',
-    'state-sync': 'true',
+    state: 'sync',
     'state-history': '256',
     snapshots: 's3://backups/eu',
     'secret-file': '/etc/drover/secret',

@@ -207,12 +207,9 @@ function defaultsOf(topology: Topology, host: Host, role: Member): FileOptions {
       }
     case 'replica': {
       const genesis = pick(optionsIn(document, 'master'), /^genesis$/)
-      const needsState =
-        !genesis['genesis'] &&
-        written['skip-state-sync']?.text !== 'true' &&
-        !/index/.test(written['serve']?.text ?? '')
+      const needsState = !genesis['genesis'] && !/index/.test(written['serve']?.text ?? '')
       return {
-        ...derived(topology, { host: ownHost, 'state-sync': needsState }),
+        ...derived(topology, { host: ownHost, state: needsState ? 'sync' : undefined }),
         ...genesis,
         ...repositoryOptions(topology),
       }

@@ -134,9 +134,9 @@ export async function startRoles(
         ? ['--masters', masters.map((master) => master.link).join(',')]
         : []
     if (plan.fetchesMissingState) stateArgs.push(...plan.syncArgs)
-    if (!usesStateSync) stateArgs.push('--skip-state-sync')
+    if (!usesStateSync) stateArgs.push('--state=on-demand')
     else if (i === 1)
-      stateArgs.push('--state-sync', ...plan.stateSyncEnodes.map((enode) => `--state-sync-enode=${enode}`))
+      stateArgs.push('--state=sync', ...plan.stateSyncEnodes.map((enode) => `--state-sync-enode=${enode}`))
     const child = start(
       id,
       'replica',

@@ -110,7 +110,7 @@ async function checkDisks({ processes }: Machine, { chain }: ClusterFile): Promi
     )
     if (floors.length === 0) return { topic, status: 'ok', text }
     const replica = group.find(
-      ({ owner }) => owner.role === 'replica' && textOf(owner, 'state-sync') === 'true',
+      ({ owner }) => owner.role === 'replica' && (textOf(owner, 'state') ?? 'on-demand') !== 'on-demand',
     )
     const { bytes, stateBytes } = estimateStore(chain === '1' ? 'mainnet' : chain.toLowerCase())
     const master = group.find(

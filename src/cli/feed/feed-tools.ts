@@ -18,7 +18,7 @@ import { defineCommand } from '#cli/shared/command.ts'
 import { feedAddress, feedChain, oneFeedOptions } from './address.ts'
 import { readAll } from './read-all.ts'
 
-const stateSyncOptions = {
+const copyOptions = {
   from: {
     ...feedAddress,
     flag: 'from',
@@ -60,7 +60,7 @@ export const feedCopyCommand = defineCommand({
   description:
     'Copies records between feed hosts and Kafka, preserving their positions. Run the same command again to resume. No other process may write to the target.',
   examples: ['drover feed copy --from 127.0.0.1:8650 --chain 1 \\\n    --to kafka://127.0.0.1:9092/mainnet'],
-  options: { ...stateSyncOptions, ...feedOptions },
+  options: { ...copyOptions, ...feedOptions },
   async run({ values }) {
     installCommittedWasm() // the handshake needs its hash functions
     // Open the feeds sequentially: loading the Kafka client blocks this thread, so a concurrent handshake

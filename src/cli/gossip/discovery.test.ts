@@ -83,6 +83,7 @@ async function replicaIn(fixture: Fixture, options: object, withinMs: number) {
     id: 'r2',
     masters: [],
     stateFrom: [],
+    stateMode: 'from-replicas',
     stateSyncEnodes: [],
     history: '0',
     serve: 'all',
@@ -114,7 +115,7 @@ async function replicaWith(options: object) {
 test('joinAsReplica discovers a reachable feed, masters and state servers, unless options override them', async () => {
   assert.deepEqual(await replicaWith({}), ['a:8650', ['a:8641'], ['b:8556']])
   assert.deepEqual(await replicaWith({ feed: 'x:1', stateFrom: ['x:2'] }), ['x:1', ['a:8641'], undefined])
-  assert.deepEqual(await replicaWith({ masters: ['x:3'], skipStateSync: true }), [
+  assert.deepEqual(await replicaWith({ masters: ['x:3'], stateMode: 'on-demand' }), [
     'a:8650',
     ['x:3'],
     undefined,
@@ -129,7 +130,7 @@ test('joinAsReplica discovers snapshots unless an option selects the source of t
   }
   const withGenesis = { feed: 'x:1', genesisPath: import.meta.filename }
   assert.deepEqual([await snapshotServersWith({}), await snapshotServersWith(withGenesis)], [[], undefined])
-  for (const open of [{}, withGenesis, { snapshots: ['s3://b', 'gossip'], skipStateSync: true }])
+  for (const open of [{}, withGenesis, { snapshots: ['s3://b', 'gossip'], stateMode: 'on-demand' }])
     assert.deepEqual(await snapshotServersWith(open, 9), ['b:8556'])
   for (const decided of [
     { snapshots: ['s3://b'] },
@@ -148,7 +149,7 @@ test('joinAsReplica with --block-history waits for a master beyond the discovery
   assert.deepEqual(options.masters, ['a:8641'])
 })
 
-test('of replicas with --state-sync, one downloads from the node, and another takes over when it is lost or stalls', async () => {
+test('of replicas with --state sync, one downloads from the node, and another takes over when it is lost or stalls', async () => {
   const { clock, startMany } = createTestCluster()
   const [first, ...others] = await startMany(4)
   const downloading = new Set<string>()

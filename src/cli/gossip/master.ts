@@ -16,7 +16,7 @@ import {
 } from '#gossip/membership/discovery.ts'
 import { holdStateSlot, type StateSyncClient } from '#gossip/tasks/state-slot.ts'
 import type { Scope } from '#lib/scope.ts'
-import type { StateSyncOptions } from '#replica/state-sync/options.ts'
+import { type StateSyncOptions, syncsFromNode, syncsFromReplicas } from '#replica/state-sync/options.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
 import type { RepositoryOptions } from '#snapshot/options.ts'
 import type { Member } from '#gossip/member.ts'
@@ -97,21 +97,17 @@ export function createMasterMember(
      * options would. It holds a slot on one of them while `progress` returns a number and `storeScope` is open.
      */
     findSources(
-      {
-        stateFrom,
-        stateSync,
-        snapshots,
-        masters,
-      }: Pick<StateSyncOptions, 'stateFrom' | 'stateSync'> &
+      store: Pick<StateSyncOptions, 'stateFrom' | 'stateMode'> &
         RepositoryOptions &
         Pick<DiscoveredPeers, 'masters'>,
       progress: StateSyncClient['progress'],
       storeScope: Scope,
     ): () => DiscoveredPeers {
-      const findsState = stateFrom.length === 0
-      const findsSnapshots = findsState && !stateSync && snapshots.length === 0
+      const { stateFrom, snapshots, masters } = store
+      const findsState = stateFrom.length === 0 && syncsFromReplicas(store)
+      const findsSnapshots = findsState && !syncsFromNode(store) && snapshots.length === 0
       let slot: readonly string[] = []
-      if (findsState && !stateSync)
+      if (findsState && !syncsFromNode(store))
         storeScope.spawn('hold a state server slot', async (signal) => {
           while (joined === undefined) await clock.sleep(POLL_INTERVAL_MS, signal)
           await holdStateSlot({ progress, setServers: (links) => (slot = links) }, joined.taskDeps, signal)

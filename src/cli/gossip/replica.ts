@@ -14,7 +14,7 @@ import { createDisk } from '#io/node/disk/disk.ts'
 import { createProblemLog } from '#io/logger.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { wantsBackfill, type BackfillOptions } from '#replica/sync/backfill/options.ts'
-import type { StateSyncOptions } from '#replica/state-sync/options.ts'
+import { type StateSyncOptions, syncsFromNode, syncsFromReplicas } from '#replica/state-sync/options.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
 import {
   bestStateServers,
@@ -52,7 +52,7 @@ type DiscoverableOptions = Pick<ConfiguredOptions, 'feed' | 'chain' | 'genesisPa
 
 export interface JoinedReplica {
   /** The replica's options, with discovered values in place of unset ones. */
-  readonly options: DiscoverableOptions & Pick<ConfiguredOptions, 'stateSync'>
+  readonly options: DiscoverableOptions & Pick<ConfiguredOptions, 'stateMode'>
   /** Undefined without `--join`. */
   readonly found: (() => DiscoveredPeers) | undefined
 }
@@ -83,9 +83,11 @@ export async function joinAsReplica(
   const filled = await fillOptions(configured, { member, cache: join.cache }, runtime)
   // The master of a dev node is never discovered as a source of state, and a feed from genesis needs none.
   const hasSource = !discovers || filled.masters.length + configured.stateSyncEnodes.length > 0
-  if (configured.stateSync && !hasSource)
+  if (syncsFromNode(configured) && !hasSource)
     runtime.log.info('state sync is off: no master has a node that it could use')
-  const options = { ...filled, stateSync: configured.stateSync && hasSource }
+  const withoutNode = syncsFromReplicas(configured) ? 'from-replicas' : 'on-demand'
+  const options = { ...filled, stateMode: hasSource ? configured.stateMode : withoutNode }
+  const usesNode = syncsFromNode(options)
   const election = new StateElection()
   const findsSnapshots =
     discovers && (await shouldDiscoverSnapshots({ ...configured, ...options }, { member, untilMs }, runtime))
@@ -96,7 +98,7 @@ export async function joinAsReplica(
     discovers &&
     configured.serve !== 'index' &&
     configured.stateFrom.length === 0 &&
-    !configured.skipStateSync &&
+    syncsFromReplicas(configured) &&
     options.genesisPath === undefined
   let slot: readonly string[] = []
   const found = (): DiscoveredPeers => {
@@ -115,8 +117,7 @@ export async function joinAsReplica(
   const sharedStatus = createSharedStatus(statusBuffer)
   const syncProgress = (): number =>
     runtime.meter.threadTotal('drover_replica_state_sync_progress_ratio') ?? 0
-  const hasSyncer =
-    findsState || options.stateSync || configured.stateFrom.length > 0 || hasImported(configured)
+  const hasSyncer = findsState || usesNode || configured.stateFrom.length > 0 || hasImported(configured)
   let syncedRatio = 0
   const neededProgress = (): number | undefined =>
     sharedStatus.isReady() && syncedRatio < 1 && !sharedStatus.baseProgress() ? syncedRatio : undefined
@@ -126,14 +127,12 @@ export async function joinAsReplica(
   if (hasSyncer)
     member.watch(() => {
       syncedRatio = syncProgress()
-      if (findsState && options.stateSync)
-        election.update(membership, neededProgress(), runtime.clock.nowMs())
-      const state =
-        syncedRatio === 1 ? 'full' : options.stateSync && !election.isFollowing ? 'syncing' : undefined
+      if (findsState && usesNode) election.update(membership, neededProgress(), runtime.clock.nowMs())
+      const state = syncedRatio === 1 ? 'full' : usesNode && !election.isFollowing ? 'syncing' : undefined
       member.announce({ state: sharedStatus.conditions().includes('trie/mismatch') ? undefined : state })
     })
   const syncClient = {
-    progress: () => (options.stateSync && !election.isFollowing ? undefined : neededProgress()),
+    progress: () => (usesNode && !election.isFollowing ? undefined : neededProgress()),
     setServers: (links: readonly string[]) => (slot = links),
   }
   if (findsState)
@@ -155,9 +154,9 @@ async function shouldDiscoverSnapshots(
   { member, untilMs }: { readonly member: Member; readonly untilMs: number },
   { clock, scope }: Runtime,
 ): Promise<boolean> {
-  const { snapshots, stateFrom, stateSync, skipStateSync, horizon } = configured
+  const { snapshots, stateFrom, stateMode, horizon } = configured
   const isRequested = snapshots.includes(GOSSIP_LOCATION)
-  const isUnspecified = snapshots.length + stateFrom.length === 0 && !stateSync && !skipStateSync
+  const isUnspecified = snapshots.length + stateFrom.length === 0 && stateMode === 'from-replicas'
   if (!isRequested && (!isUnspecified || horizon.kind === 'all' || configured.serve === 'index')) return false
   while (!member.isSynced() && clock.nowMs() < untilMs) await clock.sleep(POLL_INTERVAL_MS, scope.signal)
   // With a genesis, a snapshot is useful only at startup and costs a thread, so one must be available now.
@@ -173,7 +172,7 @@ async function fillOptions(
   const isEnough =
     configured.join.length === 0 || (feed !== undefined && (genesisPath !== undefined || masters.length > 0))
   const needsMaster =
-    wantsBackfill(configured) || (configured.stateSync && configured.stateSyncEnodes.length === 0)
+    wantsBackfill(configured) || (syncsFromNode(configured) && configured.stateSyncEnodes.length === 0)
   const untilMs = runtime.clock.nowMs() + DISCOVERY_TIMEOUT_MS
   const poll = (): CachedGossip['chain'] | 'unknown' => {
     const rejection = member.rejection()

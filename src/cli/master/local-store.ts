@@ -26,7 +26,7 @@ import type { MasterOptions } from '#master/options.ts'
 import type { LocalStoreHost, RunningStore } from '#master/source/local-store.ts'
 import { estimateStore } from '#store/size-estimate.ts'
 import { replicaOptions } from '#replica/rpc/options.ts'
-import { stateSyncOptions } from '#replica/state-sync/options.ts'
+import { stateSyncOptions, syncsFromReplicas } from '#replica/state-sync/options.ts'
 import { backfillOptions } from '#replica/sync/backfill/options.ts'
 import { baseOptions, type RepositoryOptions } from '#snapshot/options.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
@@ -67,8 +67,8 @@ export function createLocalStoreHost(
   runtime.scope.spawn('finish deleting a local store', () => removeDirectory(discarded).catch(() => {}))
   return {
     exists: () => existsSync(path),
-    hasSource: () => hasNamedSource || member.hasStateSource(),
-    mayBeFilled: hasNamedSource || member.expectsMembers || existsSync(path),
+    hasSource: () => hasNamedSource || (syncsFromReplicas(options) && member.hasStateSource()),
+    mayBeFilled: hasNamedSource || (syncsFromReplicas(options) && member.expectsMembers) || existsSync(path),
     spareBytes: (writer) => freeDiskBytes(path) - floorOf(writer, settings),
     requiredBytes: ({ genesisHash }) =>
       (1 + HEADROOM) * estimateStore(genesisHash).bytes + claimedBytes(path),

@@ -14,9 +14,9 @@ export const localStoreOptions = {
     group: 'Verification',
     help: 'With auto, an attached master copies the state into --datadir if it finds a source and the disk has room (about 480 GB on mainnet), and then proves blocks without witnesses. With off, it always uses the state of the execution client',
   },
-  stateSync: {
-    ...stateSyncOptions.stateSync,
-    help: 'Fill the local store from the P2P port of the execution client, or of the nodes in --state-sync-enode',
+  stateMode: {
+    ...stateSyncOptions.stateMode,
+    help: 'How to fill the local store: from-replicas copies the state from replicas found by gossip, from-node downloads it from the P2P port of a node, sync tries a node and then those replicas, and on-demand uses neither',
   },
   stateSyncEnodes: {
     ...stateSyncOptions.stateSyncEnodes,

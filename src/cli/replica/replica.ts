@@ -39,7 +39,7 @@ import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { syncLimits } from '#replica/sync/limits.ts'
 import { backfillOptions } from '#replica/sync/backfill/options.ts'
 import { type ReplicaOptions, replicaOptions } from '#replica/rpc/options.ts'
-import { type StateSyncOptions, stateSyncOptions } from '#replica/state-sync/options.ts'
+import { type StateSyncOptions, stateSyncOptions, syncsFromNode } from '#replica/state-sync/options.ts'
 import { gossipLimits } from '#gossip/limits.ts'
 import { gossipOptions } from '#gossip/options.ts'
 import { rpcLimits } from '#rpc/limits.ts'
@@ -76,7 +76,7 @@ export const replicaCommand = defineCommand({
     'state-history',
     'block-history',
     'snapshots',
-    'state-sync',
+    'state',
     'host',
     'port',
     'rpc-threads',
@@ -180,9 +180,13 @@ export const replicaCommand = defineCommand({
 
 /** Rejects options that need data that the `--serve` mode does not store. @throws Fault options/invalid */
 function checkServeMode(values: ReplicaOptions & StateSyncOptions): void {
-  const { serve: holds, trie, stateSync, stateFrom } = values
+  const { serve: holds, trie, stateMode, stateFrom } = values
   if (holds !== 'index') return
-  const conflicts = { trie, 'state-sync': stateSync, 'state-from': stateFrom.length > 0 }
+  const conflicts = {
+    trie,
+    [`state ${stateMode}`]: syncsFromNode(values),
+    'state-from': stateFrom.length > 0,
+  }
   const [flag] = Object.entries(conflicts).find(([, isSet]) => isSet) ?? []
   if (flag !== undefined)
     throw new Fault('options/invalid', `--${flag} cannot be used with --serve ${holds}: remove one of them`)

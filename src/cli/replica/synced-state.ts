@@ -12,7 +12,7 @@ import type { Scope } from '#lib/scope.ts'
 import { type KeyValue, reading } from '#io/storage/key-value.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { VerifiedDump } from '#replica/state-sync/import/import-source.ts'
-import type { StateSyncOptions } from '#replica/state-sync/options.ts'
+import { type StateSyncOptions, syncsFromNode } from '#replica/state-sync/options.ts'
 import { parseEnode } from '#devp2p/enode.ts'
 import { readSyncMarker } from '#store/base-state/sync-marker.ts'
 
@@ -65,21 +65,18 @@ export function verifiedDump(options: DataDirOptions): VerifiedDump {
  *
  * @throws Fault options/invalid, peer/address
  */
-export function isStateSyncEnabled({
-  stateSync,
-  stateSyncEnodes,
-  stateFrom,
-  masters,
-}: StateSyncOptions & ReplicaOptions): boolean {
-  if (stateSyncEnodes.length > 0 && !stateSync)
-    throw new Fault('options/invalid', '--state-sync-enode requires --state-sync')
+export function isStateSyncEnabled(options: StateSyncOptions & ReplicaOptions): boolean {
+  const { stateMode, stateSyncEnodes, stateFrom, masters } = options
+  const usesNode = syncsFromNode(options)
+  if (stateSyncEnodes.length > 0 && !usesNode)
+    throw new Fault('options/invalid', '--state-sync-enode requires --state sync or from-node')
   for (const enode of stateSyncEnodes) parseEnode(enode)
-  if (stateSync && stateSyncEnodes.length === 0 && masters.length === 0)
+  if (usesNode && stateSyncEnodes.length === 0 && masters.length === 0)
     throw new Fault(
       'options/invalid',
-      '--state-sync needs to reach an execution client: add --masters or --state-sync-enode',
+      `--state ${stateMode} needs to reach a node: add --masters or --state-sync-enode`,
     )
-  return stateSync || stateFrom.length > 0
+  return usesNode || stateFrom.length > 0
 }
 
 /**

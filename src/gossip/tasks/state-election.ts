@@ -1,5 +1,5 @@
 /**
- * Decides whether a replica with `--state-sync` downloads the state from a node, or follows a replica that has it or is
+ * Decides whether a replica with `--state sync` downloads the state from a node, or follows a replica that has it or is
  * downloading it. All replicas can therefore have the same options, the node serves its state once, and the download
  * resumes elsewhere if its replica is lost.
  *

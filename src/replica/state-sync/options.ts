@@ -2,11 +2,14 @@
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
 export const stateSyncOptions = {
-  stateSync: {
-    flag: 'state-sync',
-    type: 'switch',
+  stateMode: {
+    flag: 'state',
+    type: 'choice',
+    choices: ['sync', 'from-replicas', 'from-node', 'on-demand'],
+    default: 'from-replicas',
+    value: 'mode',
     group: 'State sync',
-    help: 'Download the full state from the P2P port of a node in the background, unless gossip finds a replica that has it or is downloading it. Requires a master or --state-sync-enode',
+    help: 'How to get the full state in the background: from-replicas copies it from replicas found by gossip, and from-node downloads it from the P2P port of a node. With sync, which a cluster file selects, one replica downloads it and the others copy. on-demand fetches only what callers read',
   },
   stateFrom: {
     flag: 'state-from',
@@ -16,12 +19,6 @@ export const stateSyncOptions = {
     value: 'address,...',
     group: 'State sync',
     help: 'Internal addresses of replicas to sync the full state from. They also provide a start position on a trimmed feed (default: found by gossip)',
-  },
-  skipStateSync: {
-    flag: 'skip-state-sync',
-    type: 'switch',
-    group: 'State sync',
-    help: 'Do not sync the full state from replicas found by gossip',
   },
   stateSyncEnodes: {
     flag: 'state-sync-enode',
@@ -44,3 +41,13 @@ export const stateSyncOptions = {
 } as const satisfies OptionTable
 
 export type StateSyncOptions = OptionValues<typeof stateSyncOptions>
+
+/** Returns whether `--state` allows a download from a node. */
+export function syncsFromNode({ stateMode }: Pick<StateSyncOptions, 'stateMode'>): boolean {
+  return stateMode === 'sync' || stateMode === 'from-node'
+}
+
+/** Returns whether `--state` allows a copy from the replicas that gossip finds. Those in `--state-from` are always used. */
+export function syncsFromReplicas({ stateMode }: Pick<StateSyncOptions, 'stateMode'>): boolean {
+  return stateMode === 'sync' || stateMode === 'from-replicas'
+}

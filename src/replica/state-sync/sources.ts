@@ -22,7 +22,7 @@ import { nearestFirst } from '#net/distance.ts'
 import type { RoundTripView } from '#net/round-trip.ts'
 import { importSource, type VerifiedDump } from './import/import-source.ts'
 import { memberProofSource, memberSource } from './member-source.ts'
-import type { StateSyncOptions } from './options.ts'
+import { type StateSyncOptions, syncsFromNode } from './options.ts'
 import { clientSource } from './snap/client-source.ts'
 import { dialClient } from '#devp2p/dial-client.ts'
 import { hostOfLink, parseEnode } from '#devp2p/enode.ts'
@@ -37,7 +37,7 @@ interface Caller {
 
 export interface SourceOptions
   extends Caller,
-    Pick<StateSyncOptions, 'stateSync' | 'stateFrom' | 'stateSyncEnodes' | 'syncDutyCyclePercent'> {
+    Pick<StateSyncOptions, 'stateMode' | 'stateFrom' | 'stateSyncEnodes' | 'syncDutyCyclePercent'> {
   readonly masters: readonly string[]
 }
 
@@ -54,7 +54,7 @@ export interface DiscoveredPeers {
         readonly servers: readonly string[]
         readonly slot: readonly string[]
         readonly full: readonly string[]
-        /** Whether a replica with `--state-sync` leaves the download from a node to another replica. */
+        /** Whether a replica with `--state sync` leaves the download from a node to another replica. */
         readonly isFollowing?: boolean
       }
     | undefined
@@ -86,10 +86,10 @@ type NodeSource = Source & ProofSource
 
 /**
  * Returns a function that lists the sources in the order in which to try them. Replicas come before nodes, to
- * spare the nodes. Of the replicas with `--state-sync`, one uses the nodes and the others follow it (gossip/tasks/state-election.ts).
+ * spare the nodes. Of the replicas with `--state sync`, one uses the nodes and the others follow it (gossip/tasks/state-election.ts).
  */
 export function createSources(options: SourceOptions, deps: SourceDeps): () => SourceCandidate[] {
-  const { stateSync, stateFrom, syncDutyCyclePercent } = options
+  const { stateFrom, syncDutyCyclePercent } = options
   const call = (address: string, signal: AbortSignal): Promise<StateRequester> =>
     callMember({ ...options, address, cluster: deps.store.identity()?.cluster }, deps, signal)
   const member = (address: string): SourceCandidate => ({
@@ -109,7 +109,7 @@ export function createSources(options: SourceOptions, deps: SourceDeps): () => S
     const first = discarded % stateFrom.length
     const named = [...stateFrom.slice(first), ...stateFrom.slice(0, first)]
     const sources = [...(deps.dump.exists() ? [imported] : []), ...named.map(member)]
-    if (stateSync && (!state?.isFollowing || discarded > 0))
+    if (syncsFromNode(options) && (!state?.isFollowing || discarded > 0))
       return [
         ...sources,
         ...orNone(nodes(), 'no master has been discovered'),
@@ -122,7 +122,7 @@ export function createSources(options: SourceOptions, deps: SourceDeps): () => S
 
 /**
  * Lists the sources from which wrong state can be repaired. A repair takes only a few requests, so it turns to the
- * clients of the masters even without `--state-sync`, and is not throttled.
+ * clients of the masters whatever `--state` says, and is not throttled.
  */
 export function createProofSources(options: SourceOptions, deps: DialDeps): SourceCandidate<ProofSource>[] {
   const members = new Set([...options.stateFrom, ...(deps.found?.().state?.servers ?? [])])

@@ -17,6 +17,7 @@ import { JOIN_POINT_INTERVAL } from './serve/join-points.ts'
 import { type SourceOptions, type SourceDeps, createSources } from './sources.ts'
 import { notReady } from './store-reads.ts'
 import type { StateHandlers } from '#link/codec/state-sync.ts'
+import { syncsFromNode } from './options.ts'
 
 const POLL_INTERVAL_MS = 250
 
@@ -63,7 +64,7 @@ export function startStateSync(options: SourceOptions, deps: StateSyncDeps, scop
     if (!store.hasPartialState()) return log.info('feed starts at genesis: state sync is not needed')
     // If no member of the cluster syncs the state, having no source is not a failure.
     const isIdle = (): boolean =>
-      deps.found?.().state?.slot.length === 0 && !options.stateSync && !deps.dump.exists()
+      deps.found?.().state?.slot.length === 0 && !syncsFromNode(options) && !deps.dump.exists()
     const sources = createSources(options, { ...deps, store })
     while (!sharedStatus.baseProgress() && isIdle() && reading(deps.copy, readSyncMarker) === undefined)
       await clock.sleep(POLL_INTERVAL_MS, signal)

@@ -65,7 +65,7 @@ function pointOf(view: Snapshot): JoinPoint {
   const copied = view.stateSyncMarker()
   if (view.hasPartialState && !view.baseMarker() && !(copied && isEnd(copied.next)))
     throw notReady(
-      'replica does not have the full state: let state sync finish (--state-sync or --state-from)',
+      'replica does not have the full state: let state sync finish (--state sync or --state-from)',
     )
   if (view.repairMarker().verdict !== 'trusted')
     throw notReady("replica's state does not match its state root: wait until it has been repaired")

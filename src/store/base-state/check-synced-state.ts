@@ -46,7 +46,7 @@ function* entriesAtHead(snapshot: Snapshot, copy: BaseSources['copy'], deps: Che
   if (copy === undefined || marker === undefined || !isEnd(marker.next))
     throw new Fault(
       'check/incomplete',
-      'cannot check a partial-state store before state sync is complete: let the replica finish with --state-sync or --state-from',
+      'cannot check a partial-state store before state sync is complete: let the replica finish with --state sync or --state-from',
     )
   const scratch = deps.scratch()
   for (let from: Uint8Array | undefined = FIRST_ROW; from !== undefined; ) {

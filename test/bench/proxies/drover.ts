@@ -32,7 +32,7 @@ export async function startDrover(
     horizon: STATE_HISTORY_BLOCKS,
     // Only these first copies, which are not measured, run at full speed.
     masterOptions: () => ['--state-from', `unix:${join(dir, 'r1.sock')}`, ...FULL_SPEED],
-    replicaOptions: ['--state-sync', ...ALL_BLOCKS, ...FULL_SPEED],
+    replicaOptions: ['--state=sync', ...ALL_BLOCKS, ...FULL_SPEED],
     dir,
   })
   ends.defer(() => cluster.stop())

@@ -112,7 +112,7 @@ export class Deployment {
   ): Promise<Servers> {
     const { history = false, cache = false, project } = options
     const masters = ['--masters', this.#link('m1'), ...(cache ? [] : NO_CACHE)]
-    const sync = ['--state-sync', ...FULL_SPEED, ...(history ? ['--block-history', 'all'] : [])]
+    const sync = ['--state=sync', ...FULL_SPEED, ...(history ? ['--block-history', 'all'] : [])]
     const [replica, gateway] = await Promise.all([
       this.#start(id, ['replica', ...this.#memberFlags(id), ...masters, ...sync, '--port'], project),
       this.#start(`${id}-gateway`, ['gateway', '--replicas', this.#link(id), ...masters, '--port'], project),

@@ -66,7 +66,7 @@ export interface Setup {
 
 export const SETUPS = {
   'on-demand': {},
-  'state-sync': { replicas: [['--state-sync', '--sync-duty-cycle', '100']], awaits: 'state' },
+  'state-sync': { replicas: [['--state=sync', '--sync-duty-cycle', '100']], awaits: 'state' },
   'block-history': { replicas: [['--block-history', 'all', '--sync-duty-cycle', '100']], awaits: 'blocks' },
   'state-history': { outgrowsStateHistory: true },
   partial: { replicas: [['--serve', 'state'], ['--serve', 'index']] }, // biome-ignore format: one row

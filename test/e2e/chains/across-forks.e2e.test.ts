@@ -78,7 +78,7 @@ async function startEarlierRelease(rig: AttachedRig, fork: RemovableFork): Promi
     replicaOptions: (i) => [
       '--sync-duty-cycle',
       '100',
-      ...(i === 0 ? ['--state-sync'] : [...fromFirst, '--trie']),
+      ...(i === 0 ? ['--state=sync'] : [...fromFirst, '--trie']),
     ],
   })
 }

@@ -120,7 +120,7 @@ async function follow(
       'strict',
       '--block-history',
       'all',
-      '--state-sync',
+      '--state=sync',
       '--trie',
       '--rpc-threads',
       '1',

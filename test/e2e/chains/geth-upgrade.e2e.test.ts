@@ -45,7 +45,7 @@ test(
       client: `ipc:${node.ipc}`,
       genesisFile: net.genesisFile,
       replicas: 1,
-      replicaOptions: ['--state-sync', '--sync-duty-cycle', '100'],
+      replicaOptions: ['--state=sync', '--sync-duty-cycle', '100'],
     })
     await using _ = { [Symbol.asyncDispose]: cluster.stop }
     const { url } = cluster.gateway

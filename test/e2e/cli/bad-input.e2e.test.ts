@@ -77,7 +77,7 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
   ],
   [
     'state sync without an execution client',
-    ['replica', ...replicaArgs({}), '--state-sync'],
+    ['replica', ...replicaArgs({}), '--state=sync'],
     2,
     /add --masters or --state-sync-enode/,
   ],

@@ -33,7 +33,7 @@ test(
       machines: { n1: { address: host, roles: ['master', 'replica', 'gateway', 'dashboard'] } },
       feed: { vhosts, embedded: 'n1', metricsPort: 8651 },
       master: { vhosts, client: anvil.http, localProving: 'off' },
-      replica: { vhosts, rpcThreads: 2, minFreeDisk: 0, skipStateSync: true },
+      replica: { vhosts, rpcThreads: 2, minFreeDisk: 0, state: 'on-demand' },
       gateway: { vhosts, processes: 2, controlPort: 8671, corsOrigins: ['app.example'] },
       dashboard: { vhosts },
       snapshots: { url: join(dir, 'snapshots'), trim: false },

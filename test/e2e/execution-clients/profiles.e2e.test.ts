@@ -95,7 +95,7 @@ async function checkFollowed(
       client: proxy.url,
       isOffered: (method) => refusalOf(profile, method) === undefined,
       // Without a source the state stays cold, and the replica must not keep asking for one.
-      replicaOptions: profile.servesSnap ? [] : ['--state-sync'],
+      replicaOptions: profile.servesSnap ? [] : ['--state=sync'],
     })),
   )
   const seconds = (performance.now() - startedMs) / 1_000

@@ -44,7 +44,7 @@ test('a gateway beside geth can be compared, checked and drained', OPTIONS, asyn
     client: `ipc:${rig.socket}`,
     genesisFile: rig.genesisFile,
     replicas: 1,
-    replicaOptions: ['--rpc-threads', '1', '--skip-state-sync'],
+    replicaOptions: ['--rpc-threads', '1', '--state=on-demand'],
     gatewayOptions: ['--drain-delay', `${scaled(3_000)}ms`, '--drain-timeout', '200ms'],
   })
   t.after(() => cluster.stop())

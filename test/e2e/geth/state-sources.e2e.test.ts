@@ -61,7 +61,7 @@ test(
     const fast = ['--sync-duty-cycle', '100']
     const [gateway, r1, r2] = await Promise.all([
       pool.gateway([]),
-      pool.replica('r1', '--state-sync', ...fast),
+      pool.replica('r1', '--state=sync', ...fast),
       pool.replica('r2', ...fast),
     ])
     const expectStatus = (expected: readonly unknown[]) =>
@@ -79,7 +79,7 @@ test(
     const balance = ['eth_getBalance', [toHex(new Uint8Array(20).fill(9)), 'latest']] as const
     assert.equal(await result(gateway.url, ...balance), await result(rig.twin, ...balance))
 
-    // The dump goes to the replica without --state-sync, so the other one must find it by gossip.
+    // The dump goes to the replica without --state sync, so the other one must find it by gossip.
     for (let i = 0; i < UNPERSISTED_BLOCKS; i++) await rig.network.block()
     await rig.waitForSync()
     const dump = join(r2.dataPath, '..', 'dump')
@@ -102,14 +102,7 @@ test(
       enodeOfClient(rig),
       result(rig.twin, 'admin_nodeInfo', []).then(enodeIn),
     ])
-    const r3 = await pool.replica(
-      'r3',
-      '--state-sync',
-      '--state-sync-enode',
-      enodes.join(),
-      '--skip-state-sync',
-      ...fast,
-    )
+    const r3 = await pool.replica('r3', '--state=from-node', '--state-sync-enode', enodes.join(), ...fast)
     await r3.process.waitForLog(/peer\/no-snap/)
     const own = await waitFor(
       'the remedy for a full peer',

@@ -41,7 +41,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
   const pool = await startPool(rig.socket, () => [], 'gossip')
   const added: DroverProcess[] = []
   t.after(() => Promise.all(added.map((one) => one.kill('SIGKILL'))).then(pool.stop))
-  const r1 = await pool.replica('r1', '--state-sync', '--sync-duty-cycle', '100')
+  const r1 = await pool.replica('r1', '--state=sync', '--sync-duty-cycle', '100')
   const path = (...names: string[]): string => join(dirname(r1.dataPath), ...names)
   const snapshotFlags = ['--snapshots', path('snapshots'), '--feed', pool.feed]
   const create = async (id: string): Promise<void> => {

@@ -107,6 +107,8 @@ export const REMOVED_FLAGS: Readonly<Record<string, string>> = {
     "a gateway group's timers follow its measured round trips (docs/concepts/one-head.md#how-it-works)",
   'proof-level':
     'leave it out, because a replica serves blocks of every level (docs/concepts/verification.md#levels)',
+  'state-sync': 'use --state sync, or the key state (docs/operations/full-state.md)',
+  'skip-state-sync': 'use --state on-demand or from-node, or the key state (docs/operations/full-state.md)',
   'members-file':
     'a gateway discovers its members with --join, which the cluster file sets (docs/reference/cluster-file.md)',
 }

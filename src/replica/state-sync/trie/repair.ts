@@ -186,7 +186,7 @@ export class Repairer {
     if (marker === undefined || this.#hasCopiedAgain)
       return this.#pause(
         'error',
-        'cannot repair the copy of the state: give this replica a source that has the right state, such as a node with --state-sync or a newer snapshot',
+        'cannot repair the copy of the state: give this replica a source that has the right state, such as a node with --state sync or a newer snapshot',
         reason,
       )
     this.#apply({ kind: 'discardCopy', copyNumber: marker.copyNumber })

@@ -95,7 +95,7 @@ test(
     await Promise.all(processes.map((process) => process.start(WAIT_MS)))
 
     const { enode } = (await socketResult(rig.socket, 'admin_nodeInfo')) as { enode: string }
-    const syncsState = ['--state-sync', '--state-sync-enode', enode.replace(/@.*:(\d+).*/, '@127.0.0.1:$1')]
+    const syncsState = ['--state=sync', '--state-sync-enode', enode.replace(/@.*:(\d+).*/, '@127.0.0.1:$1')]
     const all = ['--block-history', 'all']
     const together = await Promise.all([replica('r1', ...all, ...syncsState), replica('r2', ...all)])
 

@@ -76,7 +76,7 @@ export async function runStateSyncSteps(
   const pool = await startPool(rig.socket, fromFirst, discovery)
   stack.defer(pool.stop)
   const gateway = await pool.gateway(['r1', 'r2'])
-  const r1 = await pool.replica('r1', '--state-sync', '--sync-duty-cycle', '30', '--block-history', 'all')
+  const r1 = await pool.replica('r1', '--state=sync', '--sync-duty-cycle', '30', '--block-history', 'all')
   const context: Context = {
     rig,
     pool,

@@ -52,7 +52,7 @@ test('masters prove blocks on a local store', needs('geth'), async (t) => {
   const pool = await startPool(rig.socket, () => ['--local-proving', 'auto', ...FAST], 'gossip')
   stack.defer(pool.stop)
   const { master: m1 } = pool
-  const [gateway, r1] = await Promise.all([pool.gateway([]), pool.replica('r1', '--state-sync', ...FAST)])
+  const [gateway, r1] = await Promise.all([pool.gateway([]), pool.replica('r1', '--state=sync', ...FAST)])
   const step = (name: string, run: () => Promise<void>) =>
     t.test(name, () =>
       run().catch((cause: unknown) => {
@@ -124,7 +124,7 @@ test('masters prove blocks on a local store', needs('geth'), async (t) => {
     'a damaged store is replaced, here from a peer, while witnesses keep the head moving',
     async () => {
       writeFileSync(join(m1.dataPath, 'local-store', 'store', 'data.mdb'), new Uint8Array(16_384).fill(7))
-      const again = await pool.addMaster('m1', '--client', rig.socket, '--state-sync', ...FAST)
+      const again = await pool.addMaster('m1', '--client', rig.socket, '--state=sync', ...FAST)
       await grow(1)
       await again.process.waitForLog(/deleted the local store.*corrupt/)
       await grow(1)

@@ -85,7 +85,7 @@ test('disk use levels off, and reads across the boundary equal geth', {
   const gateway = `http://127.0.0.1:${port}`
   const [r1, r2] = await Promise.all([
     // One keeps its synced state, and the other rebases onto each snapshot. Blocks are 12 s apart.
-    replica('r1', '--block-history', `${WINDOW}`, '--state-sync'),
+    replica('r1', '--block-history', `${WINDOW}`, '--state=sync'),
     replica('r2', '--block-history', `${12 * WINDOW}s`, ...snapshots),
     start(
       'control',

@@ -78,7 +78,7 @@ async function followReorgs(t: TestContext): Promise<void> {
   const cluster = await startCluster({
     client: `ipc:${rig.socket}`,
     genesisFile: rig.genesisFile,
-    replicaOptions: ['--rpc-threads', '1', '--skip-state-sync'],
+    replicaOptions: ['--rpc-threads', '1', '--state=on-demand'],
   })
   t.after(() => cluster.stop())
   const report = reportAt(cluster.gateway.url)

@@ -46,7 +46,7 @@ test('a cluster stops writing before the disk that it shares with geth is full, 
   stack.defer(rig.stop)
   const pool = await startPool(rig.socket, () => [], 'gossip')
   stack.defer(pool.stop)
-  const [gateway, r1] = await Promise.all([pool.gateway([]), pool.replica('r1', '--skip-state-sync')])
+  const [gateway, r1] = await Promise.all([pool.gateway([]), pool.replica('r1', '--state=on-demand')])
   assert.ok(rig.socket.startsWith(dir) && r1.dataPath.startsWith(dir))
 
   const step = (name: string, run: () => Promise<void>) =>
@@ -84,7 +84,7 @@ test('a cluster stops writing before the disk that it shares with geth is full, 
   await untilServed()
   assert.ok(freeDiskBytes(dir) > 1.5 * FLOOR_MIB * MIB)
   disk.fill(0.9 * FLOOR_MIB * MIB)
-  const r2 = await pool.replica('r2', '--state-sync', '--sync-duty-cycle', '100')
+  const r2 = await pool.replica('r2', '--state=sync', '--sync-duty-cycle', '100')
 
   await step('below the floor, copies and caches pause while blocks continue', async () => {
     await traffic(4)

@@ -45,7 +45,7 @@ test('an attached replica with --trie', { ...needs('geth'), timeout: scaled(600_
     run().catch((cause: unknown) => {
       throw new Error(`failed step: ${name}\n${pool.logs()}`, { cause })
     })
-  let [r1, gateway] = await Promise.all([pool.replica('r1', '--state-sync', ...FAST), pool.gateway(['r1'])])
+  let [r1, gateway] = await Promise.all([pool.replica('r1', '--state=sync', ...FAST), pool.gateway(['r1'])])
   const snapshots = join(dirname(r1.dataPath), 'snapshots')
   const [storer, holder] = [world.storageContract(8), world.holder(499)]
   const readSlot = ['eth_getStorageAt', [storer, world.storageSlot(3), 'latest']] as const
@@ -136,7 +136,7 @@ test('an attached replica with --trie', { ...needs('geth'), timeout: scaled(600_
     copy.write((tx) => replaceParts(tx, 'code', keccak256(code), code.with(0, 0)))
     await copy.close()
     // Without a source, the build cannot get past the damaged code, so the kill is certain to interrupt it.
-    r1 = await pool.replica('r1', '--trie', '--state-sync', '--state-sync-enode', NO_NODE, ...FAST)
+    r1 = await pool.replica('r1', '--trie', '--state=sync', '--state-sync-enode', NO_NODE, ...FAST)
     await untilReported((permille = 0) => permille > 0 && permille < 1_000, 'trie/mismatch')
     assert.ok(await isForwarded(gateway, ...readSlot))
     assert.ok(await isForwarded(gateway, ...proofAt('latest')))
