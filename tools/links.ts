@@ -15,6 +15,7 @@ const FILES = [
   'Containerfile',
   '{.ci,.github,bin,deploy,findings,proto}/**/*',
   '{clients,docs,src,test,tools,web}/**/*.{md,ts,js,html,txt,yaml,yml}',
+  'vendor/*/*.md',
   'crates/*/src/**/*.rs',
 ]
 

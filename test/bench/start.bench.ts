@@ -15,7 +15,7 @@ import type { Bench } from './bench.ts'
 import { usageOfTree } from './process-tree.ts'
 
 const COPIED = ['bin', 'docs/operations', 'package.json', 'src', 'tools', 'tsconfig.json', 'web']
-const LINKED = ['crates', 'node_modules']
+const LINKED = ['crates', 'node_modules', 'vendor']
 const BASELINE = ['node', 'src/cli/main.ts', 'dev', '--masters=1', '--gateways=1']
 const NPM_START = ['npm', 'start', '--']
 const STARTS = [

@@ -1,4 +1,4 @@
-/** The committed binaries in `crates/`. `npm run build:NAME` builds one. */
+/** The committed binaries in `crates/` and `vendor/`. `npm run build:NAME` builds one. */
 const TARGET = 'x86_64-unknown-linux-gnu'
 
 export const RUST_BINARIES = [
@@ -8,7 +8,7 @@ export const RUST_BINARIES = [
 
 export const BINARIES = [
   ...RUST_BINARIES,
-  { name: 'lmdb', folder: 'crates/lmdb', file: 'prebuilds/linux-x64/node.napi.node', target: TARGET },
+  { name: 'lmdb', folder: 'vendor/lmdb', file: 'prebuilds/linux-x64/node.napi.node', target: TARGET },
 ] as const
 
 export type Binary = (typeof BINARIES)[number]

@@ -8,7 +8,6 @@ import { type DefinedCommand, defineCommand } from '#cli/shared/command.ts'
 import { readExpectedChain } from '#cli/shared/expected-chain.ts'
 import { readGenesisBlock } from '#cli/shared/genesis-file.ts'
 import { parseCommandLine } from '#cli/shared/options/flags.ts'
-import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { Fault } from '#lib/fault.ts'
 import { floorOptions } from '#io/storage/disk-floor.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
@@ -17,6 +16,7 @@ import { masterOptions } from '#master/options.ts'
 import type { Finding } from '#master/profile/findings.ts'
 import { defaultFloorBeside, type DiskPlan } from './disk-space.ts'
 import { type Examination, examineClient } from './examine.ts'
+import { checkNativeModules } from '#doctor/native-modules.ts'
 import { attempt, renderFindings } from './report.ts'
 import { checkBlockHistory } from './block-history.ts'
 
@@ -81,13 +81,13 @@ const command = defineCommand({
   featured: ['client', 'chain', 'genesis', 'json'],
   options,
   async run({ values, origins, cluster }) {
-    installCommittedWasm()
-    if (cluster !== undefined && origins.clientUrl !== 'flag') return reportCluster(cluster, values)
+    const native = checkNativeModules()
+    if (cluster !== undefined && origins.clientUrl !== 'flag') return reportCluster(cluster, values, native)
     if (values.clientUrl !== undefined) {
       const { clientUrl: url, dataPath, freeDiskBytesMin: given } = values
       const isDevDefault = cluster === undefined && origins.freeDiskBytesMin === 'default'
       const freeDiskBytesMin = isDevDefault ? defaultFloorBeside(url, dataPath, given) : given
-      return reportClient(url, { ...values, freeDiskBytesMin })
+      return reportClient(url, { ...values, freeDiskBytesMin }, native)
     }
     throw new Fault(
       'options/missing',
@@ -108,16 +108,20 @@ export const doctorCommand: DefinedCommand = {
     }),
 }
 
-async function reportClient(url: string, values: Values): Promise<void> {
+async function reportClient(url: string, values: Values, native: readonly Finding[]): Promise<void> {
   const copies = values.genesisPath === undefined ? 1 : 0
   const examining = examine(url, values, { disk: { ...values, path: resolve(values.dataPath), copies } })
   const { profile, findings } = await (values.json ? examining.catch(toFailedFinding) : examining)
   const client = redactUrl(url)
   const title = `${profile?.version ?? 'Unnamed client'} at ${client}, block ${profile?.head}`
-  print('client', { title, findings, json: values.json }, { client, profile })
+  print('client', { title, findings: [...findings, ...native], json: values.json }, { client, profile })
 }
 
-async function reportCluster(cluster: ClusterContext, values: Values): Promise<void> {
+async function reportCluster(
+  cluster: ClusterContext,
+  values: Values,
+  native: readonly Finding[],
+): Promise<void> {
   const { file, machine } = cluster
   const { checkCluster } = await import('./cluster.ts')
   const checkNode = async (url: string): Promise<readonly Finding[]> => {
@@ -129,7 +133,11 @@ async function reportCluster(cluster: ClusterContext, values: Values): Promise<v
   const url = machine === undefined && values.clientUrl?.startsWith('ipc:') ? undefined : values.clientUrl
   const findings = await checkCluster(cluster, async () => (url ? attempt('node', () => checkNode(url)) : []))
   const title = `Cluster ${file.cluster}${machine ? `, from ${machine.name}` : ''}`
-  print('cluster', { title, findings, json: values.json }, { cluster: file.cluster, machine: machine?.name })
+  print(
+    'cluster',
+    { title, findings: [...findings, ...native], json: values.json },
+    { cluster: file.cluster, machine: machine?.name },
+  )
 }
 
 async function examine(

@@ -1,6 +1,7 @@
 /** The log options of every command, and the logger that they configure. */
 import { isatty } from 'node:tty'
 import type { Logger } from '#io/logger.ts'
+import { logFallbacksTo } from '#io/node/process/native-modules.ts'
 import type { OptionTable } from '#lib/options.ts'
 import { createLogger, type LogFormat, type LogLevel } from '#telemetry/node/logger.ts'
 import { reportFatalAsJson, writeLogLine } from './fatal.ts'
@@ -38,11 +39,13 @@ export interface LogSettings {
 export function loggerFor(name: string, { logLevel, logFormat }: LogSettings): Logger {
   const isTTY = isatty(STANDARD_ERROR) // process.stderr.isTTY is undefined in worker threads
   if (logFormat === 'json') reportFatalAsJson(name)
-  return createLogger({
+  const log = createLogger({
     level: logLevel as LogLevel,
     format: logFormat === 'auto' ? (isTTY ? 'text' : 'json') : (logFormat as LogFormat),
     styled: isStyled({ isTTY }),
     fields: { process: name },
     write: writeLogLine,
   })
+  logFallbacksTo(log)
+  return log
 }

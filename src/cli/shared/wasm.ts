@@ -4,7 +4,6 @@
  * only the speed differs (decisions 18 and 59 in docs/decisions).
  */
 import { readFileSync } from 'node:fs'
-import { createRequire } from 'node:module'
 import { installWasm, installNativeCode, type NativeCode } from '#wasm/module.ts'
 import { type EvmAddon, NativeInstance } from '#wasm/native-instance.ts'
 import { keccak256 } from '#wasm/keccak.ts'
@@ -14,6 +13,7 @@ import type { Allocator } from '#io/node/memory/allocator.ts'
 import type { BatchSender } from '#io/node/net/direct/short-writes.ts'
 import type { DescriptorDuplicator } from '#io/node/net/thread-channel.ts'
 import type { DescriptorTable } from '#io/node/process/descriptors.ts'
+import { loadNative, warnOfFallback } from '#io/node/process/native-modules.ts'
 
 const CRATES = '../../../crates'
 
@@ -25,6 +25,8 @@ let loaded: Addon | undefined
 export function installCommittedWasm(): void {
   installWasm(new WebAssembly.Module(readFileSync(new URL(`${CRATES}/evm/drover_evm.wasm`, import.meta.url))))
   installNativeCode(loadAddon() ?? loadSecp256k1())
+  warnOfFallback('evm')
+  warnOfFallback('secp256k1')
 }
 
 /**
@@ -33,7 +35,7 @@ export function installCommittedWasm(): void {
  * @returns undefined if the addon is not available on this platform
  */
 export function loadAddon(): Addon | undefined {
-  const addon = tryRequire<Addon>(`${CRATES}/native/${process.platform}-${process.arch}.node`)
+  const addon = loadNative<Addon>('evm')
   return (loaded ??= addon && { ...addon, newEvm: (imports) => new NativeInstance(addon, imports) })
 }
 
@@ -52,8 +54,7 @@ interface Secp256k1 {
  * @returns undefined if its native bindings are not available
  */
 export function loadSecp256k1(): NativeCode | undefined {
-  // Avoid the package's entry point, whose JavaScript fallback is slower than the WebAssembly module.
-  const library = tryRequire<Secp256k1>('secp256k1/bindings')
+  const library = loadNative<Secp256k1>('secp256k1')
   if (library === undefined) return undefined
   return {
     precompile(_spec, address, gas, input, out) {
@@ -76,16 +77,6 @@ function recoverPublicKey(library: Secp256k1, input: Uint8Array): Uint8Array | u
     return library.ecdsaRecover(input.subarray(64, 128), v - 27, input.subarray(0, 32), false)
   } catch {
     // The WebAssembly module checks the signature again.
-    return undefined
-  }
-}
-
-function tryRequire<T>(name: string): T | undefined {
-  try {
-    return createRequire(import.meta.url)(name) as T
-  } catch {
-    // No binary for this platform, a different C library, or `node --no-addons`. The WebAssembly module takes
-    // over.
     return undefined
   }
 }

@@ -271,7 +271,7 @@ test('only the optimised build of lmdb is loaded, on the platform that has one',
   const { sharedObjects } = process.report.getReport() as { sharedObjects: string[] }
   const builds = sharedObjects.filter((path) => /lmdb.*\/node\.[\w.]*node$/.test(path))
   assert.deepEqual(
-    builds.map((path) => path.includes('/crates/lmdb/')),
+    builds.map((path) => path.includes('/vendor/lmdb/')),
     [process.platform === 'linux' && process.arch === 'x64'],
   )
   assert.equal(process.env['LMDB_PREBUILD'], undefined)

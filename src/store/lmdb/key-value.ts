@@ -17,6 +17,7 @@ import { Transaction, type Tables } from './transaction.ts'
 import { lmdb } from './load.ts'
 import { storeLimits } from './limits.ts'
 import { mapSizeFor } from './map-size.ts'
+import { warnOfFallback } from '#io/node/process/native-modules.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
 
 export interface LmdbOptions {
@@ -79,6 +80,7 @@ const DAMAGED: ReadonlySet<unknown> = new Set([-30_797, -30_796, -30_795, -30_79
  *   store/damaged, store/schema, store/unclean
  */
 export function openLmdb(options: LmdbOptions): LmdbKeyValue {
+  warnOfFallback('lmdb')
   const unlock = options.mode === 'writer' ? prepareWriter(options.path) : prepareReader(options.path)
   try {
     return openTables(options, unlock)

@@ -1,35 +1,22 @@
 /**
- * Loads the `lmdb` package with an optimised build of its native module, because the binaries that it publishes are
- * debug builds. Where that build does not load, the package uses its own, which lacks one fix (decision 74).
+ * Loads the `lmdb` package with our patched and optimised build of its native module (vendor/lmdb/README.md). Where that
+ * build does not load, the package uses its own, and `openLmdb` warns of it.
  */
 import { createRequire } from 'node:module'
-import { fileURLToPath } from 'node:url'
 import type * as Lmdb from 'lmdb'
+import { LMDB_PREBUILD, loadNative } from '#io/node/process/native-modules.ts'
 
-/** The package looks for its module in `prebuilds/PLATFORM-ARCH` below the directory that this variable names. */
-const PREBUILD = 'LMDB_PREBUILD'
-const DIRECTORY = fileURLToPath(new URL('../../../crates/lmdb', import.meta.url))
 const require = createRequire(import.meta.url)
 
 /** Every thread makes the same choice, as it must: the module keeps the process's open environments. */
 export const lmdb = load()
 
 function load(): typeof Lmdb {
-  if (process.env[PREBUILD] !== undefined || !canLoadOptimised()) return require('lmdb') as typeof Lmdb
-  process.env[PREBUILD] = DIRECTORY
+  if (loadNative('lmdb') === undefined) return require('lmdb') as typeof Lmdb
+  process.env[LMDB_PREBUILD.variable] = LMDB_PREBUILD.directory
   try {
     return require('lmdb') as typeof Lmdb
   } finally {
-    delete process.env[PREBUILD]
-  }
-}
-
-function canLoadOptimised(): boolean {
-  try {
-    require(`${DIRECTORY}/prebuilds/${process.platform}-${process.arch}/node.napi.node`)
-    return true
-  } catch {
-    // No binary for this platform, or a different C library.
-    return false
+    delete process.env[LMDB_PREBUILD.variable]
   }
 }

@@ -70,7 +70,7 @@ async function makeRelease(folder: string, edits: readonly Edit[]): Promise<stri
   mkdirSync(folder)
   cpSync(join(ROOT, 'src'), source, { recursive: true, filter: (path) => !path.endsWith('.test.ts') })
   for (const name of ['package.json', 'tsconfig.json']) cpSync(join(ROOT, name), join(folder, name))
-  for (const name of ['node_modules', 'crates']) symlinkSync(join(ROOT, name), join(folder, name))
+  for (const name of ['node_modules', 'crates', 'vendor']) symlinkSync(join(ROOT, name), join(folder, name))
   for (const [file, change] of edits) {
     const text = readFileSync(join(source, file), 'utf8')
     if (change(text) === text) throw new Error(`src/${file} has nothing to change`)
