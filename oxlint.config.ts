@@ -1,6 +1,6 @@
 /**
  * Linter configuration. Besides the general rules, it enforces the import rules of tools/layers.ts for each
- * folder of src/.
+ * folder of src/, and for sim/.
  */
 import { basename } from 'node:path'
 import { defineConfig } from 'oxlint'
@@ -29,6 +29,8 @@ const ambient = [
   'Buffer',
 ]
 
+const NODE_SUBFOLDERS = nodeFolders.filter((path) => path.includes('/')).map((path) => basename(path))
+
 const NOT_PRODUCT = ['**/*.test.ts', '**/*.contract.ts', '**/testing/**']
 
 /** Builds the override for one folder of src/. An override replaces earlier rules, so each one is complete. */
@@ -47,7 +49,7 @@ function override(folder: string, allowed: readonly string[]) {
   ]
   const deterministic = [
     {
-      regex: `^#(${nodeFolders.join('|')})/|^\\./(.*/)?(${nodeFolders.map((path) => basename(path)).join('|')})/`,
+      regex: `^#(${nodeFolders.join('|')})/|^\\./(.*/)?(${NODE_SUBFOLDERS.join('|')})/`,
       message: `${folder} is deterministic and must not import code that runs on Node`,
     },
     {
@@ -60,7 +62,7 @@ function override(folder: string, allowed: readonly string[]) {
     },
   ]
   return {
-    files: [`src/${folder}/**/*.ts`],
+    files: [folder === 'sim' ? 'sim/**/*.ts' : `src/${folder}/**/*.ts`],
     excludeFiles: NOT_PRODUCT,
     rules: {
       'no-restricted-imports': ['error', { patterns: isOnNode ? patterns : [...patterns, ...deterministic] }],

@@ -7,7 +7,7 @@ import { globSync, readFileSync } from 'node:fs'
 import { join, parse } from 'node:path'
 import test from 'node:test'
 import { registry } from '#cli/commands.ts'
-import { loadCommands } from '#cli/shared/command.ts'
+import { loadCommands } from '#cli/command.ts'
 
 /** The limits of each row of that page. A constant has the name of its file in front. */
 const ON_CHAIN_DATA = {

@@ -21,7 +21,7 @@ const FORBIDDEN = [
 /** Checks all files in src/, and returns a message for each violation. */
 export function checkClientNames(): readonly string[] {
   const root = join(import.meta.dirname, '..')
-  return globSync('src/**/*.ts', { cwd: root }).flatMap((path) =>
+  return globSync('{sim,src}/**/*.ts', { cwd: root }).flatMap((path) =>
     nameViolations({ path: path.replaceAll('\\', '/'), text: readFileSync(join(root, path), 'utf8') }),
   )
 }

@@ -12,7 +12,7 @@
 import { openSync, writeSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
+import { DEV_ACCOUNTS } from '#dev/genesis.ts'
 import { messageOf } from '#lib/fault.ts'
 import { startGatewayGroup } from '#test/e2e/cluster/gateway-group.ts'
 import { needs } from '#test/support/prerequisites.ts'

@@ -4,9 +4,9 @@ import { globSync, readFileSync } from 'node:fs'
 import { join, matchesGlob } from 'node:path'
 import test from 'node:test'
 import { build } from 'esbuild'
-import { parseClusterFile } from '#cli/cluster-file/cluster-file.ts'
-import { ROLES } from '#cli/cluster-file/layout.ts'
-import { loadCommands } from '#cli/shared/command.ts'
+import { parseClusterFile } from '#cluster-file/cluster-file.ts'
+import { ROLES } from '#cluster-file/layout.ts'
+import { loadCommands } from '#cli/command.ts'
 import { registry } from '#cli/commands.ts'
 
 const deploy = join(import.meta.dirname, '..', 'deploy')

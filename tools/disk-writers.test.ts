@@ -6,13 +6,13 @@ import test from 'node:test'
 
 const SRC = join(import.meta.dirname, '..', 'src')
 const sources = globSync('**/*.ts', { cwd: SRC })
-  .filter((path) => !/\.(test|contract|bench)\.ts$|\/testing\/|^sim\//.test(path))
+  .filter((path) => !/\.(test|contract|bench)\.ts$|\/testing\//.test(path))
   .map((path) => ({ path, text: readFileSync(join(SRC, path), 'utf8') }))
 
 /** The files that use the file system directly in a way that could write, by the reason why they may. */
 const DIRECT = {
   'they enforce the floor of their caller': [
-    'cli/snapshot/support/client-files.ts',
+    'service/snapshot/client-files.ts',
     'io/node/disk/disk.ts',
     'io/node/disk/spools.ts',
     'snapshot/storage/directory.ts',
@@ -20,22 +20,22 @@ const DIRECT = {
     'telemetry/node/line-file.ts',
   ],
   'they replace a small file': [
-    'cli/cluster-file/accepted.ts',
+    'cluster-file/accepted.ts',
     'cli/cluster-file/init.ts',
-    'cli/control/open.ts',
-    'cli/dev/anvil.ts',
+    'service/control/open.ts',
+    'dev/anvil.ts',
     'cli/dev/dev.ts',
-    'cli/replica/drain-request.ts',
+    'service/replica/drain-request.ts',
     'cli/replica/state-import.ts',
-    'cli/snapshot/support/hold.ts',
-    'cli/snapshot/support/locations.ts',
+    'service/snapshot/hold.ts',
+    'service/snapshot/locations.ts',
     'devp2p/rlpx/node-key.ts',
     'io/node/disk/directory-lock.ts',
     'store/lmdb/dirty-marker.ts',
   ],
-  "it writes the files of the demo's own anvil": ['cli/dev/watchdog.ts'],
+  "it writes the files of the demo's own anvil": ['dev/watchdog.ts'],
   'they write to a socket, to stderr or to /proc': [
-    'cli/shared/process-title.ts',
+    'runtime/process-title.ts',
     'io/node/net/direct/direct-write.ts',
     'io/node/net/preamble.ts',
     'telemetry/node/logger.ts',
@@ -70,7 +70,7 @@ test('every store, log, spool and directory that is opened for writing has a flo
   const isCovered = /floorOf\(|floorBytes|freeBytesMin|mode: 'reader'|\.syncDirectory$/
   assert.deepEqual(
     calls.filter((call) => !isCovered.test(call)),
-    ['cli/control/gateway-group.ts: createDisk(directory)'], // it only replaces a small file, and a floor limits appends
+    ['service/control/gateway-group.ts: createDisk(directory)'], // it only replaces a small file, and a floor limits appends
   )
 })
 

@@ -1,6 +1,6 @@
 /** Renders the tables of the cluster file's keys and of the ports, from the tables that the code uses. */
-import { type Keys, MACHINE_KEYS, PROCESS_OPTIONS, SECTIONS, TOP_KEYS } from '#cli/cluster-file/layout.ts'
-import { ADMIN_PORT, METRICS_PORT_OFFSETS } from '#cli/cluster-file/processes.ts'
+import { type Keys, MACHINE_KEYS, PROCESS_OPTIONS, SECTIONS, TOP_KEYS } from '#cluster-file/layout.ts'
+import { ADMIN_PORT, METRICS_PORT_OFFSETS } from '#cluster-file/processes.ts'
 import { USUAL_PORTS } from '#net/options.ts'
 
 export function renderKeys(): string {

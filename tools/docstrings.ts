@@ -1,5 +1,5 @@
 /**
- * Checks the documentation comments in src/. Every file starts with a header, and every function or class
+ * Checks the documentation comments in src/ and sim/. Every file starts with a header, and every function or class
  * that another top-level folder imports has a docstring. A function's docstring begins with a verb.
  */
 import { globSync, readFileSync } from 'node:fs'
@@ -17,11 +17,11 @@ const DECLARATION =
 /** A verb in the third person, such as "Returns" or "Lazily re-encodes". Plural nouns pass too. */
 const LEADING_VERB = /^[\s*]*(?!(?:This|Its|As) )(?:[A-Z][a-z]+ly [a-z]|[A-Z])[a-z-]*s\b/
 
-/** Checks all files in src/, and returns a message for each violation. */
+/** Checks all files in src/ and sim/, and returns a message for each violation. */
 export function checkDocstrings(): readonly string[] {
   const root = join(import.meta.dirname, '..')
   return docstringViolations(
-    globSync('src/**/*.ts', { cwd: root }).map((path) => ({
+    globSync('{sim,src}/**/*.ts', { cwd: root }).map((path) => ({
       path: path.replaceAll('\\', '/'),
       text: readFileSync(join(root, path), 'utf8'),
     })),
@@ -38,7 +38,7 @@ export function docstringViolations(sources: readonly Source[]): string[] {
 /** Lists what a file imports from other top-level folders, each as `PATH NAME`. */
 function importsFromOtherFolders({ path, text }: Source): string[] {
   return [...text.matchAll(IMPORT)].flatMap(([, names = '', target = '']) =>
-    target.split('/')[0] === path.split('/')[1]
+    target.split('/')[0] === path.replace(/^src\//, '').split('/')[0]
       ? []
       : names.split(',').map((name) => `src/${target} ${name.trim().replaceAll(/^type | as \w+$/g, '')}`),
   )

@@ -1,8 +1,21 @@
-/** The import rules of src/. The linter, the purity check and the cycle check read only these tables. */
+/** The import rules of src/ and sim/. The linter, the purity check and the cycle check read only these tables. */
 
 const BASE = ['lib', 'wasm', 'io', 'telemetry']
 const ROLE = [...BASE, 'chain', 'net', 'link']
 const ROLES = ['master', 'replica', 'gateway']
+const CORE = [
+  ...ROLE,
+  ...ROLES,
+  'control',
+  'dashboard',
+  'devp2p',
+  'feed',
+  'gossip',
+  'rpc',
+  'snapshot',
+  'store',
+]
+const WIRED = [...CORE, 'runtime', 'options', 'cluster-file', 'service']
 
 /** The top-level folders that each top-level folder may import. The roles never import each other. */
 export const allowedImports: Record<string, readonly string[]> = {
@@ -26,7 +39,14 @@ export const allowedImports: Record<string, readonly string[]> = {
   gateway: [...ROLE, 'control', 'rpc'],
   dashboard: ROLE,
   sim: [...ROLE, ...ROLES, 'control', 'dashboard', 'devp2p', 'evm', 'feed', 'gossip', 'rpc', 'store'],
-  cli: [...ROLE, ...ROLES, 'control', 'dashboard', 'devp2p', 'feed', 'gossip', 'rpc', 'snapshot', 'store'],
+  runtime: [...ROLE, 'dashboard', 'feed', 'gateway', 'master', 'rpc'],
+  options: [...CORE, 'runtime'],
+  'cluster-file': [...CORE, 'runtime', 'options'],
+  service: [...CORE, 'runtime', 'options', 'cluster-file'],
+  compare: [...BASE, 'chain', 'rpc', 'runtime'],
+  doctor: WIRED,
+  dev: [...WIRED, 'doctor'],
+  cli: [...WIRED, 'compare', 'dev', 'doctor'],
 }
 
 /** Pure state machines. They import `lib`, `chain` and the listed folders, and no I/O, not even its interfaces. */
@@ -48,10 +68,17 @@ export const stateMachines: Record<string, readonly string[]> = {
  */
 export const nodeFolders: readonly string[] = [
   'cli',
+  'cluster-file',
+  'compare',
   'control/etcd/node',
+  'dev',
   'devp2p/rlpx',
+  'doctor',
   'feed/kafka',
   'io/node',
+  'options',
+  'runtime',
+  'service',
   'snapshot/storage',
   'store/lmdb',
   'telemetry/node',

@@ -14,7 +14,7 @@ const FILES = [
   '*.md',
   'Containerfile',
   '{.ci,.github,bin,deploy,findings,proto}/**/*',
-  '{clients,docs,src,test,tools,web}/**/*.{md,ts,js,html,txt,yaml,yml}',
+  '{clients,docs,sim,src,test,tools,web}/**/*.{md,ts,js,html,txt,yaml,yml}',
   'crates/*/src/**/*.rs',
 ]
 

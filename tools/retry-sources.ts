@@ -8,7 +8,7 @@ import { FORWARD_REASONS } from '#rpc/forward-reasons.ts'
 import { RETRY_REASONS } from '#rpc/retry-reasons.ts'
 import type { Source } from './folder-cycles.ts'
 
-const NOT_PRODUCT = /\.(test|contract)\.ts$|\/testing\/|^src\/sim\//
+const NOT_PRODUCT = /\.(test|contract)\.ts$|\/testing\//
 const TABLES = /^src\/rpc\/(retry|forward)-reasons\.ts$/
 const COMMENT_OR_HELP = /^\s*(\/\/|\/?\*|(over|help):)/
 
@@ -29,6 +29,10 @@ const RULES: readonly (readonly [pattern: RegExp, allowed: readonly string[]])[]
       'src/io/node/http/message/', // the gate supplies the body
       // These serve operators and other members, not JSON-RPC callers.
       'src/cli/',
+      'src/dev/',
+      'src/doctor/',
+      'src/runtime/',
+      'src/service/',
       'src/control/',
       'src/dashboard/',
       'src/master/disputes/',

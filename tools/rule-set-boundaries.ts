@@ -19,7 +19,7 @@ const FORBIDDEN: readonly (readonly [pattern: RegExp, what: string])[] = [
 /** Checks all files in src/, and returns a message for each violation. */
 export function checkRuleSetBoundaries(): readonly string[] {
   const root = join(import.meta.dirname, '..')
-  return globSync('src/**/*.ts', { cwd: root }).flatMap((path) =>
+  return globSync('{sim,src}/**/*.ts', { cwd: root }).flatMap((path) =>
     boundaryViolations({ path: path.replaceAll('\\', '/'), text: readFileSync(join(root, path), 'utf8') }),
   )
 }

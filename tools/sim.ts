@@ -10,7 +10,7 @@
  *   --scenario zones       three zones, with --round-trip-ms, --loss-percent and --reads-per-second
  *   --scenario hosts       the same cluster through one outage, with --fault and --round-trip-ms
  *   --seed S               runs one seed and prints its full trace
- *   --notable              runs the seeds that once found a bug (src/sim/notable-seeds.json)
+ *   --notable              runs the seeds that once found a bug (sim/notable-seeds.json)
  *   --mutants [--only T]   applies one deliberate bug after another, and fails if no seed detects it; --skip N skips the first N
  *   gossip …               simulates thousands of gossip nodes instead (tools/gossip/command.ts)
  */

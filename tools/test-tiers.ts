@@ -10,7 +10,7 @@ export const TIERS = ['unit', 'smoke', 'e2e', 'conformance', 'long'] as const
 export type Tier = (typeof TIERS)[number]
 
 /** These tests use real I/O, or change the state of their process. */
-const ISOLATED = /^src\/(io\/node|store\/lmdb|telemetry\/node|cli\/shared\/wasm)\b/
+const ISOLATED = /^src\/(io\/node|store\/lmdb|telemetry\/node|runtime\/wasm)\b/
 /**
  * Real timers and sockets; a top-level hook, which would run for the tests of every file in the process; or a
  * `describe`, which needs the tracking that a shared process turns off (test-process.ts).
@@ -28,7 +28,7 @@ export function tierOf(file: string): Tier {
 
 /** Lists the test files of a tier in path order. */
 export function filesOf(tier: Tier): string[] {
-  return globSync('{src,test,tools}/**/*.test.ts')
+  return globSync('{sim,src,test,tools}/**/*.test.ts')
     .filter((file) => tierOf(file) === tier)
     .sort()
 }

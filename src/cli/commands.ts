@@ -1,5 +1,5 @@
 /** The registry of commands, in the order of the help. A command's code is loaded only when it is needed. */
-import { type Command, type DefinedCommand, loadCommands, type Registry } from './shared/command.ts'
+import { type Command, type DefinedCommand, loadCommands, type Registry } from './command.ts'
 
 export const registry: Registry = [
   {

@@ -2,8 +2,8 @@
 import { Fault } from '#lib/fault.ts'
 import type { OptionSpec } from '#lib/options.ts'
 import { createProgram } from './program.ts'
-import { type Command, loadCommands, type Registry } from './shared/command.ts'
-import { configOption, machineOption, parseCommandLine } from './shared/options/flags.ts'
+import { type Command, loadCommands, type Registry } from './command.ts'
+import { configOption, machineOption, parseCommandLine } from '#options/flags.ts'
 
 /** What may follow one command path. */
 interface Context {

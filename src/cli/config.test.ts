@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { registry } from './commands.ts'
 import { Fault } from '#lib/fault.ts'
-import { type Command, loadCommands } from './shared/command.ts'
+import { type Command, loadCommands } from './command.ts'
 import { showConfig } from './config.ts'
 
 const commands = await loadCommands(registry)

@@ -2,21 +2,16 @@
  * `drover config show [COMMAND]` prints the effective configuration: each option with its value and source, and each
  * limit with the effect of exceeding it. The data comes from the tables that the commands themselves use.
  */
-import { ROLES } from '#cli/cluster-file/layout.ts'
-import { optionsFor, requireMachine } from '#cli/cluster-file/machine.ts'
-import { withoutOverridden } from '#cli/cluster-file/overrides.ts'
-import { formatEntry } from '#cli/shared/options/help.ts'
-import {
-  environmentName,
-  type Origin,
-  resolveOptions,
-  type OptionSources,
-} from '#cli/shared/options/parse.ts'
-import { formatColumns, formatQuantity, formatValue } from '#cli/shared/options/format.ts'
+import { ROLES } from '#cluster-file/layout.ts'
+import { optionsFor, requireMachine } from '#cluster-file/machine.ts'
+import { withoutOverridden } from '#cluster-file/overrides.ts'
+import { formatEntry } from './help.ts'
+import { environmentName, type Origin, resolveOptions, type OptionSources } from '#options/parse.ts'
+import { formatColumns, formatQuantity, formatValue } from '#options/format.ts'
 import type { LimitUnit } from '#lib/limit.ts'
 import type { OptionSpec, OptionTable } from '#lib/options.ts'
 import { requireCommand } from './program.ts'
-import { type Command, loadCommands, readSources, type Registry } from './shared/command.ts'
+import { type Command, loadCommands, readSources, type Registry } from './command.ts'
 
 const options = {
   json: { flag: 'json', type: 'switch', help: 'Print JSON' },

@@ -6,8 +6,8 @@
 import { enableCompileCache } from 'node:module'
 import { isMainThread } from 'node:worker_threads'
 import { compileCacheDir } from '#io/node/disk/private-temp-dir.ts'
-import { setProcessTitle } from './shared/process-title.ts'
-import { resetYoungGenerationFlag } from './shared/young-generation.ts'
+import { setProcessTitle } from '#runtime/process-title.ts'
+import { resetYoungGenerationFlag } from '#runtime/young-generation.ts'
 
 if (isMainThread) {
   setProcessTitle(process.argv.slice(2))

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { OptionSpec } from '#lib/options.ts'
-import { MACHINE_KEYS, SECTIONS, TOP_KEYS } from './cluster-file/layout.ts'
+import { MACHINE_KEYS, SECTIONS, TOP_KEYS } from '#cluster-file/layout.ts'
 import { registry } from './commands.ts'
 import { helpOrVersion, requireCommand } from './program.ts'
-import { loadCommands, readSources } from './shared/command.ts'
-import { configOption, machineOption, readsDefaultFile } from './shared/options/flags.ts'
-import { parseOptions } from './shared/options/parse.ts'
-import { ownRelease } from './shared/release.ts'
+import { loadCommands, readSources } from './command.ts'
+import { configOption, machineOption, readsDefaultFile } from '#options/flags.ts'
+import { parseOptions } from '#options/parse.ts'
+import { ownRelease } from '#runtime/release.ts'
 
 const commands = await loadCommands(registry)
 const output = async (line: string, from = registry): Promise<string> =>

@@ -2,10 +2,10 @@
 import type { Command as Program } from 'commander'
 import { flushCompileCache } from 'node:module'
 import { Fault } from '#lib/fault.ts'
-import { type CommandEntry, findCommand, type Registry } from './shared/command.ts'
-import { createParser, withFaults } from './shared/options/flags.ts'
-import { helpLayout, renderHelp, wrap } from './shared/options/help.ts'
-import { ownRelease } from './shared/release.ts'
+import { type CommandEntry, findCommand, type Registry } from './command.ts'
+import { createParser, withFaults } from '#options/flags.ts'
+import { helpLayout, renderHelp, wrap } from './help.ts'
+import { ownRelease } from '#runtime/release.ts'
 
 /** The commands that `drover --help` describes. It lists the others only by name. */
 const SECTIONS = {

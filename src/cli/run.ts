@@ -2,8 +2,8 @@
 import { Fault } from '#lib/fault.ts'
 import { registry } from './commands.ts'
 import { runProgram } from './program.ts'
-import { raiseSignal, exitWhenIdle, exitOnBrokenPipe, exitOnSignalAsInit } from './shared/exit.ts'
-import { reportFatal } from './shared/fatal.ts'
+import { raiseSignal, exitWhenIdle, exitOnBrokenPipe, exitOnSignalAsInit } from '#runtime/exit.ts'
+import { reportFatal } from '#runtime/fatal.ts'
 
 /** Time for a service that is still checking its addresses to install its own handler. */
 const PARENT_GRACE_MS = 1_500

@@ -78,7 +78,7 @@ test('no other file opens a connection between Drover processes', () => {
       ),
   )
   // The first only wraps the transport that the second uses.
-  assert.deepEqual(callers.sort(), [join('cli', 'shared', 'tls.ts'), join('net', 'dial.ts')])
+  assert.deepEqual(callers.sort(), [join('net', 'dial.ts'), join('runtime', 'tls.ts')])
 })
 
 test('a connection that has died silently is replaced if a new one works', async (t) => {

@@ -6,7 +6,7 @@
  * Flags: --gb, --record-kb, --starts.
  */
 import { NO_SECURITY } from '#test/support/cluster.ts'
-import { feedOpener } from '#cli/shared/feed.ts'
+import { feedOpener } from '#runtime/feed.ts'
 import assert from 'node:assert/strict'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

@@ -3,7 +3,7 @@
  * append and tail of the same bytes as a baseline.
  */
 import { NO_SECURITY } from '#test/support/cluster.ts'
-import { feedOpener } from '#cli/shared/feed.ts'
+import { feedOpener } from '#runtime/feed.ts'
 import { join } from 'node:path'
 import { openKafkaRecordLog } from '#feed/kafka/record-log.ts'
 import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'

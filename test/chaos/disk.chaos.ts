@@ -7,7 +7,7 @@
 import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
+import { DEV_ACCOUNTS } from '#dev/genesis.ts'
 import { messageOf } from '#lib/fault.ts'
 import {
   assertEachBlockOnce,

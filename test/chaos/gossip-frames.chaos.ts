@@ -3,7 +3,7 @@
  * (gossip/testing/fuzz.ts).
  */
 import { setImmediate } from 'node:timers/promises'
-import { installCommittedWasm } from '#cli/shared/wasm.ts'
+import { installCommittedWasm } from '#runtime/wasm.ts'
 import { collectGarbage } from '#io/node/memory/memory.ts'
 import { fuzzMember } from '#gossip/testing/fuzz.ts'
 import { integerFlag } from '#tools/flags.ts'

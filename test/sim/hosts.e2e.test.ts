@@ -1,5 +1,5 @@
 /**
- * Takes a cluster on several hosts through outages, in virtual time. `src/sim/checker/availability.ts` has the
+ * Takes a cluster on several hosts through outages, in virtual time. `sim/checker/availability.ts` has the
  * deadlines. To see one run, use `npm run sim -- --scenario hosts --seed 1 --fault bridge --round-trip-ms 80`.
  */
 import assert from 'node:assert/strict'

@@ -5,7 +5,7 @@
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { feedOpener, type FeedSettings } from '#cli/shared/feed.ts'
+import { feedOpener, type FeedSettings } from '#runtime/feed.ts'
 import type { RecordLog, TrimmableLog } from '#io/record-log/record-log.ts'
 import './wasm.ts'
 import { DroverProcess } from './drover-process.ts'

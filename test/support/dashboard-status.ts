@@ -4,7 +4,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ClusterStatus } from '#dashboard/contract.ts'
-import { httpRequest, jsonOf, openResponse } from '#cli/shared/http-request.ts'
+import { httpRequest, jsonOf, openResponse } from '#runtime/http-request.ts'
 
 const REQUEST_TIMEOUT_MS = 5_000
 const RECONNECT_DELAY_MS = 1_000

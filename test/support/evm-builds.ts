@@ -1,7 +1,7 @@
 /** Runs tests on both builds of the EVM: the WebAssembly module, and the native one in the addon. */
 import test from 'node:test'
 import './wasm.ts'
-import { loadAddon } from '#cli/shared/wasm.ts'
+import { loadAddon } from '#runtime/wasm.ts'
 import { dropInstances } from '#wasm/evm.ts'
 import { installNativeCode, type NativeCode, nativeCode } from '#wasm/module.ts'
 

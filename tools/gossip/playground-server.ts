@@ -10,7 +10,7 @@ import type { AddressInfo } from 'node:net'
 import { extname, join } from 'node:path'
 
 const ROOT = join(import.meta.dirname, '..', '..')
-const SOURCE = /^\/src(\/[\w-]+)+\.ts$/
+const SOURCE = /^\/(sim|src)(\/[\w-]+)+\.ts$/
 const PAGE = /^\/[\w-]+\.(html|css|js)$/
 const TYPES: Readonly<Record<string, string>> = { '.html': 'text/html', '.css': 'text/css' }
 

@@ -17,8 +17,8 @@ export const DIST = join(ROOT, 'dist')
 
 const ENTRIES = [
   'src/cli/main.ts',
-  'src/cli/*/workers/*.ts',
-  'src/cli/dev/watchdog.ts',
+  'src/service/*/workers/*.ts',
+  'src/dev/watchdog.ts',
   'src/cli/snapshot/scheduled-run.ts',
   'src/io/node/disk/liveness-probe.ts',
 ]

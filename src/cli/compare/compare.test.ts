@@ -6,9 +6,9 @@ import type { AddressInfo } from 'node:net'
 import { json } from 'node:stream/consumers'
 import { METHODS } from '#rpc/method-table.ts'
 import { NO_RESPONSE, pinCall, type Reply, whyNotSent } from '#rpc/compare/calls.ts'
-import { parseRequest } from './captured-requests.ts'
-import { Comparison } from './comparison.ts'
-import { Endpoint } from './endpoint.ts'
+import { parseRequest } from '#compare/captured-requests.ts'
+import { Comparison } from '#compare/comparison.ts'
+import { Endpoint } from '#compare/endpoint.ts'
 import { firstDifference, judge } from '#rpc/compare/judge.ts'
 
 const error = (code: number, message: string): Reply => ({ error: { code, message } })

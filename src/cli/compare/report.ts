@@ -1,9 +1,9 @@
 /** Collects the verdicts and latencies of a comparison by method, and renders them. */
-import { formatColumns } from '#cli/shared/options/format.ts'
+import { formatColumns } from '#options/format.ts'
 import { type Call, nameOf, type Request } from '#rpc/compare/calls.ts'
-import type { Observer } from './comparison.ts'
-import type { Coverage, NotCompared } from './coverage.ts'
-import { requestText } from './endpoint.ts'
+import type { Observer } from '#compare/comparison.ts'
+import type { Coverage, NotCompared } from '#compare/coverage.ts'
+import { requestText } from '#compare/endpoint.ts'
 import type { Verdict } from '#rpc/compare/judge.ts'
 
 /** Bounds for a file with many distinct names or errors. The counts stay exact. */

@@ -1,14 +1,14 @@
 /** Shared code of the commands that connect to the control store, do their work and exit. */
-import type { ClusterFile } from '#cli/cluster-file/cluster-file.ts'
-import { type Command, defineCommand } from '#cli/shared/command.ts'
-import { loggerFor } from '#cli/shared/logging.ts'
-import { secretOptions } from '#cli/shared/secret.ts'
-import { tlsOptions } from '#cli/shared/tls.ts'
+import type { ClusterFile } from '#cluster-file/cluster-file.ts'
+import { type Command, defineCommand } from '#cli/command.ts'
+import { loggerFor } from '#runtime/logging.ts'
+import { secretOptions } from '#runtime/secret.ts'
+import { tlsOptions } from '#runtime/tls.ts'
 import type { ControlClient } from '#control/client/client.ts'
 import type { Control } from '#control/control.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
-import type { ControlSettings } from './open.ts'
-import { controlOptions, DEFAULT_ADDRESS, controlOptionError } from './options.ts'
+import type { ControlSettings } from '#service/control/open.ts'
+import { controlOptions, DEFAULT_ADDRESS, controlOptionError } from '#options/roles/control.ts'
 
 export const clientOptions = {
   ...controlOptions,
@@ -46,7 +46,7 @@ export function clientCommand<const T extends OptionTable>(definition: {
     async run({ values, operands, cluster }) {
       if (!definition.forms.some((form) => matchesForm(operands, form)))
         throw controlOptionError(`usage: ${usage.join(', or ')}`)
-      const { openControl } = await import('./open.ts')
+      const { openControl } = await import('#service/control/open.ts')
       const control = openControl(
         values as unknown as ControlSettings,
         loggerFor(name, { logLevel: 'warn', logFormat: 'auto' }),

@@ -2,10 +2,10 @@
  * `drover control setting | generation`: lists, validates and changes the role settings and generations in
  * the control store.
  */
-import type { Command } from '#cli/shared/command.ts'
-import { nearest } from '#cli/shared/options/nearest.ts'
-import { resolveOptions } from '#cli/shared/options/parse.ts'
-import { formatColumns } from '#cli/shared/options/format.ts'
+import type { Command } from '#cli/command.ts'
+import { nearest } from '#options/nearest.ts'
+import { resolveOptions } from '#options/parse.ts'
+import { formatColumns } from '#options/format.ts'
 import {
   addGeneration,
   valuesUnder,
@@ -17,8 +17,8 @@ import {
 import { isKafkaAddress, parseKafkaAddress } from '#feed/kafka/address.ts'
 import { masterOptions } from '#master/options.ts'
 import { clientCommand, printLines } from './client-command.ts'
-import { parseAddress, parsePositiveInteger, controlOptionError } from './options.ts'
-import { type Role, roleName, sharedOptions } from './stored-options.ts'
+import { parseAddress, parsePositiveInteger, controlOptionError } from '#options/roles/control.ts'
+import { type Role, roleName, sharedOptions } from '#service/control/stored-options.ts'
 
 /**
  * Defines `drover control setting`. `loadRoles` is called only to validate a new value against its role's

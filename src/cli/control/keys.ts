@@ -1,10 +1,10 @@
 /** `drover control get | set | delete | watch`: reads, writes and watches raw keys of the control store. */
-import { parseDuration } from '#cli/shared/options/units.ts'
-import { runTask } from '#cli/shared/task.ts'
+import { parseDuration } from '#options/units.ts'
+import { runTask } from '#runtime/task.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Control, Put, ReadConsistency } from '#control/control.ts'
 import { clientCommand, printLines } from './client-command.ts'
-import { controlOptionError } from './options.ts'
+import { controlOptionError } from '#options/roles/control.ts'
 
 const READ_MODES = ['linearizable', 'lease', 'follower', 'any'] as const
 const ifRevision = {

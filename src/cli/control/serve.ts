@@ -1,14 +1,14 @@
 /** `drover control serve`: runs a standalone member of the control store. */
-import { defineCommand } from '#cli/shared/command.ts'
-import { runService } from '#cli/shared/service.ts'
-import { logOptions } from '#cli/shared/logging.ts'
-import { isWildcard } from '#cli/shared/addresses.ts'
-import { serveReports } from '#cli/shared/reports.ts'
-import { preparePort } from '#cli/shared/port.ts'
+import { defineCommand } from '#cli/command.ts'
+import { runService } from '#runtime/service.ts'
+import { logOptions } from '#runtime/logging.ts'
+import { isWildcard } from '#runtime/addresses.ts'
+import { serveReports } from '#service/reports.ts'
+import { preparePort } from '#runtime/port.ts'
 import { listenOptions, USUAL_PORTS } from '#net/options.ts'
-import { prepareJoin } from '#cli/gossip/join.ts'
-import { secretOptions } from '#cli/shared/secret.ts'
-import { tlsOptions } from '#cli/shared/tls.ts'
+import { prepareJoin } from '#service/gossip/join.ts'
+import { secretOptions } from '#runtime/secret.ts'
+import { tlsOptions } from '#runtime/tls.ts'
 import { controlLimits } from '#control/client/limits.ts'
 import { httpLimits } from '#io/node/http/limits.ts'
 import { createProcessMemory, hasAmpleMemory, keepHeapSmall } from '#io/node/memory/memory.ts'
@@ -18,7 +18,7 @@ import { memberOptions } from '#control/server/options.ts'
 import { gossipLimits } from '#gossip/limits.ts'
 import { gossipOptions } from '#gossip/options.ts'
 import type { MemberAddress } from '#control/codec/raft-messages.ts'
-import { controlOptionError, parseMember } from './options.ts'
+import { controlOptionError, parseMember } from '#options/roles/control.ts'
 
 export const runtimeOptions = { ...secretOptions, ...tlsOptions, ...logOptions }
 
@@ -60,7 +60,7 @@ export const controlServeCommand = defineCommand({
     // A small heap costs a sixth of the CPU time under load, so use one only if memory is scarce.
     if (!hasAmpleMemory(createProcessMemory({ maxBytes: values.memoryMaxBytes }))) keepHeapSmall()
     // Imported lazily, so that processes without a control store do not load its code.
-    const { prepareMember } = await import('./member.ts')
+    const { prepareMember } = await import('#service/control/member.ts')
     const id = values.controlId
     if (id === undefined)
       throw controlOptionError('a control store member requires --control-id and --control-datadir')

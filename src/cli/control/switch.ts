@@ -1,12 +1,12 @@
 /** `drover switch`: switches a gateway group to another feed without moving the served head backwards. */
-import { defineCommand } from '#cli/shared/command.ts'
-import { loggerFor } from '#cli/shared/logging.ts'
+import { defineCommand } from '#cli/command.ts'
+import { loggerFor } from '#runtime/logging.ts'
 import { switchFeed } from '#gateway/group/store.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import type { OptionTable } from '#lib/options.ts'
 import { gatewayGroupOptions } from '#gateway/group/options.ts'
 import { clientOptions, printLines } from './client-command.ts'
-import { parseGroupName, controlOptionError } from './options.ts'
+import { parseGroupName, controlOptionError } from '#options/roles/control.ts'
 
 const options = {
   generation: { flag: 'generation', type: 'integer', min: 1, value: 'n', help: 'Generation to serve' },
@@ -37,7 +37,7 @@ export const switchCommand = defineCommand({
     if ((values.generation ?? values.cluster) === undefined && values.isForced !== true)
       throw controlOptionError('no feed to switch to: pass --generation, --cluster or both')
     const group = parseGroupName(values.group)
-    const { openControl } = await import('./open.ts')
+    const { openControl } = await import('#service/control/open.ts')
     const control = openControl(values, loggerFor('switch', { logLevel: 'warn', logFormat: 'auto' }))
     try {
       const printWaiting = (reason: string): void => printLines([`waiting: ${reason}`])

@@ -2,18 +2,18 @@
  * Adds the control store as a source of a role's options. A role can also embed a member of that store in its
  * process.
  */
-import { type Command, type DefinedCommand, readSources } from '#cli/shared/command.ts'
-import { parseOptions, resolveOptions, type OptionSources } from '#cli/shared/options/parse.ts'
-import { loggerFor } from '#cli/shared/logging.ts'
+import { type Command, type DefinedCommand, readSources } from '#cli/command.ts'
+import { parseOptions, resolveOptions, type OptionSources } from '#options/parse.ts'
+import { loggerFor } from '#runtime/logging.ts'
 import type { ListenOptions } from '#net/options.ts'
 import { openScope } from '#lib/scope.ts'
 import type { Item } from '#control/control.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { embeddedMemberOptions } from '#control/server/options.ts'
-import { checkAddresses } from '#cli/shared/check-addresses.ts'
-import { controlOptions, controlOptionError } from './options.ts'
+import { checkAddresses } from '#options/check-addresses.ts'
+import { controlOptions, controlOptionError } from '#options/roles/control.ts'
 import type { runtimeOptions } from './serve.ts'
-import { readConfig, storedOptions } from './stored-options.ts'
+import { readConfig, storedOptions } from '#service/control/stored-options.ts'
 
 const controlStoreOptions = {
   ...controlOptions,
@@ -80,7 +80,7 @@ export function withControl(role: DefinedCommand, { embedsMember = false } = {})
         const member =
           values.controlDataPath === undefined
             ? undefined
-            : await (await import('./embedded-member.ts')).startEmbeddedMember(values, scope)
+            : await (await import('#service/control/embedded-member.ts')).startEmbeddedMember(values, scope)
         const stored = await loadStored(written, 'wait')
         await member?.untilJoined()
         await role.start(

@@ -1,8 +1,8 @@
 /** Renders the sections of `drover status` that need only the status document. */
-import { formatColumns } from '#cli/shared/options/format.ts'
+import { formatColumns } from '#options/format.ts'
 import type { ClusterStatus, Endpoint, Gateway, Independence, Network, Reads } from '#dashboard/contract.ts'
 import { describeDifference, listNames } from '#dashboard/problems.ts'
-import { progressBar } from '#cli/shared/progress.ts'
+import { progressBar } from '#runtime/progress.ts'
 import { medianMs } from '#chain/header/timestamps.ts'
 
 /** Rows of one table. `--members` lifts the limit. */

@@ -1,11 +1,8 @@
-/** Fetches a gateway's status, and formats the cluster's status for `drover status`. */
-import { formatColumns } from '#cli/shared/options/format.ts'
+/** Formats the cluster's status for `drover status`. */
+import { formatColumns } from '#options/format.ts'
 import { conditionText, notReadyReason } from '#telemetry/condition-table.ts'
-import { Fault, messageOf } from '#lib/fault.ts'
 import type { ClusterStatus } from '#dashboard/contract.ts'
 import type { GatewayReport, MasterReport, ReplicaReport } from '#dashboard/gateway-report.ts'
-import type { GatewayStatus } from '#gateway/status/status.ts'
-import { httpRequest, jsonOf } from '#cli/shared/http-request.ts'
 import {
   durationText,
   limitRows,
@@ -19,55 +16,9 @@ import {
   renderUnreachable,
   ROWS_MAX,
 } from './cluster-view.ts'
-import { type MasterPosition, findMissingMasters } from '#cli/feed/master-positions.ts'
+import { type MasterPosition, findMissingMasters } from '#service/feed/master-positions.ts'
 import type { ScheduledFork } from '#chain/fork/rules.ts'
 import { describeRules, listNames } from '#dashboard/problems.ts'
-
-const TIMEOUT_MS = 5_000
-const FORKS_TIMEOUT_MS = 2_000
-
-/**
- * Fetches `/status` from the gateway at `url`.
- *
- * @throws Fault status/no-gateway
- */
-export async function fetchStatus(url: string): Promise<GatewayStatus> {
-  try {
-    return jsonOf(await httpRequest(new URL('/status', url), { timeoutMs: TIMEOUT_MS })) as GatewayStatus
-  } catch (cause) {
-    throw noGateway(url, cause)
-  }
-}
-
-/** Creates the error for a gateway whose status cannot be fetched. */
-export function noGateway(url: string, cause: unknown): Fault {
-  return new Fault(
-    'status/no-gateway',
-    `cannot get status from the gateway at ${url}: ${messageOf(cause)}. Check that it is running and that --gateway is correct; if it has an --admin-port, use that port`,
-    {},
-    { cause },
-  )
-}
-
-/**
- * Fetches the chain's scheduled forks through the gateway. Returns undefined if that fails; the status itself shows why.
- */
-export async function fetchNextForks(url: string): Promise<readonly ScheduledFork[] | undefined> {
-  const body = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'drover_status' })
-  const reply = await httpRequest(url, { body, timeoutMs: FORKS_TIMEOUT_MS })
-    .then((response) => jsonOf(response) as { result?: { nextForks?: ScheduledFork[] } })
-    .catch(() => undefined)
-  return reply?.result && (reply.result.nextForks ?? [])
-}
-
-/** Fetches the timestamp of a block through the gateway. Returns undefined if that fails. */
-export async function fetchTimestamp(url: string, hash: string): Promise<number | undefined> {
-  const body = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_getHeaderByHash', params: [hash] })
-  const reply = await httpRequest(url, { body, timeoutMs: FORKS_TIMEOUT_MS })
-    .then((response) => jsonOf(response) as { result?: { timestamp?: string } | null })
-    .catch(() => undefined)
-  return reply?.result?.timestamp === undefined ? undefined : Number(reply.result.timestamp)
-}
 
 function timestampLine(seconds: number): string {
   const age = Math.floor(Date.now() / 1_000) - seconds

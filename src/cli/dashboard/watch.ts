@@ -1,18 +1,18 @@
 /** `drover status --watch`: redraws the status in a terminal. */
-import { allowsColor } from '#cli/shared/terminal.ts'
-import { obtainReports } from './collect.ts'
-import { createRuntime } from '#cli/shared/runtime.ts'
-import { runService } from '#cli/shared/service.ts'
-import { logOptions } from '#cli/shared/logging.ts'
+import { allowsColor } from '#runtime/terminal.ts'
+import { obtainReports } from '#service/dashboard/collect.ts'
+import { createRuntime } from '#runtime/runtime.ts'
+import { runService } from '#runtime/service.ts'
+import { logOptions } from '#runtime/logging.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { type ClusterSettings, followCluster } from '#dashboard/follow.ts'
 import { clusterOptions } from '#dashboard/options.ts'
-import { clusterDeps } from './cluster.ts'
+import { clusterDeps } from '#service/dashboard/cluster.ts'
 import { renderStatus } from './status.ts'
 import { LEVEL_SYMBOLS, onQuitKey, openScreen } from './screen.ts'
-import { secretOptions } from '#cli/shared/secret.ts'
-import { tlsOptions } from '#cli/shared/tls.ts'
-import { wrap } from '#cli/shared/options/help.ts'
+import { secretOptions } from '#runtime/secret.ts'
+import { tlsOptions } from '#runtime/tls.ts'
+import { wrap } from '#cli/help.ts'
 
 export const watchOptions = {
   ...clusterOptions,

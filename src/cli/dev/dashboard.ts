@@ -4,10 +4,10 @@
  */
 import type { DevCapabilities } from '#dashboard/contract.ts'
 import type { DevCommand } from '#dashboard/page/dev-commands.ts'
-import type { Child } from '#cli/shared/supervisor.ts'
-import type { Anvil } from './anvil.ts'
-import { serveDevCommands } from './dashboard-channel.ts'
-import { listenOnFreePort } from './free-port.ts'
+import type { Child } from '#runtime/supervisor.ts'
+import type { Anvil } from '#dev/anvil.ts'
+import { serveDevCommands } from '#service/dashboard/dashboard-channel.ts'
+import { listenOnFreePort } from '#dev/free-port.ts'
 import type { Starter, StartedRoles } from './roles.ts'
 
 /** Depth of a triggered reorg. It must not reach anvil's finalized block. */

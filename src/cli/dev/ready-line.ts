@@ -3,8 +3,8 @@
  * its URLs.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { httpRequest } from '#cli/shared/http-request.ts'
-import { call } from './json-rpc.ts'
+import { httpRequest } from '#runtime/http-request.ts'
+import { call } from '#dev/json-rpc.ts'
 
 const RETRY_MS = 50
 const DASHBOARD_TIMEOUT_MS = 10_000

@@ -4,10 +4,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Scope } from '#lib/scope.ts'
 import { reservePort } from '#io/node/net/reserve-port.ts'
-import { listenOnFreePort } from './free-port.ts'
-import { startLoadBalancer } from './load-balancer.ts'
+import { listenOnFreePort } from '#dev/free-port.ts'
+import { startLoadBalancer } from '#dev/load-balancer.ts'
 import type { Step } from './start-progress.ts'
-import type { Child } from '#cli/shared/supervisor.ts'
+import type { Child } from '#runtime/supervisor.ts'
 
 /** No load balancer watches a dev cluster, and a service manager may send SIGTERM to all of its processes. */
 const NO_DRAIN = ['--drain-delay=0s', '--drain-timeout=500ms']

@@ -1,7 +1,7 @@
 /**
  * Shows the start of `drover dev`, one line for each step. A terminal also shows the step in progress, with a spinner.
  */
-import { ERASE_LINE, isStyled } from '#cli/shared/terminal.ts'
+import { ERASE_LINE, isStyled } from '#runtime/terminal.ts'
 import { overwriteLine } from './status-line.ts'
 
 const SPINNER = '⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏'

@@ -4,8 +4,8 @@
  */
 
 import type { GatewayStatus } from '#gateway/status/status.ts'
-import { httpRequest, jsonOf } from '#cli/shared/http-request.ts'
-import { ERASE_LINE, isStyled } from '#cli/shared/terminal.ts'
+import { httpRequest, jsonOf } from '#runtime/http-request.ts'
+import { ERASE_LINE, isStyled } from '#runtime/terminal.ts'
 
 const TERMINAL_EVERY_MS = 250
 const NON_TERMINAL_EVERY_MS = 10_000

@@ -3,22 +3,23 @@
  * do beside an execution client. It works before anything is started.
  */
 import { resolve } from 'node:path'
-import type { ClusterContext } from '#cli/cluster-file/machine.ts'
-import { type DefinedCommand, defineCommand } from '#cli/shared/command.ts'
-import { readExpectedChain } from '#cli/shared/expected-chain.ts'
-import { readGenesisBlock } from '#cli/shared/genesis-file.ts'
-import { parseCommandLine } from '#cli/shared/options/flags.ts'
-import { installCommittedWasm } from '#cli/shared/wasm.ts'
+import type { ClusterContext } from '#cluster-file/machine.ts'
+import { type DefinedCommand, defineCommand } from '#cli/command.ts'
+import { readExpectedChain } from '#runtime/expected-chain.ts'
+import { readGenesisBlock } from '#runtime/genesis-file.ts'
+import { parseCommandLine } from '#options/flags.ts'
+import { installCommittedWasm } from '#runtime/wasm.ts'
 import { Fault } from '#lib/fault.ts'
 import { floorOptions } from '#io/storage/disk-floor.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { redactUrl } from '#lib/url-format.ts'
 import { masterOptions } from '#master/options.ts'
 import type { Finding } from '#master/profile/findings.ts'
-import { defaultFloorBeside, type DiskPlan } from './disk-space.ts'
-import { type Examination, examineClient } from './examine.ts'
-import { attempt, renderFindings } from './report.ts'
-import { checkBlockHistory } from './block-history.ts'
+import { defaultFloorBeside, type DiskPlan } from '#doctor/disk-space.ts'
+import { type Examination, examineClient } from '#doctor/examine.ts'
+import { attempt } from '#doctor/report.ts'
+import { renderFindings } from './findings.ts'
+import { checkBlockHistory } from '#doctor/block-history.ts'
 
 const { clientTimeoutMs, chain, genesisPath } = masterOptions
 const { required: _, ...clientUrl } = masterOptions.clientUrl
@@ -119,7 +120,7 @@ async function reportClient(url: string, values: Values): Promise<void> {
 
 async function reportCluster(cluster: ClusterContext, values: Values): Promise<void> {
   const { file, machine } = cluster
-  const { checkCluster } = await import('./cluster.ts')
+  const { checkCluster } = await import('#doctor/cluster.ts')
   const checkNode = async (url: string): Promise<readonly Finding[]> => {
     const { profile, findings } = await examine(url, values, { cluster })
     const text = `${profile.version ?? 'Unnamed client'} at ${redactUrl(url)}, block ${profile.head}`

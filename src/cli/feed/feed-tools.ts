@@ -3,8 +3,8 @@
  * and Kafka, preserving record positions.
  */
 import { describeBlock } from '#chain/block/block-ref.ts'
-import { installCommittedWasm } from '#cli/shared/wasm.ts'
-import { resolveChainId, feedOpener, feedOptions } from '#cli/shared/feed.ts'
+import { installCommittedWasm } from '#runtime/wasm.ts'
+import { resolveChainId, feedOpener, feedOptions } from '#runtime/feed.ts'
 import { concatBytes, equalBytes } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
@@ -14,9 +14,9 @@ import { createFeedMachine } from '#feed/fork-choice/machine.ts'
 import type { FeedRecord } from '#feed/records/records.ts'
 import { checkFrame } from '#feed/codec/frame-check.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
-import { defineCommand } from '#cli/shared/command.ts'
-import { feedAddress, feedChain, oneFeedOptions } from './address.ts'
-import { readAll } from './read-all.ts'
+import { defineCommand } from '#cli/command.ts'
+import { feedAddress, feedChain, oneFeedOptions } from '#options/roles/feed.ts'
+import { readAll } from '#service/feed/read-all.ts'
 
 const stateSyncOptions = {
   from: {

@@ -3,7 +3,7 @@ import test from 'node:test'
 import { gatewayStatus } from '#gateway/testing/gateway-status.ts'
 import type { GatewayStatus, ReplicaSummary } from '#gateway/status/status.ts'
 import { findTrimBlocker, findFeedMismatch } from './feed-trim.ts'
-import { fetchMasterPositions, type MasterPosition } from './master-positions.ts'
+import { fetchMasterPositions, type MasterPosition } from '#service/feed/master-positions.ts'
 
 const replica = (id: string, position: number | null): ReplicaSummary => ({
   address: id,

@@ -2,30 +2,30 @@
  * `drover feed trim`: manually deletes the oldest records of a feed, unless a known replica or master still
  * needs them.
  */
-import { installCommittedWasm } from '#cli/shared/wasm.ts'
+import { installCommittedWasm } from '#runtime/wasm.ts'
 import {
   resolveChainId,
   feedOpener,
   feedOptions,
   resolveGeneration,
   requireTrimSecret,
-} from '#cli/shared/feed.ts'
-import { resolveSecret, trimSecretOptions } from '#cli/shared/secret.ts'
+} from '#runtime/feed.ts'
+import { resolveSecret, trimSecretOptions } from '#runtime/secret.ts'
 import { Fault } from '#lib/fault.ts'
 import { isKafkaAddress } from '#feed/kafka/address.ts'
 import type { OptionTable } from '#lib/options.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
-import { defineCommand } from '#cli/shared/command.ts'
-import { oneFeedOptions } from './address.ts'
+import { defineCommand } from '#cli/command.ts'
+import { oneFeedOptions } from '#options/roles/feed.ts'
 import {
   fetchMasterPositions,
   type MasterPosition,
   mastersOptions,
   findMissingMasters,
-} from './master-positions.ts'
-import { fetchStatus } from '#cli/dashboard/status.ts'
+} from '#service/feed/master-positions.ts'
+import { fetchStatus } from '#service/dashboard/gateway-status.ts'
 
 const options = {
   ...oneFeedOptions,

@@ -3,8 +3,8 @@
  * records that it cannot read, so the command fails while any gateway reports a replica or master without
  * support for that schema.
  */
-import { installCommittedWasm } from '#cli/shared/wasm.ts'
-import { resolveChainId, feedOpener, feedOptions } from '#cli/shared/feed.ts'
+import { installCommittedWasm } from '#runtime/wasm.ts'
+import { resolveChainId, feedOpener, feedOptions } from '#runtime/feed.ts'
 import { assert } from '#lib/assert.ts'
 import { Fault } from '#lib/fault.ts'
 import type { OptionTable } from '#lib/options.ts'
@@ -13,9 +13,9 @@ import type { FeedRecord } from '#feed/records/records.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
 import { decodeRecord, encodeRecord } from '#feed/codec/record.ts'
 import { RECORD_VERSIONS_WRITTEN } from '#net/versions.ts'
-import { defineCommand } from '#cli/shared/command.ts'
-import { fetchStatus } from '#cli/dashboard/status.ts'
-import { oneFeedOptions } from './address.ts'
+import { defineCommand } from '#cli/command.ts'
+import { fetchStatus } from '#service/dashboard/gateway-status.ts'
+import { oneFeedOptions } from '#options/roles/feed.ts'
 
 const options = {
   ...oneFeedOptions,

@@ -2,10 +2,10 @@
  * `drover fence`: excludes a faulty master from the cluster. A healthy master validates the fence against the
  * feed and appends it (docs/concepts/verification.md).
  */
-import { defineCommand } from '#cli/shared/command.ts'
-import { installCommittedWasm } from '#cli/shared/wasm.ts'
-import { sendAdminRequest, describeAuthFailure } from '#cli/shared/master-port.ts'
-import { resolveSecret, secretOptions } from '#cli/shared/secret.ts'
+import { defineCommand } from '#cli/command.ts'
+import { installCommittedWasm } from '#runtime/wasm.ts'
+import { sendAdminRequest, describeAuthFailure } from '#runtime/master-port.ts'
+import { resolveSecret, secretOptions } from '#runtime/secret.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { OptionTable } from '#lib/options.ts'
 

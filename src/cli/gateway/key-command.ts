@@ -1,10 +1,10 @@
 /** `drover key`: manages the API keys in the control store. */
-import type { ClusterFile } from '#cli/cluster-file/cluster-file.ts'
+import type { ClusterFile } from '#cluster-file/cluster-file.ts'
 import { randomBytes } from 'node:crypto'
 import { clientCommand, printLines } from '#cli/control/client-command.ts'
-import { parsePositiveInteger } from '#cli/control/options.ts'
-import { formatColumns } from '#cli/shared/options/format.ts'
-import { installCommittedWasm } from '#cli/shared/wasm.ts'
+import { parsePositiveInteger } from '#options/roles/control.ts'
+import { formatColumns } from '#options/format.ts'
+import { installCommittedWasm } from '#runtime/wasm.ts'
 import {
   ANONYMOUS,
   addApiKey,
@@ -15,7 +15,7 @@ import {
 } from '#control/client/api-keys.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { hashApiKey } from '#gateway/auth/accounts.ts'
-import { checkMethods } from './key-sources.ts'
+import { checkMethods } from '#options/key-file.ts'
 
 const KEY_BYTES = 24
 

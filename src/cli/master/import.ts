@@ -4,16 +4,16 @@
  */
 import { availableParallelism } from 'node:os'
 import { MessageChannel } from 'node:worker_threads'
-import { installCommittedWasm } from '#cli/shared/wasm.ts'
-import { readGenesisBlock } from '#cli/shared/genesis-file.ts'
+import { installCommittedWasm } from '#runtime/wasm.ts'
+import { readGenesisBlock } from '#runtime/genesis-file.ts'
 import { genesisLimits } from '#chain/fork/limits.ts'
 import { configText } from '#chain/fork/later-forks.ts'
-import { resolveCluster, feedOpener, feedOptions, resolveGeneration } from '#cli/shared/feed.ts'
-import { loggerFor, logOptions } from '#cli/shared/logging.ts'
-import { progressBar, startProgress, timeLeft } from '#cli/shared/progress.ts'
-import { startSenderPool } from './sender-pool.ts'
-import { runTask } from '#cli/shared/task.ts'
-import { startThread } from '#cli/shared/worker.ts'
+import { resolveCluster, feedOpener, feedOptions, resolveGeneration } from '#runtime/feed.ts'
+import { loggerFor, logOptions } from '#runtime/logging.ts'
+import { progressBar, startProgress, timeLeft } from '#runtime/progress.ts'
+import { startSenderPool } from '#service/master/sender-pool.ts'
+import { runTask } from '#runtime/task.ts'
+import { startThread } from '#runtime/worker.ts'
 import { Fault } from '#lib/fault.ts'
 import { floorOptions } from '#io/storage/disk-floor.ts'
 import { createClock } from '#io/node/clock/clock.ts'
@@ -30,7 +30,7 @@ import { masterLimits } from '#master/limits.ts'
 import { type ExecutorReply, type ExecutorRequest, createExecutorClient } from '#master/execute/messages.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { HEARTBEAT_MS, masterOptions } from '#master/options.ts'
-import { defineCommand } from '#cli/shared/command.ts'
+import { defineCommand } from '#cli/command.ts'
 
 const SENDER_THREADS_MAX = 8
 
@@ -101,7 +101,7 @@ export const importCommand = defineCommand({
       const dataPath = values.dataPath ?? `${path}.store`
       await startThread(scope, {
         name: 'executor',
-        entry: new URL('./workers/executor.ts', import.meta.url),
+        entry: new URL('../../service/master/workers/executor.ts', import.meta.url),
         data: {
           options: { ...values, dataPath, genesisConfig: configText(genesis.config.json) },
           follower: channel.port2,

@@ -3,19 +3,19 @@
  * first acquires a maintenance lease from the client's master, which ensures that another client is serving
  * and that no other is under maintenance.
  */
-import type { ClusterContext } from '#cli/cluster-file/machine.ts'
-import { formatColumns } from '#cli/shared/options/format.ts'
-import { installCommittedWasm } from '#cli/shared/wasm.ts'
-import { sendAdminRequest, describeAuthFailure } from '#cli/shared/master-port.ts'
-import { resolveSecret, secretOptions } from '#cli/shared/secret.ts'
+import type { ClusterContext } from '#cluster-file/machine.ts'
+import { formatColumns } from '#options/format.ts'
+import { installCommittedWasm } from '#runtime/wasm.ts'
+import { sendAdminRequest, describeAuthFailure } from '#runtime/master-port.ts'
+import { resolveSecret, secretOptions } from '#runtime/secret.ts'
 import { spawn } from 'node:child_process'
 import { constants } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { OptionTable } from '#lib/options.ts'
 import type { MaintenanceStatus } from '#master/maintenance/maintenance.ts'
-import { defineCommand } from '#cli/shared/command.ts'
-import type { TextResponse } from '#cli/shared/http-request.ts'
+import { defineCommand } from '#cli/command.ts'
+import type { TextResponse } from '#runtime/http-request.ts'
 
 const options = {
   masterUrl: {

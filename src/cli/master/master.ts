@@ -4,9 +4,9 @@
  */
 import { randomBytes } from 'node:crypto'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
-import { resolveClientId, clientHostOf, createSocketClient } from '#cli/shared/client-address.ts'
-import { readExpectedChain } from '#cli/shared/expected-chain.ts'
-import { type GenesisSettings, readGenesisBlock } from '#cli/shared/genesis-file.ts'
+import { resolveClientId, clientHostOf, createSocketClient } from '#runtime/client-address.ts'
+import { readExpectedChain } from '#runtime/expected-chain.ts'
+import { type GenesisSettings, readGenesisBlock } from '#runtime/genesis-file.ts'
 import { genesisLimits } from '#chain/fork/limits.ts'
 import { configText } from '#chain/fork/later-forks.ts'
 import {
@@ -16,20 +16,20 @@ import {
   type FeedSettings,
   feedOptions,
   resolveGeneration,
-} from '#cli/shared/feed.ts'
-import { createRuntime, type Runtime } from '#cli/shared/runtime.ts'
-import { directoryKey, resolveId } from '#cli/shared/member-id.ts'
+} from '#runtime/feed.ts'
+import { createRuntime, type Runtime } from '#runtime/runtime.ts'
+import { directoryKey, resolveId } from '#runtime/member-id.ts'
 import { lockDirectory } from '#io/node/disk/directory-lock.ts'
 import { floorOf } from '#io/storage/disk-floor.ts'
 import { createThreadRoomCheck, limitHeapGrowth } from '#io/node/memory/memory.ts'
-import { runService } from '#cli/shared/service.ts'
-import { logOptions } from '#cli/shared/logging.ts'
-import { checkLinkAddress } from '#cli/shared/members.ts'
-import { prepareJoin } from '#cli/gossip/join.ts'
-import { createMasterMember } from '#cli/gossip/master.ts'
-import { startThread } from '#cli/shared/worker.ts'
-import { serveReports } from '#cli/shared/reports.ts'
-import { preparePort } from '#cli/shared/port.ts'
+import { runService } from '#runtime/service.ts'
+import { logOptions } from '#runtime/logging.ts'
+import { checkLinkAddress } from '#runtime/members.ts'
+import { prepareJoin } from '#service/gossip/join.ts'
+import { createMasterMember } from '#service/gossip/master.ts'
+import { startThread } from '#runtime/worker.ts'
+import { serveReports } from '#service/reports.ts'
+import { preparePort } from '#runtime/port.ts'
 import { requireSecretUnlessLocal } from '#net/listen.ts'
 import { listenOptionsOf } from '#net/options.ts'
 import { createPeerDialer } from '#devp2p/rlpx/dialer.ts'
@@ -67,18 +67,18 @@ import { statelessSource } from '#master/source/stateless.ts'
 import { createReplicaStateFetcher } from '#master/source/proofs/replica-state.ts'
 import { gossipLimits } from '#gossip/limits.ts'
 import { gossipOptions } from '#gossip/options.ts'
-import { defineCommand } from '#cli/shared/command.ts'
-import { restoreMaster, restoreExecutionClient } from '#cli/snapshot/support/master.ts'
+import { defineCommand } from '#cli/command.ts'
+import { restoreMaster, restoreExecutionClient } from '#service/snapshot/master.ts'
 import type { RepositoryOptions } from '#snapshot/options.ts'
-import { locationKind } from '#cli/snapshot/support/locations.ts'
-import { createLocalStoreHost } from './local-store.ts'
-import { localStoreOptions, masterSnapshotOptions } from './options.ts'
-import { previousTraceFormat } from './previous-generation.ts'
+import { locationKind } from '#service/snapshot/locations.ts'
+import { createLocalStoreHost } from '#service/master/local-store.ts'
+import { localStoreOptions, masterSnapshotOptions } from '#options/roles/master.ts'
+import { previousTraceFormat } from '#service/master/previous-generation.ts'
 import { ConnectionPool } from '#master/client/connection-pool.ts'
-import { clearSpools, openSpools } from '#cli/shared/spools.ts'
+import { clearSpools, openSpools } from '#runtime/spools.ts'
 import { describeMaster } from '#master/report.ts'
 import { createUsageReader } from '#io/node/process/listener.ts'
-import { loadJwtSecret } from '#cli/shared/secret.ts'
+import { loadJwtSecret } from '#runtime/secret.ts'
 import { openScope } from '#lib/scope.ts'
 import { CHECKPOINT_FILE } from '#master/publish/checkpoint.ts'
 
@@ -335,7 +335,7 @@ function startExecutorThread(
   const meterPort = meter.connectThread()
   return startThread(scope, {
     name: 'executor',
-    entry: new URL('./workers/executor.ts', import.meta.url),
+    entry: new URL('../../service/master/workers/executor.ts', import.meta.url),
     data: { options, follower, meterPort },
     transfer: [follower, meterPort],
   })

@@ -1,8 +1,8 @@
 /** `drover drain`: stops a running replica without failing any request. */
-import { requestDrain } from './drain-request.ts'
+import { requestDrain } from '#service/replica/drain-request.ts'
 import type { OptionTable } from '#lib/options.ts'
-import { defineCommand } from '#cli/shared/command.ts'
-import { datadirOption } from '#cli/shared/options/datadir.ts'
+import { defineCommand } from '#cli/command.ts'
+import { datadirOption } from '#options/datadir.ts'
 
 const options = {
   dataPath: datadirOption('Data directory of the running replica'),

@@ -1,7 +1,7 @@
 /** `drover export`: writes a store's blocks to an RLP chain file, in the format of `geth export`. */
 import { basename, dirname, join } from 'node:path'
-import { installCommittedWasm } from '#cli/shared/wasm.ts'
-import { progressBar, startProgress, timeLeft } from '#cli/shared/progress.ts'
+import { installCommittedWasm } from '#runtime/wasm.ts'
+import { progressBar, startProgress, timeLeft } from '#runtime/progress.ts'
 import { encodeBlock } from '#chain/block/block-rlp.ts'
 import { Fault } from '#lib/fault.ts'
 import { floorOf, floorOptions } from '#io/storage/disk-floor.ts'
@@ -14,8 +14,8 @@ import { readFileBlocks, decodeFileHeader } from '#master/import/chain-file.ts'
 import { earliestNumber } from '#replica/rpc/view/rpc-context.ts'
 import { openStore } from '#store/open-store.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
-import { defineCommand } from '#cli/shared/command.ts'
-import { datadirOption } from '#cli/shared/options/datadir.ts'
+import { defineCommand } from '#cli/command.ts'
+import { datadirOption } from '#options/datadir.ts'
 
 /** Number of blocks that are read from one store snapshot and written together. */
 const BATCH_BLOCKS = 64

@@ -1,11 +1,11 @@
 /**
  * `drover snapshot client`: backs up the data directory of an execution client into the snapshot repository.
  */
-import { defineCommand } from '#cli/shared/command.ts'
-import { createSocketClient } from '#cli/shared/client-address.ts'
-import { backUpClient, isPrivate, listPaths, runShell } from '#cli/snapshot/support/client-files.ts'
-import { clientOptions } from '#cli/master/options.ts'
-import { printLine, formatSize, formatDuration } from '#cli/snapshot/support/progress.ts'
+import { defineCommand } from '#cli/command.ts'
+import { createSocketClient } from '#runtime/client-address.ts'
+import { backUpClient, isPrivate, listPaths, runShell } from '#service/snapshot/client-files.ts'
+import { clientOptions } from '#options/roles/master.ts'
+import { printLine, formatSize, formatDuration } from '#service/snapshot/progress.ts'
 import { Fault } from '#lib/fault.ts'
 import { floorOptions } from '#io/storage/disk-floor.ts'
 import { createHttpClient } from '#io/node/http/client.ts'
@@ -16,7 +16,7 @@ import { lockForWriting } from '#snapshot/repository/lock.ts'
 import { blobsOfClient } from '#snapshot/repository/prune.ts'
 import { type ClientBackup, inParallel } from '#snapshot/repository/repository.ts'
 import { bytesOf, chunkName } from '#store/chunks/manifest.ts'
-import { commonOptions, runOnce, shortId, type SnapshotTask } from './task.ts'
+import { commonOptions, runOnce, shortId, type SnapshotTask } from '#service/snapshot/task.ts'
 
 const REQUEST_TIMEOUT_MS = 10_000
 

@@ -5,18 +5,18 @@
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { defineCommand } from '#cli/shared/command.ts'
+import { defineCommand } from '#cli/command.ts'
 import { SHORTEST_WINDOW } from '#replica/sync/follow/state-history.ts'
-import { datadirOption } from '#cli/shared/options/datadir.ts'
+import { datadirOption } from '#options/datadir.ts'
 import { lowerOwnPriority } from '#io/node/thread/priority.ts'
 import { floorOf, floorOptions } from '#io/storage/disk-floor.ts'
 import { reservePort } from '#io/node/net/reserve-port.ts'
-import { toEnvironment, startRole, waitUntilSynced } from '#cli/snapshot/support/children.ts'
-import { holdReplica } from '#cli/snapshot/support/hold.ts'
-import { replayAsMaster } from '#cli/snapshot/support/master.ts'
-import { openLocalChunks, usesSnapshots } from '#cli/snapshot/support/locations.ts'
-import { printLine, formatSize, formatDuration } from '#cli/snapshot/support/progress.ts'
-import { openSyncedStateReader } from '#cli/replica/synced-state.ts'
+import { toEnvironment, startRole, waitUntilSynced } from '#service/snapshot/children.ts'
+import { holdReplica } from '#service/snapshot/hold.ts'
+import { replayAsMaster } from '#service/snapshot/master.ts'
+import { openLocalChunks, usesSnapshots } from '#service/snapshot/locations.ts'
+import { printLine, formatSize, formatDuration } from '#service/snapshot/progress.ts'
+import { openSyncedStateReader } from '#service/replica/synced-state.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { openScratch } from '#store/lmdb/scratch.ts'
@@ -34,7 +34,7 @@ import { type TakeDeps, takeSnapshot } from '#snapshot/create/take.ts'
 import { allBlobsOf, bytesOf } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
-import { keepOption, scheduleOptions } from './options.ts'
+import { keepOption, scheduleOptions } from '#options/roles/snapshot.ts'
 import { pruneAndReport } from './repository.ts'
 import {
   commonOptions,
@@ -43,7 +43,7 @@ import {
   shortId,
   feedAndScheduleOptions,
   type SnapshotTask,
-} from './task.ts'
+} from '#service/snapshot/task.ts'
 
 /** Pause between two holds, in which the replica can rebase onto the previous snapshot. */
 const REBASE_PAUSE_MS = 1_500

@@ -1,17 +1,17 @@
 /** `drover plan`: estimates the availability, machines, disk space and cost of N independent clusters. */
-import { defineCommand } from '#cli/shared/command.ts'
-import { fetchStatus } from '#cli/dashboard/status.ts'
-import { formatColumns } from '#cli/shared/options/format.ts'
-import { installCommittedWasm } from '#cli/shared/wasm.ts'
-import { openRepository } from '#cli/snapshot/support/locations.ts'
-import { printLine, formatSize, formatDuration } from '#cli/snapshot/support/progress.ts'
+import { defineCommand } from '#cli/command.ts'
+import { fetchStatus } from '#service/dashboard/gateway-status.ts'
+import { formatColumns } from '#options/format.ts'
+import { installCommittedWasm } from '#runtime/wasm.ts'
+import { openRepository } from '#service/snapshot/locations.ts'
+import { printLine, formatSize, formatDuration } from '#service/snapshot/progress.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { openScope } from '#lib/scope.ts'
 import { type PlanInputs, planCapacity } from '#snapshot/plan.ts'
 import { blobsOfClient } from '#snapshot/repository/prune.ts'
 import { blobsOf, bytesOf } from '#store/chunks/manifest.ts'
 import { lastTestRestore } from './status.ts'
-import { commonOptions, openFeed, feedAndScheduleOptions } from './task.ts'
+import { commonOptions, openFeed, feedAndScheduleOptions } from '#service/snapshot/task.ts'
 
 const inputOptions = {
   mtbfMs: {

@@ -4,13 +4,13 @@
  * The operator's supervisor owns the new processes, so they survive if this command is killed. Every step is
  * idempotent, and the new feed's address identifies the refresh, so running the command again resumes it.
  */
-import { defineCommand } from '#cli/shared/command.ts'
+import { defineCommand } from '#cli/command.ts'
 import { clientOptions } from '#cli/control/client-command.ts'
-import { parseGroupName } from '#cli/control/options.ts'
-import { loggerFor } from '#cli/shared/logging.ts'
-import { waitUntilSynced } from '#cli/snapshot/support/children.ts'
-import { runShell } from '#cli/snapshot/support/client-files.ts'
-import { createProgressCallback, printLine } from '#cli/snapshot/support/progress.ts'
+import { parseGroupName } from '#options/roles/control.ts'
+import { loggerFor } from '#runtime/logging.ts'
+import { waitUntilSynced } from '#service/snapshot/children.ts'
+import { runShell } from '#service/snapshot/client-files.ts'
+import { createProgressCallback, printLine } from '#service/snapshot/progress.ts'
 import { parseFeedName } from '#gateway/group/feeds.ts'
 import { readGroup, switchFeed } from '#gateway/group/store.ts'
 import { addGeneration, CONFIG, parseGenerations } from '#control/client/cluster-config.ts'
@@ -87,7 +87,7 @@ export const refreshCommand = defineCommand({
         `--ready: ${invalid} is not the URL of a replica's HTTP port (--port)`,
       )
     const group = parseGroupName(values.group)
-    const { openControl } = await import('#cli/control/open.ts')
+    const { openControl } = await import('#service/control/open.ts')
     const control = openControl(values, loggerFor('refresh', { logLevel: 'warn', logFormat: 'auto' }))
     await refresh({ ...values, group }, control).finally(() => control.close())
   },

@@ -1,10 +1,10 @@
 /** `drover snapshot list`, `verify` and `prune`: the commands that need only a repository. */
 import { existsSync } from 'node:fs'
-import { keepOption } from './options.ts'
-import { defineCommand } from '#cli/shared/command.ts'
-import { formatColumns } from '#cli/shared/options/format.ts'
-import { locationKind } from '#cli/snapshot/support/locations.ts'
-import { printLine, formatSize, formatDuration } from '#cli/snapshot/support/progress.ts'
+import { keepOption } from '#options/roles/snapshot.ts'
+import { defineCommand } from '#cli/command.ts'
+import { formatColumns } from '#options/format.ts'
+import { locationKind } from '#service/snapshot/locations.ts'
+import { printLine, formatSize, formatDuration } from '#service/snapshot/progress.ts'
 import { Fault } from '#lib/fault.ts'
 import { joinCheckFromRecords } from '#snapshot/repository/feed-coverage.ts'
 import { countBlocks } from '#snapshot/repository/history.ts'
@@ -21,7 +21,7 @@ import {
   shortId,
   feedAndScheduleOptions,
   type SnapshotTask,
-} from './task.ts'
+} from '#service/snapshot/task.ts'
 
 export const listCommand = defineCommand({
   name: 'snapshot list',

@@ -3,10 +3,10 @@
  * `drover replica --snapshots` does the same while it serves.
  */
 import { join } from 'node:path'
-import { defineCommand } from '#cli/shared/command.ts'
-import { datadirOption } from '#cli/shared/options/datadir.ts'
-import { locationKind, lockLocalChunks, openLocalChunks } from '#cli/snapshot/support/locations.ts'
-import { printLine } from '#cli/snapshot/support/progress.ts'
+import { defineCommand } from '#cli/command.ts'
+import { datadirOption } from '#options/datadir.ts'
+import { locationKind, lockLocalChunks, openLocalChunks } from '#service/snapshot/locations.ts'
+import { printLine } from '#service/snapshot/progress.ts'
 import { Fault } from '#lib/fault.ts'
 import { floorOf, floorOptions } from '#io/storage/disk-floor.ts'
 import { openRefillable } from '#store/lmdb/open-refillable.ts'
@@ -19,7 +19,7 @@ import { restoreStore } from '#snapshot/restore/restore.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
-import { chooseSnapshot, commonOptions, runOnce, shortId, type SnapshotTask } from './task.ts'
+import { chooseSnapshot, commonOptions, runOnce, shortId, type SnapshotTask } from '#service/snapshot/task.ts'
 
 export const restoreCommand = defineCommand({
   name: 'snapshot restore',

@@ -4,13 +4,13 @@
  * leaves the feed untouched.
  */
 import { join } from 'node:path'
-import { defineCommand } from '#cli/shared/command.ts'
-import { datadirOption } from '#cli/shared/options/datadir.ts'
-import { requireTrimSecret } from '#cli/shared/feed.ts'
-import { trimSecretOptions } from '#cli/shared/secret.ts'
-import { replayAsMaster } from '#cli/snapshot/support/master.ts'
-import { openLocalChunks } from '#cli/snapshot/support/locations.ts'
-import { printLine, formatDuration } from '#cli/snapshot/support/progress.ts'
+import { defineCommand } from '#cli/command.ts'
+import { datadirOption } from '#options/datadir.ts'
+import { requireTrimSecret } from '#runtime/feed.ts'
+import { trimSecretOptions } from '#runtime/secret.ts'
+import { replayAsMaster } from '#service/snapshot/master.ts'
+import { openLocalChunks } from '#service/snapshot/locations.ts'
+import { printLine, formatDuration } from '#service/snapshot/progress.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { floorOf, floorOptions, isDiskShortage } from '#io/storage/disk-floor.ts'
 import { Fault } from '#lib/fault.ts'
@@ -34,7 +34,7 @@ import type { Blob } from '#store/chunks/chunk.ts'
 import { blobsOf, type Manifest } from '#store/chunks/manifest.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
-import { keepOption, scheduleOptions } from './options.ts'
+import { keepOption, scheduleOptions } from '#options/roles/snapshot.ts'
 import { restoreFully } from './restore.ts'
 import { lastTestRestore, type TestRestore, TEST_RESTORE_KEY } from './status.ts'
 import {
@@ -45,7 +45,7 @@ import {
   shortId,
   feedAndScheduleOptions,
   type SnapshotTask,
-} from './task.ts'
+} from '#service/snapshot/task.ts'
 
 /** Some hundred blocks, with the heartbeats between them. */
 const TEST_RECORDS = 5_000

@@ -1,13 +1,13 @@
-/** Entry point of the process that performs one run of a scheduled job (support/forked-run.ts). */
-import { exitOnBrokenPipe, exitWhenIdle, raiseSignal } from '#cli/shared/exit.ts'
-import { reportFatal } from '#cli/shared/fatal.ts'
-import { setProcessTitle } from '#cli/shared/process-title.ts'
-import { assertRelease } from '#cli/shared/worker-entry.ts'
-import type { RunFailure, RunRequest } from '#cli/snapshot/support/forked-run.ts'
+/** Entry point of the process that performs one run of a scheduled job (forked-run.ts). */
+import { exitOnBrokenPipe, exitWhenIdle, raiseSignal } from '#runtime/exit.ts'
+import { reportFatal } from '#runtime/fatal.ts'
+import { setProcessTitle } from '#runtime/process-title.ts'
+import { assertRelease } from '#runtime/worker-entry.ts'
+import type { RunFailure, RunRequest } from '#service/snapshot/forked-run.ts'
 import { Fault } from '#lib/fault.ts'
 import { createAndPrune } from './create.ts'
 import { retain } from './retain.ts'
-import { runOnce } from './task.ts'
+import { runOnce } from '#service/snapshot/task.ts'
 
 const JOBS = { create: createAndPrune, retain }
 type Request = RunRequest<Parameters<typeof createAndPrune>[0] & Parameters<typeof retain>[0]>

@@ -2,15 +2,15 @@
  * The snapshot section of `drover status`: the newest snapshot, the last test restore, and whether new
  * members can still join the feed.
  */
-import type { FeedSettings } from '#cli/shared/feed.ts'
-import { openRepository, type LocationSettings } from '#cli/snapshot/support/locations.ts'
-import { formatDuration } from '#cli/snapshot/support/progress.ts'
+import type { FeedSettings } from '#runtime/feed.ts'
+import { openRepository, type LocationSettings } from '#service/snapshot/locations.ts'
+import { formatDuration } from '#service/snapshot/progress.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { openScope } from '#lib/scope.ts'
 import { joinCheckFromRecords, writtenAtMs } from '#snapshot/repository/feed-coverage.ts'
 import { collectFault, type Repository } from '#snapshot/repository/repository.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
-import { openFeed, shortId } from './task.ts'
+import { openFeed, shortId } from '#service/snapshot/task.ts'
 
 /** Name of the repository object that records the last test restore. */
 export const TEST_RESTORE_KEY = 'trials/last'

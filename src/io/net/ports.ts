@@ -2,7 +2,7 @@
  * The kinds of port that Drover listens on, with the flags that set their addresses.
  *
  * Every port responds to a malformed HTTP request with status 400 and a header that names its kind, even if it does not
- * serve HTTP. That lets a command report an address that points at the wrong port (cli/shared/check-addresses.ts).
+ * serve HTTP. That lets a command report an address that points at the wrong port (options/check-addresses.ts).
  */
 import type { OptionTable } from '#lib/options.ts'
 

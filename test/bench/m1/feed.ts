@@ -3,8 +3,8 @@
  */
 import { join } from 'node:path'
 import type { Frame } from '#chain/block/frame.ts'
-import { feedOpener } from '#cli/shared/feed.ts'
-import { readerStarter } from '#cli/replica/reader-thread.ts'
+import { feedOpener } from '#runtime/feed.ts'
+import { readerStarter } from '#service/replica/reader-thread.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { checksum } from '#io/node/checksum/crc32c.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'

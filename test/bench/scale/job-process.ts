@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { refOf } from '#chain/block/frame.ts'
-import { importPaths, openSyncedState } from '#cli/replica/synced-state.ts'
+import { importPaths, openSyncedState } from '#service/replica/synced-state.ts'
 import { decodeFrame, encodeFrame } from '#feed/codec/frame.ts'
 import { assert } from '#lib/assert.ts'
 import { openScope, type Scope } from '#lib/scope.ts'

@@ -7,7 +7,7 @@
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Frame } from '#chain/block/frame.ts'
-import { feedOpener } from '#cli/shared/feed.ts'
+import { feedOpener } from '#runtime/feed.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 import { toHex } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'

@@ -1,6 +1,6 @@
 /** Reads the frames that masters have published, from the feed host. That costs the masters nothing. */
-import { readAll } from '#cli/feed/read-all.ts'
-import { feedOpener } from '#cli/shared/feed.ts'
+import { readAll } from '#service/feed/read-all.ts'
+import { feedOpener } from '#runtime/feed.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'

@@ -2,7 +2,7 @@
  * Child process of `npm run test:chaos -- gossip`: runs the production gossip member on real sockets, without
  * any other role, and executes commands that the parent sends over IPC.
  */
-import { installCommittedWasm } from '#cli/shared/wasm.ts'
+import { installCommittedWasm } from '#runtime/wasm.ts'
 import { createPrng } from '#lib/prng.ts'
 import { toHex } from '#lib/bytes.ts'
 import { createClock } from '#io/node/clock/clock.ts'

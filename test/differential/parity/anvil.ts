@@ -5,7 +5,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { devGenesis } from '#cli/dev/genesis.ts'
+import { devGenesis } from '#dev/genesis.ts'
 import { DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
 import { Anvil } from '#test/support/anvil.ts'
 import { startCluster } from '#test/support/cluster.ts'

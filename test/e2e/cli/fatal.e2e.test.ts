@@ -7,7 +7,7 @@ import { type AddressInfo, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
-import { devGenesis } from '#cli/dev/genesis.ts'
+import { devGenesis } from '#dev/genesis.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'drover-fatal-'))

@@ -2,7 +2,7 @@
  * Waits until a `drover dev` cluster really serves. The command reports ready after a few seconds even if a
  * member has not caught up or connected yet.
  */
-import { fetchStatus } from '#cli/dashboard/status.ts'
+import { fetchStatus } from '#service/dashboard/gateway-status.ts'
 import { waitFor } from '#test/support/wait.ts'
 
 const SERVING_MS = 60_000

@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { type FeedOpener, feedOpener } from '#cli/shared/feed.ts'
+import { type FeedOpener, feedOpener } from '#runtime/feed.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
 import type { KafkaSasl } from '#feed/kafka/address.ts'

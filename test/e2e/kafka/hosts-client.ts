@@ -4,7 +4,7 @@
  */
 import { renameSync, writeFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { openControl } from '#cli/control/open.ts'
+import { openControl } from '#service/control/open.ts'
 import { openKafkaRecordLog } from '#feed/kafka/record-log.ts'
 import { silent } from '#io/logger.ts'
 import { createClock } from '#io/node/clock/clock.ts'

@@ -3,7 +3,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createSocketClient } from '#cli/shared/client-address.ts'
+import { createSocketClient } from '#runtime/client-address.ts'
 import { Fault } from '#lib/fault.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createHttpClient } from '#io/node/http/client.ts'

@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSyn
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import test, { type TestContext } from 'node:test'
-import { backUpClient, listPaths, restoreClient } from '#cli/snapshot/support/client-files.ts'
+import { backUpClient, listPaths, restoreClient } from '#service/snapshot/client-files.ts'
 import type { ClientBackup } from '#snapshot/repository/repository.ts'
 import { memoryRepository } from './memory-objects.ts'
 

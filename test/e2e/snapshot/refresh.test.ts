@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import test from 'node:test'
-import { waitUntilSynced } from '#cli/snapshot/support/children.ts'
+import { waitUntilSynced } from '#service/snapshot/children.ts'
 
 test("refresh accepts only a replica of its cluster's new generation as ready", async (t) => {
   const status = JSON.stringify({ jsonrpc: '2.0', id: 1, result: { cluster: 'one', generation: 1 } })

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { after } from 'node:test'
 import { genesisLimits } from '#chain/fork/limits.ts'
-import { readGenesis } from '#cli/shared/genesis-file.ts'
+import { readGenesis } from '#runtime/genesis-file.ts'
 import { FULL_SIZE_ONLY, sized } from '#test/support/size.ts'
 
 const ENTRIES = sized(100_000, genesisLimits.genesisEntriesMax.value)
@@ -15,7 +15,7 @@ const HEAP_MB = sized(64, 512)
 /** With a trie, the store also checks its state against the header's root. */
 const WRITER = `
   import '#test/support/wasm.ts'
-  import { readGenesis } from '#cli/shared/genesis-file.ts'
+  import { readGenesis } from '#runtime/genesis-file.ts'
   import { createZstd } from '#io/node/compress/zstd.ts'
   import { openLmdb } from '#store/lmdb/key-value.ts'
   import { openStore } from '#store/open-store.ts'

@@ -4,7 +4,7 @@ import type { Mutant, TestedMutant } from './mutants.ts'
 type Row = readonly [name: string, file: string, find: string, replace: string]
 
 const MACHINE = 'gateway/head/machine/follow-node'
-const GROUP_TEST = 'src/sim/head-switch/follow-node.sim.test.ts'
+const GROUP_TEST = 'sim/head-switch/follow-node.sim.test.ts'
 const COORDINATOR = 'gateway/head/leases/coordinator'
 
 function patchOf([name, file, find, replace]: Row) {

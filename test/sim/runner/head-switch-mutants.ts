@@ -19,7 +19,7 @@ function tested(
   words: string,
   file: string,
   [name, find, replace]: Row,
-  suite = 'src/sim/head-switch/gateway-group.sim.test.ts',
+  suite = 'sim/head-switch/gateway-group.sim.test.ts',
 ): TestedMutant {
   return {
     name: `head-switch: ${name}`,

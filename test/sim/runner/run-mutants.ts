@@ -24,6 +24,7 @@ const COPIED = [
   'test/e2e/geth',
   'test/e2e/snapshot',
   'test/e2e/store',
+  'sim',
   'src',
   'tools',
   'test/sim',

@@ -1,8 +1,8 @@
 /** Test cases that trigger each cluster state that the dashboard can report, with real processes. */
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { fetchStatus } from '#cli/dashboard/status.ts'
-import { feedOpener } from '#cli/shared/feed.ts'
+import { fetchStatus } from '#service/dashboard/gateway-status.ts'
+import { feedOpener } from '#runtime/feed.ts'
 import type { Verdict } from '#dashboard/contract.ts'
 import { IDLE_ACCOUNT } from '#test/chaos/rig.ts'
 import { NO_SECURITY } from '#test/support/cluster.ts'

@@ -1,0 +1,197 @@
+/** A subcommand of `drover`: its help, its option table, and the function that runs it. */
+import { existsSync } from 'node:fs'
+import type { ClusterContext } from '#cluster-file/machine.ts'
+import { parseCommandLine, readsDefaultFile, REMOVED_FLAGS, removedFlag } from '#options/flags.ts'
+import type { CommandHelp } from './help.ts'
+import { nearest } from '#options/nearest.ts'
+import {
+  type Environment,
+  environmentName,
+  type Origin,
+  type ParsedOptions,
+  parseOptions,
+  type OptionSources,
+} from '#options/parse.ts'
+import { Fault } from '#lib/fault.ts'
+import type { LimitTable } from '#lib/limit.ts'
+import type { OptionTable } from '#lib/options.ts'
+import { checkAddresses } from '#options/check-addresses.ts'
+import { loggerFor } from '#runtime/logging.ts'
+import type { ProcessPort } from '#runtime/port.ts'
+
+export const DEFAULT_CLUSTER_FILE = '/etc/drover/drover.yaml'
+
+/** Present if the command has a cluster file. */
+interface InCluster {
+  readonly cluster?: ClusterContext | undefined
+}
+
+export interface Command extends CommandHelp {
+  /** Fixed limits, which are not options. */
+  readonly limits?: LimitTable
+  /** Runs the command with the arguments that follow its name. */
+  run(args: readonly string[], registry: Registry): Promise<void>
+  /** Returns the flags and values that the command would take from the control store. */
+  stored?(sources: OptionSources): Promise<Readonly<Record<string, string>>>
+}
+
+export interface DefinedCommand extends Command {
+  /** Runs the command with options that were already parsed, from its table or a superset of it. */
+  start(parsed: ParsedOptions<OptionTable> & InCluster, port?: ProcessPort): Promise<void>
+}
+
+/** What is known about a command before its code is loaded. */
+export interface CommandEntry {
+  /** One word, or a group and a subcommand: `feed serve`. */
+  readonly name: string
+  readonly summary: string
+  load(): Promise<Command>
+}
+
+export type Registry = readonly CommandEntry[]
+
+/** Defines a command whose `run` receives typed values for its option table. */
+export function defineCommand<const T extends OptionTable>(
+  definition: CommandHelp & {
+    readonly options: T
+    readonly limits?: LimitTable
+    /** @param port the process's internal port, if an embedded control store member has opened it already */
+    run(parsed: ParsedOptions<T> & InCluster, port?: ProcessPort): Promise<void>
+  },
+): DefinedCommand {
+  const start: DefinedCommand['start'] = async (parsed, port) => {
+    const settings = { logLevel: 'warn', logFormat: 'auto', ...parsed.values }
+    await checkAddresses(definition.options, parsed, loggerFor(definition.name, settings))
+    return definition.run(parsed as ParsedOptions<T>, port)
+  }
+  return {
+    ...definition,
+    start,
+    async run(args, registry) {
+      const sources = await readSources(definition, { args }, registry)
+      await start({ ...parseOptions<OptionTable>(definition.options, sources), cluster: sources.cluster })
+    },
+  }
+}
+
+/** Finds the command whose name begins `args`, and returns it with the remaining arguments. */
+export function findCommand(
+  args: readonly string[],
+  registry: Registry,
+): { readonly entry: CommandEntry; readonly args: readonly string[] } | undefined {
+  const entry = registry.find(({ name }) => name.split(' ').every((word, i) => args[i] === word))
+  return entry && { entry, args: args.slice(entry.name.split(' ').length) }
+}
+
+/** Loads every command. Only commands that describe the others need this; it takes about 50 MB. */
+export function loadCommands(registry: Registry): Promise<(Command & { readonly summary: string })[]> {
+  return Promise.all(registry.map(async ({ summary, load }) => ({ ...(await load()), summary })))
+}
+
+/**
+ * Collects a command's arguments, environment and cluster file, and rejects anything unknown in them.
+ * @throws Fault options/unknown, options/invalid, options/config-file, options/machine
+ */
+export async function readSources(
+  command: Pick<CommandHelp, 'name' | 'options' | 'operands'>,
+  {
+    args,
+    environment = process.env,
+    defaultPath = DEFAULT_CLUSTER_FILE,
+  }: Pick<OptionSources, 'args'> &
+    Partial<Pick<OptionSources, 'environment'>> & { readonly defaultPath?: string },
+  registry: Registry,
+): Promise<OptionSources & InCluster> {
+  const { flags, operands } = parseCommandLine(command.options, args)
+  if (command.operands === undefined && operands.length > 0)
+    throw new Fault(
+      'options/unknown',
+      `unexpected argument '${operands[0]}'; see drover ${command.name} --help`,
+    )
+  await rejectUnknownVariables(command, environment, registry)
+  const usual = readsDefaultFile(command.name) && existsSync(defaultPath) ? defaultPath : undefined
+  const path = flags['config'] ?? environment['DROVER_CONFIG'] ?? usual
+  if (command.name === 'init') {
+    if (flags['config'] === undefined) return { args, environment }
+    throw new Fault('options/invalid', 'drover init writes drover.yaml into --dir, and takes no --config')
+  }
+  if (path === undefined) {
+    if (flags['machine'] !== undefined)
+      throw new Fault('options/invalid', '--machine requires a cluster file: add --config')
+    return { args, environment }
+  }
+  const { optionsFor } = await import('#cluster-file/machine.ts')
+  const { findForeignAddress, withoutOverridden } = await import('#cluster-file/overrides.ts')
+  const { openClusterFor } = await import('#cluster-file/accepted.ts')
+  const cluster = await openClusterFor(command.name, { path, flags }, environment)
+  const file = optionsFor(command.name, cluster)
+  // Commands can share an environment, so a variable counts only if this one has its option.
+  const given = Object.fromEntries(
+    Object.values(command.options).map(({ flag }) => [
+      flag,
+      flags[flag] ?? environment[environmentName(flag)],
+    ]),
+  )
+  // Another cluster must not get this one's credentials, masters or snapshots unasked.
+  const isImplied = (flags['config'] ?? environment['DROVER_CONFIG']) === undefined
+  const foreign = isImplied ? await findForeignAddress(given, file, cluster.file.machines) : undefined
+  if (foreign === undefined)
+    return {
+      args,
+      environment,
+      file: withoutOverridden(file, (flag) => given[flag], command.options),
+      cluster,
+    }
+  process.stderr.write(
+    `ignoring ${path}, because --${foreign} is not in that cluster; add --config to use it\n`,
+  )
+  return { args, environment }
+}
+
+/**
+ * Commands can share an environment, so a name is valid if any command has it. To keep start-up
+ * fast and small, other commands are loaded only until every name is found, beginning with the same group.
+ */
+async function rejectUnknownVariables(
+  command: Pick<CommandHelp, 'name' | 'options'>,
+  environment: Environment,
+  registry: Registry,
+): Promise<void> {
+  const flagsOf = ({ options }: Pick<CommandHelp, 'options'>) =>
+    Object.values(options).map(({ flag }) => flag)
+  const isSibling = ({ name }: CommandEntry): boolean => name.split(' ')[0] === command.name.split(' ')[0]
+  const pending = registry.toSorted((a, b) => Number(isSibling(b)) - Number(isSibling(a)))
+  // DROVER_TEST_*, DROVER_RETH and DROVER_PROXYD configure the test suite, whose child processes inherit them.
+  const variables = Object.keys(environment).filter((name) =>
+    /^DROVER_(?!TEST_|RETH$|PROXYD$|CONFIG$|MACHINE$)/.test(name),
+  )
+  const known = flagsOf(command)
+  for (;;) {
+    const knownVariables = ['config', 'machine', ...known].map(environmentName)
+    const name = variables.find((one) => !knownVariables.includes(one))
+    if (name === undefined) return
+    const removed = Object.keys(REMOVED_FLAGS).find((flag) => environmentName(flag) === name)
+    if (removed !== undefined) throw removedFlag(name, removed)
+    const next = pending.shift()
+    if (next === undefined) {
+      const similar = nearest(name, knownVariables)
+      const hint = similar === undefined ? 'see docs/reference/cli.md' : `did you mean "${similar}"?`
+      throw new Fault('options/unknown', `unknown environment variable "${name}"; ${hint}`)
+    }
+    known.push(...flagsOf(await next.load()))
+  }
+}
+
+/**
+ * Rejects flags that have no effect unless the switch `mode` is set. Values from the environment or the cluster
+ * file are accepted, because other commands share those.
+ * @throws Fault options/invalid
+ */
+export function rejectFlagsWithout(
+  mode: string,
+  isSet: boolean,
+  { options, origins }: { readonly options: OptionTable; readonly origins: Readonly<Record<string, Origin>> },
+): void {
+  const [, spec] = Object.entries(options).find(([name]) => origins[name] === 'flag') ?? []
+  if (!isSet && spec !== undefined) throw new Fault('options/invalid', `--${spec.flag} requires ${mode}`)
+}

@@ -1,0 +1,55 @@
+/** Formats what `drover status --members` shows of gossip. */
+import { formatColumns } from '#options/format.ts'
+import type { Bounded } from '#gossip/membership/query-results.ts'
+import { parseNames } from '#gossip/membership/settings.ts'
+import type { Ranked } from '#gossip/membership/trending.ts'
+import type { GossipReport } from '#gossip/inspect.ts'
+
+const RANKS_SHOWN = 5
+
+/** Renders a gossip report as a summary of the cluster. */
+export function reportText({
+  members,
+  replicas: { head, load },
+  holders,
+  snapshots,
+  trending,
+  settings,
+}: GossipReport): string {
+  const unknownNames = parseNames(settings['avoid'] ?? '').filter(
+    (name) => !members.some((member) => member.name === name && member.link !== undefined),
+  )
+  const summary = [
+    ['replicas', load ? `${bounded(load.count)}, serving ${bounded(load.sum)} req/s` : ''],
+    ['replica heads', head ? `${bounded(head.min)} to ${bounded(head.max)}` : ''],
+    ['full state', holders.join(', ') || 'none'],
+    ['snapshots', snapshots.map(offerText).join(', ') || 'none'],
+    ['top methods (10 s)', ranked(trending.methods)],
+    ['top contracts (10 s)', ranked(trending.contracts)],
+    ['distinct contracts', bounded(trending.distinctContracts)],
+    [
+      'settings',
+      Object.entries(settings)
+        .map((pair) => pair.join('='))
+        .join(' '),
+    ],
+    ['left', members.flatMap(({ name, health }) => (health === 'left' ? name : [])).join(', ')],
+    ['unknown names in avoid', unknownNames.join(', ')],
+  ]
+  return formatColumns(summary.filter(([, text]) => text !== '')).join('\n')
+}
+
+function offerText({ name, block, generation }: GossipReport['snapshots'][number]): string {
+  return `${name} (block ${block}, generation ${generation})`
+}
+
+function bounded({ value, error }: Bounded): string {
+  return error === 0 ? `${value}` : `${value} ± ${error}`
+}
+
+function ranked(all: readonly Ranked[]): string {
+  return all
+    .slice(0, RANKS_SHOWN)
+    .map(({ name, count, error }) => `${name} ${bounded({ value: count, error })}`)
+    .join(', ')
+}

@@ -1,0 +1,173 @@
+/**
+ * Examines an execution client with the checks that a master makes at startup, and returns their findings. It only
+ * reads from the client.
+ */
+import type { GenesisBlock } from '#chain/fork/genesis.ts'
+import { describeFork } from '#chain/fork/rules.ts'
+import { presetNameOf } from '#chain/fork/presets.ts'
+import { createSocketClient } from '#runtime/client-address.ts'
+import { aborted, anySignal } from '#lib/abort.ts'
+import { estimateStore } from '#store/size-estimate.ts'
+import { Fault } from '#lib/fault.ts'
+import { openScope } from '#lib/scope.ts'
+import { silent } from '#io/logger.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { createHttpClient } from '#io/node/http/client.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
+import { fetchChainId, fetchGenesisHeader, fetchHead } from '#master/client/fetch.ts'
+import { identify } from '#master/client/identify.ts'
+import { requireMethods } from '#master/client/required-methods.ts'
+import { retryingClient } from '#master/client/retrying-client.ts'
+import { changeSourcesFinding, type Finding, settingsFindings, findingsOf } from '#master/profile/findings.ts'
+import { type ClientProfile, lacksOnlyExecutionState } from '#master/profile/profile.ts'
+import { ProfileTracker } from '#master/profile/tracker.ts'
+import { checkExpectedChain, type ExpectedChain } from '#master/source/chain-check.ts'
+import { fetchRules, requireAgreement } from '#master/source/chain-config.ts'
+import { describeRejections } from '#master/source/choose-rules.ts'
+import { isTransientClientError } from '#master/session/session.ts'
+import { checkChangeSources } from './change-sources.ts'
+import { checkDiskSpace, type DiskPlan } from './disk-space.ts'
+import { checkHeadAge } from './head-age.ts'
+import { describeLocalProving } from './local-proving.ts'
+import { describeMissingRules } from './missing-rules.ts'
+import { checkPeerPort } from './peer-port.ts'
+import { requireClient } from './require-client.ts'
+import { describeUntrustedForks } from './untrusted-forks.ts'
+import { SettingsTracker } from '#master/profile/settings-tracker.ts'
+
+export interface ExamineOptions {
+  readonly clientUrl: string
+  readonly clientTimeoutMs: number
+  readonly genesis: GenesisBlock | undefined
+  readonly expected: ExpectedChain | undefined
+  /** Whether to find out if replicas can sync the state from the client, and which change sources it offers. */
+  readonly checksPeerPort: boolean
+  /** The volume to check, unless the client is a dev node. */
+  readonly disk?: DiskPlan | undefined
+}
+
+export interface Examination {
+  readonly profile: ClientProfile
+  /** A failed finding has the code of the error with which a master would exit. */
+  readonly findings: readonly (Finding & { readonly code?: string })[]
+}
+
+/**
+ * Connects to an execution client and examines it.
+ *
+ * @throws Fault options/invalid if no client responds at the address, master/missing-method, and the errors of ExecutionClient.call
+ */
+export async function examineClient(options: ExamineOptions): Promise<Examination> {
+  const { clientUrl: url, clientTimeoutMs: timeoutMs, genesis } = options
+  await requireClient(url)
+  const scope = openScope('examine client')
+  try {
+    const [clock, http] = [createClock(), createHttpClient()]
+    scope.defer(() => http.close())
+    const deps = { clock, http, random: createRandom(), webSocket: createSocketClient(), log: silent }
+    const connect = async (): Promise<ExecutionClient> => {
+      const client = createExecutionClient({ url, timeoutMs }, deps)
+      const connected = new AbortController()
+      scope.spawn('client', (signal) => client.run(() => connected.abort(), signal))
+      await aborted(anySignal(connected.signal, scope.signal, AbortSignal.timeout(timeoutMs)))
+      if (client.connected()) return retryingClient(client, clock)
+      await requireMethods(retryingClient(client, clock), clock)
+      throw new Fault(
+        'master/client-lost',
+        client.disconnectReason?.() ?? 'cannot connect to the execution client',
+      )
+    }
+    // An oversized witness closes its connection, so it gets its own, as in a master.
+    const [client, heavy] = await Promise.all([connect(), genesis === undefined ? connect() : undefined])
+    await requireMethods(client, clock)
+    const profile = (await ProfileTracker.open(client, { heavy, clock, log: silent })).now()
+    const tracker = profile.isDev ? undefined : new SettingsTracker(client, { clock, log: silent })
+    await tracker?.probe()
+    const needsPeer = options.checksPeerPort && genesis === undefined && !profile.isDev
+    const rules = await checkRules(client, profile, options)
+    const isUsable = rules.status === 'ok' || rules.status === 'limited'
+    const isReady = isUsable && !profile.isDev && profile.notReadyReason === undefined
+    const isDecisive = genesis === undefined && lacksOnlyExecutionState(profile)
+    const checksSources = isReady && (options.checksPeerPort || isDecisive)
+    const sources = checksSources
+      ? await checkChangeSources(client, { url, profile, heavy, clock })
+      : undefined
+    const hasChangeSource = sources !== undefined && sources.proving.length > 0
+    const genesisHash = isUsable && !profile.isDev ? (await fetchGenesisHeader(client)).hash : undefined
+    const findings = [
+      rules,
+      ...(isUsable && !profile.isDev ? await checkHead(client, clock.wallMs()) : []),
+      ...findingsOf(profile, { hasStore: genesis !== undefined, hasChangeSource }).map((finding) =>
+        finding.status === 'failed' ? { ...finding, code: 'master/no-state' } : finding,
+      ),
+      ...(sources ? [changeSourcesFinding(sources, profile)] : []),
+      ...(tracker ? settingsFindings(tracker.now()) : []),
+      ...(options.disk && genesisHash
+        ? [checkDiskSpace(options.disk, estimateStore(genesisHash).stateBytes)]
+        : []),
+      ...(needsPeer && genesisHash ? [describeLocalProving(genesisHash, profile)] : []),
+      ...(needsPeer ? [await checkPeerPort(client, { url, profile, clock }, scope.signal)] : []),
+    ]
+    return { profile, findings }
+  } finally {
+    await scope.close()
+  }
+}
+
+async function checkHead(client: ExecutionClient, wallMs: number): Promise<Finding[]> {
+  const [genesis, head] = await Promise.all([fetchGenesisHeader(client), fetchHead(client)])
+  const finding = head && checkHeadAge({ genesisHash: genesis.hash, head }, wallMs)
+  return finding ? [finding] : []
+}
+
+/** Checks the client's chain, and whether a new feed would have trusted rules. */
+async function checkRules(
+  client: ExecutionClient,
+  { isDev, notReadyReason }: ClientProfile,
+  { genesis: file, expected }: ExamineOptions,
+): Promise<Examination['findings'][number]> {
+  const topic = 'rules'
+  try {
+    const chainId = await fetchChainId(client)
+    const genesis = await (file === undefined
+      ? fetchGenesisHeader(client)
+      : identify(client, file, { isDev }))
+    checkExpectedChain(expected, { chainId, genesis })
+    const name = `${presetNameOf(genesis.hash) ?? 'custom chain'} (chain ID ${chainId})`
+    if (notReadyReason !== undefined && file === undefined)
+      return { topic, status: 'waiting', text: `${name}; its rules are checked once the client is ready` }
+    const given = file
+      ? ({ source: '--genesis', config: file.config } as const)
+      : expected?.config && ({ source: '--chain', config: expected.config } as const)
+    const verdict = await fetchRules(client, { chainId, genesis, isDev, given })
+    requireAgreement(verdict)
+    const text = `${name}; source: ${verdict.source}; confirmed by: ${verdict.confirmedBy}`
+    const { noRules } = verdict.config
+    const forks = describeUntrustedForks(verdict.config, verdict.head)
+    const [missing] = verdict.missingAtClient
+    const limited = (why: string, remedy?: string): Finding => ({
+      topic,
+      status: 'limited',
+      text: `${text}; ${why}`,
+      remedy,
+    })
+    if (noRules !== undefined || verdict.confirmedBy === 'nothing') {
+      const { text: why, remedy } = await describeMissingRules(client, verdict)
+      return limited(why, remedy)
+    }
+    if (forks) return limited(forks.text, forks.remedy)
+    if (missing)
+      return limited(
+        `the client does not schedule ${describeFork(missing)}`,
+        'upgrade the client before that fork',
+      )
+    if (verdict.rejected.some(({ source }) => source !== 'client config'))
+      return limited(`rejected: ${describeRejections(verdict)}`)
+    return { topic, status: 'ok', text }
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
+    if (isTransientClientError(error)) return { topic, status: 'waiting', text: error.message }
+    return { topic, status: 'failed', text: error.message, code: error.code }
+  }
+}

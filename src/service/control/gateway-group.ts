@@ -1,0 +1,106 @@
+/**
+ * Configures a gateway's group from its options. Gateways that use the same control store (`--control`) and
+ * group name share one served head.
+ */
+import { hostname } from 'node:os'
+import { join } from 'node:path'
+import { type HardStateFile, openHardState } from '#gateway/group/hard-state.ts'
+import { LockHeldError, lockFile } from '#io/node/disk/directory-lock.ts'
+import { createDisk } from '#io/node/disk/disk.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import { generateId, resolveId } from '#runtime/member-id.ts'
+import type { Runtime } from '#runtime/runtime.ts'
+import type { ServicePort } from '#net/listen.ts'
+import type { ListenOptions } from '#net/options.ts'
+import { isLocal } from '#io/net/transport.ts'
+import type { OptionValues } from '#lib/options.ts'
+import { type gatewayGroupOptions, LEASE_DURATION_MS } from '#gateway/group/options.ts'
+import type { GroupConfig } from '#gateway/gateway.ts'
+import type { ControlSettings } from './open.ts'
+import { parseGroupName, controlOptionError } from '#options/roles/control.ts'
+
+/**
+ * Rejects the default address of a gateway whose control store is on other machines, as its group probably is.
+ *
+ * @throws Fault options/control
+ */
+export function checkGroupAddress({ control, listen }: ListenOptions & Partial<ControlSettings>): void {
+  const members = control?.replace(/^etcds?:\/\/([^/]+).*/, '$1').split(',') ?? []
+  if (listen === undefined && !members.every(isLocal))
+    throw controlOptionError(
+      'gateways on other machines cannot reach this one: set --listen to 0.0.0.0:8610, or to 127.0.0.1:0 if all gateways run here',
+    )
+}
+
+/**
+ * Generates a gateway's default id. Its group recognises a restarted gateway by its id or its address. Without
+ * `--listen` the address changes with each start, but the group is on one machine, where the HTTP address is unique.
+ * With `--listen`, the id is random and kept on disk.
+ */
+export async function generateGatewayId(
+  values: ListenOptions & Partial<ControlSettings> & { readonly host: string; readonly port: number },
+): Promise<string> {
+  const { control, listen, host, port } = values
+  if (control === undefined || listen?.endsWith(':0')) return generateId()
+  if (listen === undefined) return generateId(port === 0 ? undefined : `${host}:${port}`)
+  const dataPath = await directoryOf(`${hostname()}-${listen}`, values)
+  // `openOwnHardState` reports a directory that cannot be written.
+  return resolveId('gateway', { id: undefined, dataPath }).catch(() => generateId())
+}
+
+/**
+ * Validates the group options and opens the control store, which closes with the runtime's scope.
+ *
+ * @returns undefined for a standalone gateway, which has no `--control`
+ * @throws Fault options/*
+ */
+export async function openGroupConfig(
+  values: OptionValues<typeof gatewayGroupOptions> & Partial<ControlSettings> & { readonly id: string },
+  port: ServicePort,
+  runtime: Runtime,
+): Promise<GroupConfig | undefined> {
+  const { log, scope, peers } = runtime
+  if (values.control === undefined) return undefined
+  const settings = {
+    ...values,
+    group: parseGroupName(values.group),
+    listen: port,
+    leaseDurationMs: LEASE_DURATION_MS,
+  }
+  const { openControl } = await import('./open.ts')
+  const control = openControl(values as ControlSettings, log, peers)
+  scope.defer(() => control.close())
+  const directory = await directoryOf(`${values.group}-${values.id}`, values)
+  return { settings, control, hardState: await openOwnHardState(directory, values.control, runtime) }
+}
+
+async function directoryOf(name: string, values: Partial<ControlSettings>): Promise<string> {
+  return join((await import('./open.ts')).cacheDirectoryOf(values), 'gateways', encodeURIComponent(name))
+}
+
+/** Opens the hard state under a lock, which proves that the previous incarnation has ended. */
+async function openOwnHardState(
+  directory: string,
+  store: string,
+  runtime: Runtime,
+): Promise<HardStateFile | undefined> {
+  try {
+    const disk = createDisk(directory)
+    try {
+      runtime.scope.defer(lockFile(join(directory, 'lock')))
+    } catch (error) {
+      if (error instanceof LockHeldError) throw error
+      // The disk may be full, and then `openHardState` must still erase the state that is about to become stale.
+    }
+    return await openHardState(store, { ...runtime, disk })
+  } catch (error) {
+    if (!(error instanceof Fault || error instanceof LockHeldError)) throw error
+    runtime.log.warn(
+      'cannot use --control-cache-dir; a restart of this gateway will need the control store',
+      {
+        error: messageOf(error),
+      },
+    )
+    return undefined
+  }
+}

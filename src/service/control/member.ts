@@ -1,0 +1,128 @@
+/** Starts a member of the control store, either for `drover control serve` or embedded in another process. */
+import { secretsIn } from '#net/handshake-codec.ts'
+import { flushCompileCache } from 'node:module'
+import { createRuntime, type Runtime } from '#runtime/runtime.ts'
+import { loadSecretFile } from '#runtime/secret.ts'
+import { controlLimits } from '#control/client/limits.ts'
+import { urlOf } from '#lib/url-format.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
+import { checksum } from '#io/node/checksum/crc32c.ts'
+import { createDisk } from '#io/node/disk/disk.ts'
+import { lockDirectory } from '#io/node/disk/directory-lock.ts'
+import {
+  createBufferSweeper,
+  createHeapMemory,
+  createProcessMemory,
+  joinMemories,
+} from '#io/node/memory/memory.ts'
+import { startMemoryGuard } from '#io/memory-guard.ts'
+import { isLocal } from '#io/net/transport.ts'
+import type { OptionValues } from '#lib/options.ts'
+import { startControlMember } from '#control/server/control.ts'
+import { controlMemberLimits } from '#control/server/limits.ts'
+import { createControlMetrics } from '#control/server/metrics.ts'
+import type { embeddedMemberOptions } from '#control/server/options.ts'
+import { createControlHttp } from '#control/server/api/http.ts'
+import type { DiskDeps } from '#control/server/disk/metadata-file.ts'
+import { defaultSettings, type MemberSettings } from '#control/server/settings.ts'
+import type { ProcessPort } from '#runtime/port.ts'
+import type { ListenOptions } from '#net/options.ts'
+import { controlOptionError } from '#options/roles/control.ts'
+
+export type MemberValues = Parameters<typeof createRuntime>[1] &
+  ListenOptions &
+  OptionValues<typeof embeddedMemberOptions> & { readonly memoryMaxBytes?: number | undefined }
+
+/** Returns a member's id and the members with which an empty directory starts. The directory is locked by then. */
+type Identify = (deps: DiskDeps) => Promise<Pick<MemberSettings, 'id' | 'initialMembers'>>
+
+/**
+ * Validates the member's options and creates its runtime. After `start`, the member runs until the runtime's
+ * scope closes.
+ *
+ * @throws Fault options/control, options/secret
+ */
+export function prepareMember(values: MemberValues): {
+  runtime: Runtime
+  start(
+    listen: ProcessPort,
+    identify: Identify,
+  ): Promise<{ id: number; address: string; url: string | undefined }>
+} {
+  flushCompileCache() // this module was loaded lazily, after the command's own code
+  const runtime = createRuntime('control', {
+    ...values,
+    httpConnectionsMax: controlMemberLimits.controlConnectionsMax.value,
+  })
+  const { controlDataPath: dataPath, controlHost: host, controlPort: port } = values
+  const { scope, secret, log, meter } = runtime
+  if (dataPath === undefined) throw controlOptionError('a control store member requires --control-datadir')
+  const token = readControlToken(values, secret)
+  const start = async (listen: ProcessPort, identify: Identify) => {
+    const disk = createDisk(dataPath, floorOf('controlStore'))
+    scope.defer(lockDirectory(dataPath, { code: 'control/locked', what: 'control store' }))
+    const { id, initialMembers } = await identify({ ...runtime, disk, checksum })
+    const memory = joinMemories(createHeapMemory(), createProcessMemory({ maxBytes: values.memoryMaxBytes }))
+    const { isShort: isShortOfMemory } = startMemoryGuard({ ...runtime, memory }, scope)
+    // A snapshot then writes at most four times as much as the log that it replaces.
+    const snapshotAfterBytes = Math.ceil(values.sizeBytesMax / 4)
+    const running = await startControlMember(
+      { ...defaultSettings, ...values, snapshotAfterBytes, id, initialMembers, listen, secret },
+      { ...runtime, disk, checksum, isShortOfMemory, afterTurn: setImmediate },
+    )
+    scope.defer(() => running.close())
+    scope.spawn('run the control store member', () => running.failed)
+    const { driver, address } = running
+    listen.reportParts.push(() => {
+      const { raft, store } = driver.member
+      if (scope.signal.aborted) return {}
+      const leader = raft.role.kind === 'leader' ? address : (driver.peers.addressOf(raft.leader) ?? null)
+      const members = raft.membership.voters.flatMap((voter) => store.addresses.get(voter) ?? [])
+      return { control: { leader, members }, peers: runtime.peers.list() }
+    })
+    const { gate, handle } = createControlHttp(driver, {
+      token,
+      onRequestBytes: createBufferSweeper(),
+      metrics: createControlMetrics(driver.member, meter),
+    })
+    const http =
+      port === undefined
+        ? undefined
+        : await runtime.listen(
+            {
+              kind: 'control-http',
+              host,
+              port,
+              gate,
+              bodyBytesMax: controlLimits.controlRequestBytesMax.value,
+            },
+            handle,
+          )
+    const url = http && urlOf(http)
+    log.info('control store member started', { id, address, url })
+    if (driver.member.raft.log.lastIndex === 0)
+      log.info('control store member is waiting to be added to a store', { id })
+    return { id, address, url }
+  }
+  return { runtime, start }
+}
+
+function readControlToken(
+  { controlTokenPath, controlHost, controlPort }: MemberValues,
+  secret: string | undefined,
+): string | undefined {
+  const token = loadSecretFile('control-token-file', controlTokenPath)
+  if (token !== undefined && secretsIn(secret).includes(token))
+    throw controlOptionError(
+      'the token in --control-token-file must differ from the cluster secret, because it is sent over plain HTTP',
+    )
+  if (
+    token === undefined &&
+    controlPort !== undefined &&
+    (secret !== undefined || !isLocal(`${controlHost}:${controlPort}`))
+  )
+    throw controlOptionError(
+      '--control-port would allow unauthenticated writes to the control store: add --control-token-file',
+    )
+  return token
+}

@@ -1,0 +1,160 @@
+/**
+ * Opens the control store given by `--control`. This is the only module that depends on whether the backend
+ * is the built-in Raft store or etcd.
+ */
+import { createHash, createPrivateKey, X509Certificate } from 'node:crypto'
+import { readFileSync, renameSync, unlink, writeFileSync } from 'node:fs'
+import { homedir, hostname } from 'node:os'
+import { join } from 'node:path'
+import * as v from 'valibot'
+import { installCommittedWasm } from '#runtime/wasm.ts'
+import { resolveSecret, type SecretSettings } from '#runtime/secret.ts'
+import { readPem, type TlsSettings, transportFor } from '#runtime/tls.ts'
+import { type ControlClient, openControlClient } from '#control/client/client.ts'
+import { openEtcdControl } from '#control/etcd/client.ts'
+import type { KnownMembers } from '#control/client/discovery.ts'
+import { messageOf } from '#lib/fault.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { createEtcdGateway } from '#control/etcd/node/gateway.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import type { Control } from '#control/control.ts'
+import type { Logger } from '#io/logger.ts'
+import type { PeerTable } from '#net/peers.ts'
+import type { OptionValues } from '#lib/options.ts'
+import { addressShape } from '#control/codec/raft-messages.ts'
+import { boundedString, type Schema } from '#lib/schema.ts'
+import { parseAddress, type controlOptions, controlOptionError } from '#options/roles/control.ts'
+import { loadCredentials } from '#runtime/accepted-credentials.ts'
+import { makeDirectory } from '#io/node/disk/make-directory.ts'
+
+const ATTEMPT_MS = 500
+/** How long a starting process waits for the store if it has a cache. A gateway's group may be waiting for it. */
+export const CACHED_WAIT_MS = 1_000
+
+export type ControlSettings = Partial<OptionValues<typeof controlOptions>> &
+  SecretSettings &
+  TlsSettings & { readonly control: string; readonly controlTimeoutMs: number }
+
+/**
+ * Creates a client of the control store: for etcd if the address starts with `etcd://` or `etcds://`, and
+ * otherwise for the built-in store. The caller must close it.
+ *
+ * @throws Fault options/control, options/secret, options/tls
+ */
+export function openControl(
+  settings: ControlSettings,
+  log: Logger,
+  peers?: PeerTable,
+): Control | ControlClient {
+  const { scheme, addresses, namespace } = parseControl(settings.control)
+  const options = {
+    addresses,
+    timeoutMs: settings.controlTimeoutMs,
+    attemptMs: ATTEMPT_MS,
+  }
+  const deps = { clock: createClock(), random: createRandom(), peers }
+  const tls = readEtcdTls(settings, scheme)
+  if (scheme !== undefined)
+    return openEtcdControl({ ...options, namespace }, { ...deps, gateway: createEtcdGateway(tls) })
+  installCommittedWasm() // the handshake needs its hash functions
+  const call = {
+    role: 'operator',
+    name: `${hostname()}/${process.pid}`,
+    secret: resolveSecret(settings),
+  } as const
+  const memberCache = openControlCache<KnownMembers>(
+    {
+      name: 'members',
+      shape: v.strictObject({ store: boundedString(1, 255), addresses: v.array(addressShape) }),
+    },
+    settings,
+    log,
+  )
+  return openControlClient(
+    { ...options, call },
+    { ...deps, transport: transportFor(settings), cache: memberCache },
+  )
+}
+
+/** Parses `--control`. The built-in store has no scheme. @throws Fault options/control */
+export function parseControl(text: string) {
+  const [, scheme, hosts = text, namespace = 'drover'] =
+    /^(etcds?):\/\/([^/]+)(?:\/([\w.-]+))?$/.exec(text) ?? []
+  return { scheme, addresses: hosts.split(',').map(parseAddress), namespace }
+}
+
+/** Reads the certificates for etcd, if its scheme has TLS. @throws Fault options/control, options/tls */
+export function readEtcdTls(
+  {
+    etcdCaPath,
+    etcdCertPath,
+    etcdKeyPath,
+  }: Pick<ControlSettings, 'etcdCaPath' | 'etcdCertPath' | 'etcdKeyPath'>,
+  scheme: string | undefined,
+) {
+  const identity = etcdCertPath ?? etcdKeyPath
+  if (scheme !== 'etcds') {
+    if ((identity ?? etcdCaPath) !== undefined)
+      throw controlOptionError('--etcd-ca, --etcd-cert and --etcd-key require --control etcds://…')
+    return undefined
+  }
+  const pemOptions = {
+    parse: (pem: string) => new X509Certificate(pem),
+    together: '--etcd-cert and --etcd-key must be set together',
+  }
+  return loadCredentials((read) => ({
+    ca: etcdCaPath && readPem('etcd-ca', etcdCaPath, { ...pemOptions, read }).pem,
+    cert: identity && readPem('etcd-cert', etcdCertPath, { ...pemOptions, read }).pem,
+    key: identity && readPem('etcd-key', etcdKeyPath, { ...pemOptions, read, parse: createPrivateKey }).pem,
+  }))
+}
+
+/**
+ * Opens a JSON file that caches data from the control store and is shared by the processes of one machine. A
+ * missing or corrupt file reads as undefined. Writes are atomic, and a failed write is only logged.
+ *
+ * @param options.isStaleUnsafe makes a failed write delete the file
+ */
+export function openControlCache<T>(
+  { name, shape, isStaleUnsafe }: { name: string; shape: Schema; isStaleUnsafe?: true },
+  settings: ControlSettings,
+  log: Logger,
+) {
+  const directory = cacheDirectoryOf(settings)
+  const path = join(
+    directory,
+    `control-${createHash('sha256').update(settings.control).digest('hex').slice(0, 16)}-${name}.json`,
+  )
+  return {
+    read(): T | undefined {
+      try {
+        const content: unknown = JSON.parse(readFileSync(path, 'utf8'))
+        return v.is(shape, content) ? (content as T) : undefined
+      } catch (error) {
+        log.debug('cannot read control store cache', { path, error: messageOf(error) })
+        return undefined
+      }
+    },
+    write(content: T): void {
+      try {
+        makeDirectory(directory)
+        writeFileSync(`${path}.${process.pid}`, JSON.stringify(content), { flush: true })
+        renameSync(`${path}.${process.pid}`, path)
+      } catch (error) {
+        if (isStaleUnsafe) unlink(path, () => {}) // the warning covers a directory that is read-only
+        log.warn('cannot write control store cache: set --control-cache-dir to a writable directory', {
+          error: messageOf(error),
+        })
+      }
+    },
+  }
+}
+
+/** Returns the directory in which this machine keeps what it needs while the control store is down. */
+export function cacheDirectoryOf({ controlCachePath }: Partial<ControlSettings>): string {
+  return (
+    controlCachePath ??
+    process.env['STATE_DIRECTORY']?.split(':')[0] ??
+    join(homedir(), '.local', 'state', 'drover')
+  )
+}

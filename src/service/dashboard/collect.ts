@@ -1,0 +1,56 @@
+/** Obtains the reports of all members for `drover status`, from the members themselves or from a gateway. */
+import { httpRequest } from '#runtime/http-request.ts'
+import { resolveSecret, type SecretSettings } from '#runtime/secret.ts'
+import { type TlsSettings, transportFor } from '#runtime/tls.ts'
+import { COLLECT_TIMEOUT_MS, collectReports } from '#dashboard/reports/collect.ts'
+import { type ClusterReports, parseClusterReports } from '#dashboard/reports/member-report.ts'
+import { createReportRequester } from '#dashboard/reports/service.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import { Fault } from '#lib/fault.ts'
+import { noGateway } from './gateway-status.ts'
+
+/** Time that a gateway gets to collect the reports and send them. */
+const GATEWAY_TIMEOUT_MS = COLLECT_TIMEOUT_MS + 1_500
+
+/**
+ * Asks the members at `seeds`, and all that they know. Without seeds, the gateway does so.
+ *
+ * @throws Fault status/no-gateway, status/no-member
+ */
+export async function obtainReports(
+  { seeds, gatewayUrl }: { readonly seeds: readonly string[]; readonly gatewayUrl: string },
+  settings: SecretSettings & TlsSettings,
+): Promise<ClusterReports> {
+  if (seeds.length === 0) return fetchReports(gatewayUrl)
+  const clock = createClock()
+  const deps = {
+    clock,
+    random: createRandom(),
+    transport: transportFor(settings),
+    secret: resolveSecret(settings),
+  }
+  const collected = await collectReports({ seeds }, { clock, request: createReportRequester(deps) })
+  if (collected.reports.length > 0) return collected
+  const [first] = collected.unheard
+  const advice = collected.unheard.every(({ isRefused }) => isRefused)
+    ? 'Check that the cluster is running'
+    : "The cluster's state is unknown. Check this machine's network, secret and certificates first, and then that the cluster is running"
+  throw new Fault(
+    'status/no-member',
+    `no member responded${seeds.length > 1 ? ` at any of ${seeds.length} addresses` : ''}; ${first?.address}: ${first?.failures[0]?.error}. ${advice}`,
+  )
+}
+
+/** Fetches the reports that the gateway at `url` collects. @throws Fault status/no-gateway */
+export async function fetchReports(url: string): Promise<ClusterReports> {
+  try {
+    const { status, text } = await httpRequest(new URL('/status/cluster', url), {
+      timeoutMs: GATEWAY_TIMEOUT_MS,
+    })
+    if (status !== 200) throw new Error(`HTTP ${status}`)
+    return parseClusterReports(text)
+  } catch (cause) {
+    throw noGateway(url, cause)
+  }
+}

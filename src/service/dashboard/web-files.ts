@@ -1,0 +1,41 @@
+/**
+ * Loads the dashboard's static files from the package. They are read once at startup, so the HTML and its
+ * script always come from the same release.
+ */
+import { readdirSync, readFileSync } from 'node:fs'
+import { extname } from 'node:path'
+import { ownRelease } from '#runtime/release.ts'
+import { utf8 } from '#lib/bytes.ts'
+import type { PageFile } from '#dashboard/page/handler.ts'
+
+const WEB_DIRECTORY = new URL('../../../web/', import.meta.url)
+const GUIDE = new URL('../../../docs/operations/dashboard.md', import.meta.url)
+
+const CONTENT_TYPES: Readonly<Record<string, string>> = {
+  '.css': 'text/css; charset=utf-8',
+  '.js': 'text/javascript; charset=utf-8',
+  '.svg': 'image/svg+xml',
+}
+
+/**
+ * Reads the static files and the dashboard's guide, and returns them keyed by URL path.
+ *
+ * @param gatewayUrl the page links to its metrics
+ */
+export function readWebFiles(gatewayUrl: string): ReadonlyMap<string, PageFile> {
+  const files = readdirSync(WEB_DIRECTORY).flatMap((name): (readonly [string, PageFile])[] => {
+    const type = CONTENT_TYPES[extname(name)]
+    return type === undefined
+      ? []
+      : [[`/${name}`, { type, body: readFileSync(new URL(name, WEB_DIRECTORY)) }]]
+  })
+  // The origin has no credentials.
+  const page = readFileSync(new URL('index.html', WEB_DIRECTORY), 'utf8')
+    .replace('{{release}}', ownRelease())
+    .replace('{{gateway}}', () => new URL(gatewayUrl).origin.replaceAll('"', '%22'))
+  return new Map([
+    ...files,
+    ['/', { type: 'text/html; charset=utf-8', body: utf8(page) }],
+    ['/guide', { type: 'text/plain; charset=utf-8', body: readFileSync(GUIDE) }],
+  ])
+}

@@ -1,0 +1,34 @@
+/** Reads a feed up to its current end, with a progress bar on a terminal. */
+import { progressBar, startProgress, timeLeft } from '#runtime/progress.ts'
+import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
+
+const READ_BYTES = 8_000_000
+
+/**
+ * Passes the feed's records to `onRecords` in batches, up to the end that the feed had when the call began.
+ *
+ * @param label text after the record count in the progress bar
+ * @param start position to start at; defaults to the feed's first record
+ * @returns the position at which reading started, and the position that was the feed's end
+ */
+export async function readAll(
+  log: RecordLog,
+  label: string,
+  onRecords: (records: readonly LogRecord[]) => Promise<void> | void,
+  start?: number,
+): Promise<{ first: number; next: number }> {
+  const { first, next } = await log.bounds()
+  const progress = startProgress(process.stderr)
+  const startedMs = performance.now()
+  const from = start ?? first
+  for (let at = from; at < next; ) {
+    const records = await log.read(at, { maxBytes: READ_BYTES })
+    await onRecords(records)
+    at += records.length
+    progress.show(() => {
+      const elapsedMs = performance.now() - startedMs
+      return `${progressBar(at - from, next - from)}  ${at} ${label}  ${timeLeft(at - from, next - from, elapsedMs)} left`
+    })
+  }
+  return { first: from, next }
+}

@@ -1,0 +1,91 @@
+/** Follows what the public port takes from outside the process: API keys and the certificate. Opens the audit log. */
+import type { Runtime } from '#runtime/runtime.ts'
+import { loadCertificate } from '#runtime/tls.ts'
+import type { ApiKeys } from '#control/client/api-keys.ts'
+import { Accounts } from '#gateway/auth/accounts.ts'
+import { createAudit } from '#gateway/auth/audit.ts'
+import { accessLimits } from '#gateway/auth/limits.ts'
+import type { SharedLimits } from '#gateway/auth/shared-limits.ts'
+import { declareUsageMetrics, type Usage } from '#gateway/rate-limit/usage.ts'
+import type { GatewayMetrics } from '#gateway/metrics.ts'
+import { parseCosts } from '#gateway/rate-limit/costs.ts'
+import { createProblemLog } from '#io/logger.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
+import type { ServerCertificate } from '#io/net/http.ts'
+import { messageOf } from '#lib/fault.ts'
+import { openLineFile } from '#telemetry/node/line-file.ts'
+import { followKeys } from './key-sources.ts'
+import type { GatewayValues } from '#options/roles/gateway.ts'
+import { watchFiles } from './watch-files.ts'
+
+export interface Access {
+  /** Undefined without `--keys`. */
+  readonly accounts: Accounts | undefined
+  readonly sharedLimits?: SharedLimits
+  /** Undefined without `--audit-log`. */
+  readonly appendAudit: ((line: string) => void) | undefined
+  usage(): Promise<Record<string, Usage>>
+  /** Calls `onLoad` with the HTTPS certificate, if there is one, immediately and after each change. */
+  watchCertificate(onLoad: (certificate: ServerCertificate) => void): void
+}
+
+/**
+ * Resolves once the API keys are loaded.
+ *
+ * @throws Fault options/*, disk/failed
+ */
+export async function openAccess(
+  values: GatewayValues,
+  { metrics, onKeys }: { readonly metrics: GatewayMetrics; readonly onKeys?: (keys: ApiKeys) => void },
+  runtime: Runtime,
+): Promise<Access> {
+  const { keys, adminPort, httpsCertPath, httpsKeyPath } = values
+  const costs = parseCosts(values.costs, values.forwardMethods)
+  const append = await openAuditLog(values, metrics, runtime)
+  const audit = append && createAudit({ level: values.audit, costs }, { clock: runtime.clock, append })
+  const accounts = keys === undefined ? undefined : new Accounts()
+  if (accounts !== undefined) declareUsageMetrics(runtime.meter, () => accounts.usage())
+  const setKeys = (table: ApiKeys): void => {
+    accounts?.set(table).forEach((change) => audit?.keyChanged(change))
+    onKeys?.(table)
+  }
+  if (keys !== undefined) await followKeys({ ...values, keys }, setKeys, runtime)
+  if (keys !== undefined && adminPort === undefined)
+    runtime.log.warn(
+      '/metrics and /status are unavailable: with --keys they are served only on --admin-port, which is not set',
+    )
+  return {
+    accounts,
+    appendAudit: append,
+    usage: async () => accounts?.usage() ?? {},
+    watchCertificate(onLoad) {
+      const paths = [httpsCertPath, httpsKeyPath].filter((path) => path !== undefined)
+      const load = (): void => onLoad(loadCertificate(httpsCertPath, httpsKeyPath))
+      if (paths.length > 0) watchFiles(paths, load, runtime)
+    },
+  }
+}
+
+async function openAuditLog(
+  { auditPath, auditBytesMax, freeDiskBytesMin }: GatewayValues,
+  metrics: GatewayMetrics,
+  { log, scope }: Runtime,
+): Promise<Access['appendAudit']> {
+  if (auditPath === undefined) return undefined
+  const problemLog = createProblemLog(log, {
+    message: 'cannot write to the audit log; dropping lines',
+    resolved: 'audit log writes resumed',
+  })
+  const file = await openLineFile(auditPath, {
+    bytesMax: auditBytesMax,
+    floorBytes: floorOf('auditLog', { freeDiskBytesMin }),
+    queuedBytesMax: accessLimits.auditQueueBytesMax.value,
+    onWritten: problemLog.resolved,
+    onLost(lines, cause) {
+      metrics.auditLinesDropped.add(lines)
+      problemLog.report({ error: messageOf(cause) })
+    },
+  })
+  scope.defer(file.flushed)
+  return file.append
+}

@@ -1,0 +1,87 @@
+/**
+ * Loads a gateway's API keys from a file or from the control store, and keeps them up to date. Their digests are
+ * cached on disk, for a start while the store is down or the file is invalid.
+ */
+import { resolve } from 'node:path'
+import * as v from 'valibot'
+import type { ControlSettings } from '#service/control/open.ts'
+import type { Runtime } from '#runtime/runtime.ts'
+import { type ApiKey, type ApiKeys, watchApiKeys, validateApiKey } from '#control/client/api-keys.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import { readKeys, keysOptionError } from '#options/key-file.ts'
+import { watchFiles } from './watch-files.ts'
+
+const entryShape = v.pipe(
+  v.tuple([v.string(), v.unknown()]),
+  v.check(([name, key]) => validateApiKey(name, key) === undefined),
+)
+
+type KeySettings = { readonly keys: string } & Partial<ControlSettings>
+
+/**
+ * Calls `onKeys` with the full set of API keys, at startup and after each change. Resolves once the first set
+ * has been delivered.
+ *
+ * @throws Fault options/keys, options/control
+ */
+export async function followKeys(
+  values: KeySettings,
+  onKeys: (keys: ApiKeys) => void,
+  runtime: Runtime,
+): Promise<void> {
+  if (values.keys !== 'control') return followFile(values, onKeys, runtime)
+  if (values.control === undefined) throw keysOptionError('--keys control requires --control')
+  const { CACHED_WAIT_MS, openControl } = await import('#service/control/open.ts')
+  const settings = values as ControlSettings
+  const cache = await openKeyCache(settings, runtime)
+  const control = openControl(settings, runtime.log)
+  runtime.scope.defer(() => control.close())
+  const firstUpdate = Promise.withResolvers<void>()
+  const onUpdate = (keys: ApiKeys): void => {
+    onKeys(keys)
+    cache.write([...keys])
+    firstUpdate.resolve()
+  }
+  const cached = cache.read()
+  if (cached !== undefined) onKeys(new Map(cached))
+  // The cache may contain a key that has since been revoked, so wait briefly for the store.
+  const timer = cached && runtime.clock.after(CACHED_WAIT_MS, firstUpdate.resolve)
+  runtime.scope.spawn('watch the API keys', (signal) =>
+    watchApiKeys(onUpdate, { ...runtime, control }, signal),
+  )
+  await firstUpdate.promise
+  timer?.cancel()
+}
+
+async function followFile(
+  values: KeySettings,
+  onKeys: (keys: ApiKeys) => void,
+  runtime: Runtime,
+): Promise<void> {
+  const settings = { ...values, control: resolve(values.keys) } as ControlSettings
+  const cache = values.controlCachePath === undefined ? undefined : await openKeyCache(settings, runtime)
+  const load = (): void => {
+    const keys = readKeys(values.keys)
+    onKeys(keys)
+    cache?.write([...keys])
+  }
+  try {
+    watchFiles([values.keys], load, runtime)
+  } catch (error) {
+    const cached = error instanceof Fault ? cache?.read() : undefined
+    if (cached === undefined) throw error
+    runtime.log.error('the file of API keys is rejected; using its last accepted version', {
+      error: messageOf(error),
+    })
+    onKeys(new Map(cached))
+  }
+}
+
+async function openKeyCache(settings: ControlSettings, { log }: Runtime) {
+  const { openControlCache } = await import('#service/control/open.ts')
+  return openControlCache<[string, ApiKey][]>(
+    { name: 'keys', shape: v.array(entryShape), isStaleUnsafe: true },
+    settings,
+    log,
+  )
+}

@@ -1,0 +1,87 @@
+/** Opens a gateway's HTTP listeners: the public port, with access control, and the optional admin port. */
+import type { ControlSettings } from '#service/control/open.ts'
+import type { Runtime } from '#runtime/runtime.ts'
+import { loadAddon } from '#runtime/wasm.ts'
+import { withSockets } from '#rpc/subscriptions/socket/sockets.ts'
+import { urlOf } from '#lib/url-format.ts'
+import { createWebSocketServer } from '#io/node/web-socket/server.ts'
+import { type HttpListener, type ServerCertificate } from '#io/net/http.ts'
+import { createAudit } from '#gateway/auth/audit.ts'
+import { parseCosts } from '#gateway/rate-limit/costs.ts'
+import { GroupLimits } from '#gateway/rate-limit/group-limits.ts'
+import { Guard } from '#gateway/auth/guard.ts'
+import type { Gateway } from '#gateway/gateway.ts'
+import { parseCorsOrigins } from '#rpc/cors.ts'
+import { json } from '#rpc/http.ts'
+import { type Access, openAccess } from './access.ts'
+import type { GatewayValues } from '#options/roles/gateway.ts'
+import { gatewayIdOf } from '#options/roles/gateway-workers.ts'
+import type { ClusterAccess } from './serving.ts'
+
+/**
+ * Starts listening on the public port, and on the admin port if one is set.
+ *
+ * @param runtime has `access` in a worker, which gets it from its primary
+ * @returns the listeners, and their URLs as `http` and `admin`
+ * @throws Fault options/*, disk/failed, net/port-in-use, net/listen-failed
+ */
+export async function openPorts(
+  values: GatewayValues,
+  gateway: Gateway,
+  runtime: Runtime & Pick<ClusterAccess, 'collectReports'> & { readonly access?: Access },
+): Promise<{ urls: Record<string, string>; listeners: readonly HttpListener[] }> {
+  const { bodyBytesMax, messageBytesMax, adminHost, adminPort } = values
+  const access = runtime.access ?? (await openAccess(values, gateway, runtime))
+  const guard = createGuard(values, access, { ...runtime, gateway })
+  const sockets = createWebSocketServer({ messageBytesMax, sender: loadAddon() })
+  const rpc = withSockets(gateway.handle, gateway.sockets, sockets, (...opened) => guard.socket(...opened))
+  const handle: typeof rpc = (request) =>
+    request.target === '/status/cluster' && request.method === 'GET'
+      ? runtime.collectReports().then((reports) => json(200, reports))
+      : rpc(request)
+  const common = { bodyBytesMax, gate: gateway.gate, onBroken: gateway.onBroken }
+
+  let listener: HttpListener | undefined
+  let certificate: ServerCertificate | undefined
+  access.watchCertificate((loaded) => {
+    certificate = loaded
+    listener?.renew?.(loaded)
+  })
+  const listenOptions = { kind: 'gateway', host: values.host, port: values.port, certificate } as const
+  listener = await runtime.listen(
+    { ...common, ...listenOptions, gate: guard.gate(gateway.gate), origins: guard.origins },
+    guard.handler(handle),
+  )
+  const http = urlOf(listener, certificate === undefined ? 'http' : 'https')
+  if (adminPort === undefined) return { urls: { http }, listeners: [listener] }
+  const handleAdmin: typeof rpc = (request) =>
+    request.target === '/keys'
+      ? access.usage().then((usage) => json(200, JSON.stringify(usage)))
+      : handle(request)
+  const admin = await runtime.listen(
+    { ...common, kind: 'gateway-admin', host: adminHost, port: adminPort },
+    handleAdmin,
+  )
+  return { urls: { http, admin: urlOf(admin) }, listeners: [listener, admin] }
+}
+
+function createGuard(
+  values: GatewayValues,
+  access: Access,
+  deps: Runtime & { readonly gateway: Gateway },
+): Guard {
+  const { keys, adminPort, trustedProxies, audit: level } = values
+  const costs = parseCosts(values.costs, values.forwardMethods)
+  const { accounts, sharedLimits, appendAudit: append } = access
+  const audit = append && createAudit({ level, costs }, { clock: deps.clock, append })
+  const pages = (keys ?? adminPort) === undefined ? 'all' : 'public'
+  const { metrics, shareLimits } = deps.gateway
+  // Without a control store, the group has only this gateway's workers, whose limits the primary enforces.
+  const isShared = accounts !== undefined && (values as Partial<ControlSettings>).control !== undefined
+  const groupLimits = isShared ? new GroupLimits(gatewayIdOf(values), deps.clock) : undefined
+  if (groupLimits !== undefined) shareLimits(groupLimits)
+  return new Guard(
+    { costs, trustedProxies, pages, origins: parseCorsOrigins(values) },
+    { ...deps, metrics, accounts, sharedLimits, groupLimits, audit },
+  )
+}

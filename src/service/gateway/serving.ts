@@ -1,0 +1,69 @@
+/** Starts the part of a gateway that serves requests, in the gateway's only process or in one of its workers. */
+import type { ProcessPort } from '#runtime/port.ts'
+import type { Runtime } from '#runtime/runtime.ts'
+import { tracerFor } from '#runtime/traces.ts'
+import { type Gateway, type GatewayDeps, startGateway } from '#gateway/gateway.ts'
+import type { UsageCounts } from '#gateway/routing/usage-sampler.ts'
+import type { GatewayStatus } from '#gateway/status/status.ts'
+import { startMemoryGuard } from '#io/memory-guard.ts'
+import type { HttpListener } from '#io/net/http.ts'
+import {
+  createHeapMemory,
+  createProcessMemory,
+  joinMemories,
+  reduceGcFrequency,
+} from '#io/node/memory/memory.ts'
+import { lowerPriority, POOL } from '#io/node/thread/priority.ts'
+import { openScope } from '#lib/scope.ts'
+import { openExternalEndpoints } from './external-endpoints.ts'
+import type { GatewayValues } from '#options/roles/gateway.ts'
+
+/**
+ * Nice value of the thread pool, so that compressing large responses does not take CPU time from cheap reads.
+ */
+const COMPRESSION_NICE = 10
+
+export type MemberSources = Pick<GatewayDeps, 'directory' | 'unlisted'>
+
+/** How a gateway's main process is connected to the cluster. */
+export interface ClusterAccess {
+  readonly members: MemberSources
+  readonly port: ProcessPort
+  /** Returns the reports of all members as JSON, for `/status/cluster`. */
+  readonly collectReports: () => Promise<string>
+}
+
+/** A gateway whose ports are open, whatever its number of processes. */
+export interface Serving extends Pick<Gateway, 'failReadiness' | 'answerWaiting'> {
+  readonly urls: Readonly<Record<string, string>>
+  readonly listeners: readonly Pick<HttpListener, 'close'>[]
+  status(): GatewayStatus | undefined
+  takeUsageSamples(): UsageCounts | Promise<UsageCounts>
+}
+
+/** Starts a gateway that stops with the runtime. It opens no port. */
+export async function startGatewayIn(
+  runtime: Runtime,
+  values: GatewayValues,
+  deps: MemberSources & Pick<GatewayDeps, 'sharing' | 'worker'> & Partial<Pick<GatewayDeps, 'meter'>>,
+): Promise<Gateway> {
+  const { log, clock, meter, random, transport, peers, secret, scope } = runtime
+  const outside = openExternalEndpoints(values, scope)
+  const memory = joinMemories(createHeapMemory(), createProcessMemory({ maxBytes: values.memoryMaxBytes }))
+  reduceGcFrequency(memory)
+  await lowerPriority(POOL, COMPRESSION_NICE)
+  const tracer = await tracerFor(values, 'drover-gateway', runtime)
+  // The gateway closes after the listener, so that it can finish the requests in flight.
+  const gatewayScope = openScope('gateway')
+  scope.spawn('run the gateway', () => gatewayScope.failed)
+  scope.defer(() => gatewayScope.close())
+  const guard = startMemoryGuard({ memory, clock, log, meter }, scope)
+  const methodLists = values.listSource
+    ? await (await import('./method-lists.ts')).followMethodLists(values, values.listSource, runtime)
+    : () => values
+  return startGateway(
+    { ...values, secret },
+    { transport, peers, clock, outside, random, log, meter, memory: guard, tracer, methodLists, ...deps },
+    gatewayScope,
+  )
+}

@@ -1,0 +1,63 @@
+/**
+ * Reloads files that an operator changes while the gateway runs, such as API keys and certificates. If a
+ * changed file is invalid, the error is logged and the previous contents stay in effect.
+ */
+import { statSync } from 'node:fs'
+import type { Runtime } from '#runtime/runtime.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+
+const POLL_INTERVAL_MS = 1_000
+
+/**
+ * Calls `load` immediately, and again whenever one of the files changes. Polls once per second.
+ *
+ * @throws whatever the first call of `load` throws
+ */
+export function watchFiles(paths: readonly string[], load: () => void, runtime: Runtime): void {
+  watchChanges(paths, load, runtime)
+  load()
+}
+
+/** Calls `load` whenever one of the files changes. */
+export function watchChanges(
+  paths: readonly string[],
+  load: () => unknown,
+  { clock, log, scope }: Runtime,
+): void {
+  let seen = fingerprintOf(paths)
+  scope.spawn(`watch ${paths.join()}`, async (signal) => {
+    for (;;) {
+      await clock.sleep(POLL_INTERVAL_MS, signal)
+      const fingerprint = fingerprintOf(paths)
+      if (fingerprint === seen) continue
+      seen = fingerprint
+      if (await reload(load, log)) log.info('reloaded changed file', { paths })
+    }
+  })
+}
+
+/** Calls `load`. Logs a fault, and then returns false. */
+export async function reload(load: () => unknown, log: Runtime['log']): Promise<boolean> {
+  try {
+    await load()
+    return true
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
+    log.error('cannot reload changed file; keeping the previous version', {
+      code: error.code,
+      error: error.message,
+    })
+    return false
+  }
+}
+
+function fingerprintOf(paths: readonly string[]): string {
+  try {
+    return paths
+      .map((path) => statSync(path))
+      .map(({ ino, ctimeMs, size }) => `${ino} ${ctimeMs} ${size}`)
+      .join()
+  } catch (error) {
+    return messageOf(error) // `load` fails with the same error and reports it
+  }
+}

@@ -1,0 +1,33 @@
+/** Entry point of a gateway's worker process (../processes/primary.ts). */
+import { Channel } from '#service/gateway/processes/channel.ts'
+import { type PrimaryChannel, runWorker } from '#service/gateway/processes/worker.ts'
+import { exitWhenIdle, raiseSignal } from '#runtime/exit.ts'
+import { reportFatal } from '#runtime/fatal.ts'
+import { setProcessTitle } from '#runtime/process-title.ts'
+import { assertRelease } from '#runtime/worker-entry.ts'
+import { Fault } from '#lib/fault.ts'
+
+// Without its primary, a worker could not keep to the head of a gateway that is started in its place.
+process.on('disconnect', () => raiseSignal('SIGKILL'))
+if (!process.connected) raiseSignal('SIGKILL')
+process.on('uncaughtException', (error) => {
+  reportFatal(error)
+  process.exit(1)
+})
+const signalled = Promise.withResolvers<void>()
+for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => signalled.resolve())
+process.on('SIGHUP', () => {}) // the primary decides what it means
+
+const primary: PrimaryChannel = new Channel(process)
+try {
+  const setup = await primary.call('setup', undefined)
+  assertRelease(setup.release)
+  setProcessTitle(['gateway', 'worker', setup.values.id])
+  await runWorker(setup, primary, signalled.promise)
+} catch (error) {
+  const cause: unknown = error instanceof SuppressedError ? error.suppressed : error
+  if (!(cause instanceof Fault)) throw cause
+  await primary.call('failed', { code: cause.code, message: cause.message })
+  process.exitCode = 1
+}
+exitWhenIdle()

@@ -1,0 +1,88 @@
+/**
+ * Gossip integration of a gateway: discovers replicas and masters, and publishes which methods and contracts
+ * its callers use most.
+ */
+import type { Runtime } from '#runtime/runtime.ts'
+import { createDirectory, type Directory, type MemberRole, type Members } from '#link/directory.ts'
+import type { UsageCounts } from '#gateway/routing/usage-sampler.ts'
+import type { GatewayStatus } from '#gateway/status/status.ts'
+import { directoryOf } from '#gossip/membership/discovery.ts'
+import { trendOf } from '#gossip/membership/trending.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Member } from '#gossip/member.ts'
+
+const TREND_EVERY_MS = 10_000
+/** How long a member that gossip has forgotten stays in the directory after its link goes down. */
+const UNLINKED_SECONDS_MAX = 60
+
+/**
+ * Returns a directory of replicas and masters that tracks the gossip membership.
+ *
+ * @param status returns the gateway's status, or undefined until the gateway has started
+ */
+export function followDirectory(member: Member, status: () => GatewayStatus | undefined): Directory {
+  const { membership } = member
+  let members: Members = { replica: [], master: [] }
+  const directory = createDirectory(members)
+  member.watch(() => {
+    const found = directoryOf(membership)
+    const known = new Set(membership.members().map(({ record }) => record.link))
+    const remembered = new Set([...membership.table.rows.values()].map(({ record }) => record.link))
+    // A member that has been superseded stays only while its link is up: it may be a second process with the
+    // same name.
+    const shouldKeep = (link: string): boolean =>
+      !known.has(link) && isLinked(link, status(), remembered.has(link) ? 0 : UNLINKED_SECONDS_MAX)
+    const listed = (role: MemberRole): string[] => [...found[role], ...members[role].filter(shouldKeep)]
+    const next = { replica: listed('replica'), master: listed('master') }
+    if (JSON.stringify(next) !== JSON.stringify(members)) directory.set((members = next))
+  })
+  return directory
+}
+
+/** Warns once if gossip finds another gateway. Call it in a gateway without a control store. */
+export function warnOfOtherGateways(
+  member: Pick<Member, 'membership' | 'watch'>,
+  id: string,
+  log: Logger,
+): void {
+  let hasWarned = false
+  const check = (): void => {
+    if (hasWarned) return
+    const other = member.membership
+      .members()
+      .find(({ record, health }) => record.role === 'gateway' && record.name !== id && health === 'alive')
+    if (other === undefined) return
+    hasWarned = true
+    log.warn(
+      'gateways without a control store do not share their head, and each allows an API key its whole rate',
+      {
+        other: other.record.name,
+        remedy:
+          'give all gateways the same --control, or set control.etcd or control.members in the cluster file',
+      },
+    )
+  }
+  member.watch(check)
+  check()
+}
+
+function isLinked(link: string, status: GatewayStatus | undefined, secondsMax: number): boolean {
+  const isRecent = (seconds: number | null): boolean => seconds !== null && seconds < secondsMax
+  const { replicas = [], masters = [] } = status ?? {}
+  return [
+    ...replicas.filter(({ phase, phaseSeconds }) => phase !== 'unreachable' || isRecent(phaseSeconds)),
+    ...masters.filter(({ client, clientSeconds }) => client !== 'unlinked' || isRecent(clientSeconds)),
+  ].some(({ address }) => address === link)
+}
+
+/** Publishes a summary of the gateway's usage samples through gossip every ten seconds. */
+export function publishTrends(
+  member: Member,
+  takeSamples: () => UsageCounts | Promise<UsageCounts>,
+  { clock, scope }: Runtime,
+): void {
+  scope.spawn('publish usage trends', async (signal) => {
+    for (; ; await clock.sleep(TREND_EVERY_MS, signal))
+      member.membership.setFact('trend', trendOf(await takeSamples()))
+  })
+}

@@ -1,0 +1,107 @@
+/** Joins this process to the gossip network. Every process is a member, so any of them can be the seed of `--join`. */
+import { lookup } from 'node:dns/promises'
+import { isIP } from 'node:net'
+import { type AddressOptions, isWildcard, withHost } from '#runtime/addresses.ts'
+import type { ProcessPort } from '#runtime/port.ts'
+import type { Runtime } from '#runtime/runtime.ts'
+import { REPORTING_ROLES } from '#dashboard/reports/member-report.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import type { Resolve } from '#io/node/net/resolver.ts'
+import { parseSocketAddress } from '#io/node/net/transport.ts'
+import { isLocal } from '#io/net/transport.ts'
+import { type Member, type MemberSettings, startMember } from '#gossip/member.ts'
+import type { GossipOptions } from '#gossip/options.ts'
+import type { MemberRecord } from '#gossip/codec/facts.ts'
+import { type MemberCache, openMemberCache } from './member-cache.ts'
+
+const CACHED_PEERS_MAX = 8
+const ADDRESSES_PER_NAME_MAX = 64
+
+export interface Join {
+  /** Starts the gossip member at the process's port. @throws the same Faults as `startMember` */
+  (port: ProcessPort, record: MemberRecord, healthReport?: MemberSettings['healthReport']): Promise<Member>
+  readonly cache: MemberCache
+}
+
+interface JoinOptions extends GossipOptions, AddressOptions {
+  readonly dataPath?: string
+}
+
+/**
+ * Validates the gossip options and returns a function that joins the network.
+ *
+ * @throws Fault options/gossip
+ */
+export function prepareJoin(
+  { join: contacts, listen, advertise, dataPath }: JoinOptions,
+  runtime: Runtime,
+): Join {
+  for (const contact of contacts) checkGossipAddress(contact, '--join')
+  const remote = contacts.find((contact) => !isLocal(contact))
+  if (remote !== undefined && isLocal(listen) && advertise === undefined)
+    throw new Fault(
+      'options/gossip',
+      `the member at ${remote} would be unable to reach this process at ${listen}: set --listen to 0.0.0.0:PORT, or to an address of this machine`,
+    )
+  const cache = openMemberCache(dataPath, runtime)
+  const join = async (
+    port: ProcessPort,
+    ownRecord: MemberRecord,
+    healthReport?: MemberSettings['healthReport'],
+  ): Promise<Member> => {
+    const { cluster, peers } = cache.previous
+    const record = { cluster, ...ownRecord }
+    const member = await startMember(
+      { listen: port, contacts, expandContact, secret: runtime.secret, record, healthReport },
+      runtime,
+      runtime.scope,
+    )
+    const { membership } = member
+    port.reportParts.push(() => ({
+      conditions: member.conditions(),
+      members: membership.members().flatMap(({ owner, record: { name, role: given }, health }) => {
+        const role = REPORTING_ROLES.find((each) => each === (given === 'feed host' ? 'feed' : given))
+        return role === undefined ? [] : { name, role, address: owner, hasLeft: health === 'left' }
+      }),
+    }))
+    for (const peer of peers ?? []) membership.noteLost(peer)
+    member.watch(() => {
+      const alive = membership.others('alive').slice(0, CACHED_PEERS_MAX)
+      if (alive.length > 0)
+        cache.update({ cluster: membership.cluster, peers: alive.map(({ owner }) => owner) })
+    })
+    return member
+  }
+  return Object.assign(join, { cache })
+}
+
+/** Returns the addresses of a name that has several of one family. Any other contact is resolved when it is dialled. */
+export async function expandContact(
+  contact: string,
+  resolve: Resolve = (host) => lookup(host, { all: true }),
+): Promise<readonly string[]> {
+  const { host } = parseSocketAddress(contact)
+  if (host === undefined || isIP(host) !== 0) return [contact]
+  const found = await resolve(host).catch(() => []) // dialling the name reports the error
+  const ipv4 = found.filter(({ family }) => family === 4)
+  const addresses = new Set((ipv4.length > 0 ? ipv4 : found).map(({ address }) => withHost(contact, address)))
+  return addresses.size > 1 ? [...addresses].slice(0, ADDRESSES_PER_NAME_MAX) : [contact]
+}
+
+/**
+ * Verifies that `address`, the value of `flag`, is one that other members can dial.
+ *
+ * @throws Fault options/gossip for a URL, a wildcard host or a malformed address
+ */
+export function checkGossipAddress(address: string, flag: string): void {
+  if (/^\w+:\/\//.test(address) || isWildcard(address))
+    throw new Fault(
+      'options/gossip',
+      `${flag}: members cannot dial ${address}. Use HOST:PORT with the address of a specific machine, or unix:PATH`,
+    )
+  try {
+    parseSocketAddress(address)
+  } catch (cause) {
+    throw new Fault('options/gossip', `${flag}: ${messageOf(cause)}`, {}, { cause })
+  }
+}

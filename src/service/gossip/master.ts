@@ -1,0 +1,153 @@
+/**
+ * Gossip integration of a master: announces the cluster, feed and genesis, and discovers the replicas that
+ * have the full state or a snapshot.
+ */
+import { toJsonInteger } from '#lib/json-integer.ts'
+import { genesisTextReader } from '#runtime/genesis-file.ts'
+import type { Runtime } from '#runtime/runtime.ts'
+import type { Follower } from '#master/follower.ts'
+import type { MasterOptions } from '#master/options.ts'
+import {
+  bestStateServers,
+  hostOf,
+  linksOf,
+  snapshotServers,
+  stateServers,
+} from '#gossip/membership/discovery.ts'
+import { holdStateSlot, type StateSyncClient } from '#gossip/tasks/state-slot.ts'
+import type { Scope } from '#lib/scope.ts'
+import type { StateSyncOptions } from '#replica/state-sync/options.ts'
+import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
+import type { RepositoryOptions } from '#snapshot/options.ts'
+import type { Member } from '#gossip/member.ts'
+import { absolute, isWildcard, withHost } from '#runtime/addresses.ts'
+import { isLocal } from '#io/net/transport.ts'
+import { ignoreFault } from '#gossip/net/requests.ts'
+import type { ProcessPort } from '#runtime/port.ts'
+import type { GossipOptions } from '#gossip/options.ts'
+import type { Join } from './join.ts'
+
+/** How long a new master waits for gossip before it concludes that no replica has the state. */
+const DISCOVERY_TIMEOUT_MS = 10_000
+const MEMBERSHIP_SYNC_TIMEOUT_MS = 3_000
+const POLL_INTERVAL_MS = 50
+
+export type MasterMember = ReturnType<typeof createMasterMember>
+
+/** Creates the gossip member of a master. It does not join until `run` is called. */
+export function createMasterMember(
+  options: MasterOptions & GossipOptions,
+  join: Join,
+  { clock, scope }: Runtime,
+) {
+  // When a whole cluster restarts, a master may encounter a gap before any replica is up. It must then wait,
+  // because every replica would lose its synced state if the feed skipped the gap. So this list is cached
+  // across restarts, and is replaced only when another replica with the full state is found.
+  let serverLinks = join.cache.previous.stateServers ?? []
+  const expectsMembers = options.join.length > 0 || join.cache.previous.peers !== undefined
+  let joinedMs = clock.nowMs()
+  let joined: Member | undefined
+  const discover = () =>
+    joined === undefined
+      ? { servers: [], full: [], snapshots: [] }
+      : { ...bestStateServers(joined.membership), snapshots: snapshotServers(joined.membership) }
+  const updateServers = ({ membership }: Member): void => {
+    const found = linksOf(
+      stateServers(membership).filter(({ record }) => record.state === 'full'),
+      membership,
+    )
+    if (found.length === 0) return
+    serverLinks = found
+    join.cache.update({ stateServers: found.toSorted() })
+  }
+  /**
+   * Returns a getter for the feed address to announce. `--feed` may work only from here, like the name of a container,
+   * so the address that the feed host itself advertises is preferred. That one is checked only if the feed host is a
+   * member.
+   */
+  const findFeedAddress = async (feed: string, member: Member): Promise<() => string> => {
+    const { membership, links } = member
+    const given = isWildcard(feed) ? withHost(feed, hostOf(membership.self)) : absolute(feed)
+    const advertised = feed.includes('://') ? undefined : await links.connect(feed).catch(ignoreFault)
+    if (advertised === undefined || advertised === given || isLocal(advertised)) return () => given
+    // A replica keeps the first address that it finds.
+    while (expectsMembers && !member.isSynced() && clock.nowMs() - joinedMs < MEMBERSHIP_SYNC_TIMEOUT_MS)
+      await clock.sleep(POLL_INTERVAL_MS, scope.signal)
+    return () => (membership.table.rows.has(advertised) ? advertised : given)
+  }
+  return {
+    /**
+     * Returns the link addresses of the replicas with the full state, waiting for discovery if none is known
+     * yet.
+     */
+    async findStateServers(): Promise<readonly string[]> {
+      while (expectsMembers && serverLinks.length === 0 && clock.nowMs() - joinedMs < DISCOVERY_TIMEOUT_MS)
+        await clock.sleep(POLL_INTERVAL_MS, scope.signal)
+      return serverLinks
+    },
+    /** True if it was told to join other members, or has known some before. */
+    expectsMembers,
+    /** Returns whether a live member serves the whole state or a snapshot. */
+    hasStateSource(): boolean {
+      const { full, snapshots } = discover()
+      return full.length + snapshots.length > 0
+    },
+    /**
+     * Returns a function that lists the members from which the local store may be filled, as a replica with the same
+     * options would. It holds a slot on one of them while `progress` returns a number and `storeScope` is open.
+     */
+    findSources(
+      {
+        stateFrom,
+        stateSync,
+        snapshots,
+        masters,
+      }: Pick<StateSyncOptions, 'stateFrom' | 'stateSync'> &
+        RepositoryOptions &
+        Pick<DiscoveredPeers, 'masters'>,
+      progress: StateSyncClient['progress'],
+      storeScope: Scope,
+    ): () => DiscoveredPeers {
+      const findsState = stateFrom.length === 0
+      const findsSnapshots = findsState && !stateSync && snapshots.length === 0
+      let slot: readonly string[] = []
+      if (findsState && !stateSync)
+        storeScope.spawn('hold a state server slot', async (signal) => {
+          while (joined === undefined) await clock.sleep(POLL_INTERVAL_MS, signal)
+          await holdStateSlot({ progress, setServers: (links) => (slot = links) }, joined.taskDeps, signal)
+        })
+      return () => {
+        const { snapshots: found, ...state } = discover()
+        return {
+          masters,
+          state: findsState ? { ...state, slot } : undefined,
+          snapshots: findsSnapshots ? found : undefined,
+        }
+      }
+    },
+    /**
+     * Joins gossip once the cluster ID has been read from the feed, so that another cluster's gossip network
+     * rejects this master.
+     */
+    async run(port: ProcessPort, statusSource: Follower['statusSource'], signal: AbortSignal): Promise<void> {
+      while (statusSource.now() === undefined) await clock.sleep(POLL_INTERVAL_MS, signal)
+      const { cluster, chainId, generation } = await statusSource.joined
+      const { id: name, feed, genesisPath } = options
+      const link = port.address
+      const record = { name, role: 'master', cluster, link, isDevNode: statusSource.now()?.isDevNode }
+      joinedMs = clock.nowMs()
+      const member = await join(port, record, () => ({ head: statusSource.now()?.clientNumber, generation }))
+      member.watch(() => updateServers(member))
+      joined = member
+      // Offering a genesis file reads all of it, so a master that has joined nobody waits until someone joins it.
+      while (genesisPath !== undefined && !expectsMembers && member.membership.others('alive').length === 0)
+        await clock.sleep(POLL_INTERVAL_MS, signal)
+      // Announce the genesis first: a feed announced without one is assumed to be attached to a running node.
+      if (genesisPath !== undefined) member.offerGenesis(genesisTextReader(genesisPath))
+      const feedAddress = await findFeedAddress(feed, member)
+      member.watch(() =>
+        member.announce({ feed: { address: feedAddress(), chainId: toJsonInteger(chainId) } }),
+      )
+    },
+  }
+}

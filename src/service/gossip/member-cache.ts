@@ -1,0 +1,85 @@
+/**
+ * Caches what a member has learned through gossip in its data directory, so that it can restart while all
+ * other members are down.
+ */
+import { existsSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import * as v from 'valibot'
+import type { Runtime } from '#runtime/runtime.ts'
+import { utf8 } from '#lib/bytes.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
+import { messageOf } from '#lib/fault.ts'
+import { createDisk } from '#io/node/disk/disk.ts'
+import { addressSchema, chainIdSchema, MEMBERS_MAX, parseGossip, text } from '#gossip/codec/facts.ts'
+import { boundedArray } from '#lib/schema.ts'
+
+const FILE = 'gossip.json'
+const addresses = boundedArray(addressSchema, MEMBERS_MAX)
+const shape = v.object({
+  /** The cluster ID. Without it, a restarted process would join the first cluster that contacts it. */
+  cluster: v.optional(text(255)),
+  peers: v.optional(addresses),
+  /** Masters only: link addresses of the replicas with the full state. */
+  stateServers: v.optional(addresses),
+  /** Replicas only: the chain configuration that the masters announced. `genesis` is a hash. */
+  chain: v.optional(
+    v.object({
+      feed: v.optional(text(1_024)),
+      chainId: chainIdSchema,
+      genesis: v.optional(text(66)),
+      masters: addresses,
+    }),
+  ),
+})
+
+export type CachedGossip = Readonly<v.InferOutput<typeof shape>>
+
+export interface MemberCache {
+  /** The contents at startup, as the previous run saved them. */
+  readonly previous: CachedGossip
+  /**
+   * Merges `change` into the cache. Writes the file in the background if anything changed or the last write
+   * failed.
+   */
+  update(change: CachedGossip): void
+}
+
+/**
+ * Loads the cache from `directory`. Read and write errors are only logged. Without a directory, the cache is
+ * empty and ignores updates.
+ */
+export function openMemberCache(directory: string | undefined, { log, scope }: Runtime): MemberCache {
+  if (directory === undefined) return { previous: {}, update() {} }
+  const path = join(directory, FILE)
+  const warn = (error: unknown): void =>
+    log.warn('cannot read or write gossip cache file', { path, error: messageOf(error) })
+  let contents: CachedGossip = {}
+  try {
+    if (existsSync(path)) contents = parseGossip(shape, JSON.parse(readFileSync(path, 'utf8')))
+  } catch (error) {
+    warn(error)
+  }
+  let written = Promise.resolve()
+  let [isQueued, hasFailed] = [false, false]
+  const write = async (): Promise<void> => {
+    isQueued = false
+    try {
+      await createDisk(directory, floorOf('metadata')).replace(FILE, utf8(JSON.stringify(contents)))
+      hasFailed = false
+    } catch (error) {
+      if (!hasFailed) warn(error)
+      hasFailed = true
+    }
+  }
+  scope.defer(() => written)
+  return {
+    previous: contents,
+    update(change) {
+      const next = { ...contents, ...change }
+      if (!hasFailed && JSON.stringify(next) === JSON.stringify(contents)) return
+      contents = next
+      if (!isQueued) written = written.then(write)
+      isQueued = true
+    },
+  }
+}

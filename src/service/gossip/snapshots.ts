@@ -1,0 +1,35 @@
+/** Announces the snapshots that a member can serve in its member record, and keeps that list up to date. */
+import type { Runtime } from '#runtime/runtime.ts'
+import type { Member } from '#gossip/member.ts'
+import { collectFault, type Repository } from '#snapshot/repository/repository.ts'
+import { type SnapshotOffer, OFFERS_MAX } from '#gossip/codec/facts.ts'
+
+const POLL_INTERVAL_MS = 1_000
+
+/**
+ * Polls the repository in the background and announces the newest snapshot of each generation.
+ *
+ * @param isComplete returns false while chunks of the repository's snapshots are missing; nothing is
+ *   announced then
+ */
+export function offerSnapshots(
+  { repository, isComplete }: { readonly repository: Repository; readonly isComplete: () => boolean },
+  member: Pick<Member, 'announce'>,
+  { clock, scope }: Pick<Runtime, 'clock' | 'scope'>,
+): void {
+  scope.spawn('offer snapshots', async (signal) => {
+    // A manifest can be megabytes in size, so read the manifests only when the listing changes.
+    for (let offered: string | undefined = ''; ; await clock.sleep(POLL_INTERVAL_MS, signal)) {
+      const listed = isComplete() ? await collectFault([], repository.first.list('manifests')) : undefined
+      const names = (listed ?? []).map(({ file, writtenAtMs }) => `${file} ${writtenAtMs}`).join()
+      if (names === offered) continue
+      const { found = [], faults = [] } = listed === undefined ? {} : await repository.list('manifests')
+      const newest = new Map<number, SnapshotOffer>()
+      for (const { generation, block } of found)
+        if (!newest.has(generation)) newest.set(generation, { generation, block: block.number })
+      signal.throwIfAborted()
+      member.announce({ snapshots: newest.size > 0 ? [...newest.values()].slice(0, OFFERS_MAX) : undefined })
+      offered = faults.some(({ code }) => code === 'snapshot/storage') ? undefined : names
+    }
+  })
+}

@@ -1,0 +1,175 @@
+/**
+ * Hosts an attached master's local store. Its directory is a replica's data directory, and a replica's applier and
+ * state sync threads write it, so it is filled, proven, repaired and kept in sync by the same code.
+ */
+import { existsSync, globSync, lstatSync, renameSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { createPeerBroadcaster } from '#service/gossip/discovered-peers.ts'
+import type { MasterMember } from '#service/gossip/master.ts'
+import type { ApplierThreadData } from '#service/replica/workers/applier.ts'
+import { isStateSyncEnabled } from '#service/replica/synced-state.ts'
+import { spawnWriterThreads } from '#service/replica/writer-threads.ts'
+import type { FeedSettings } from '#runtime/feed.ts'
+import type { LogSettings } from '#runtime/logging.ts'
+import { resolveOptions } from '#options/parse.ts'
+import type { Runtime } from '#runtime/runtime.ts'
+import { lockLocalChunks, usesSnapshots } from '#service/snapshot/locations.ts'
+import { Fault } from '#lib/fault.ts'
+import { claimedBytes, freeDiskBytes } from '#io/node/disk/free-space.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
+import type { OptionValues } from '#lib/options.ts'
+import { openScope, type Scope } from '#lib/scope.ts'
+import { createProcessMemory } from '#io/node/memory/memory.ts'
+import { SHARED_MEMORY_BYTES, shareMemory } from '#io/node/memory/shared.ts'
+import type { MasterOptions } from '#master/options.ts'
+import type { LocalStoreHost, RunningStore } from '#master/source/local-store.ts'
+import { estimateStore } from '#store/size-estimate.ts'
+import { replicaOptions } from '#replica/rpc/options.ts'
+import { stateSyncOptions } from '#replica/state-sync/options.ts'
+import { backfillOptions } from '#replica/sync/backfill/options.ts'
+import { baseOptions, type RepositoryOptions } from '#snapshot/options.ts'
+import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
+import { createProcessMeter } from '#telemetry/node/process-meter.ts'
+import { localStorePath } from './local-store-path.ts'
+import type { localStoreOptions } from '#options/roles/master.ts'
+
+/** A new store must leave this share of its own size free, because the execution client grows while it is filled. */
+const HEADROOM = 0.25
+/** How often the store's threads are told about other members and about free memory. */
+const REFRESH_INTERVAL_MS = 500
+/** The conditions of a replica that keep its state from being copied or proven. */
+const OBSTACLES = /^(state-sync|trie|store)\//
+/** Unit of `blocks` in the result of stat. */
+const BLOCK_BYTES = 512
+
+type Settings = MasterOptions &
+  OptionValues<typeof localStoreOptions> &
+  RepositoryOptions &
+  FeedSettings &
+  LogSettings
+
+/**
+ * Creates the host of the local store, or returns undefined if this master can never have one.
+ *
+ * @throws Fault options/invalid, peer/address
+ */
+export function createLocalStoreHost(
+  settings: Settings,
+  { member, ownAddress }: { readonly member: MasterMember; readonly ownAddress: () => string },
+  runtime: Runtime,
+): LocalStoreHost | undefined {
+  const options = { ...threadOptions(settings), masters: [ownAddress()] }
+  const path = localStorePath(settings)
+  const hasNamedSource = isStateSyncEnabled(options) || options.snapshots.length > 0
+  if (settings.localProving === 'off' || settings.genesisPath !== undefined) return undefined
+  const discarded = `${path}.deleted`
+  runtime.scope.spawn('finish deleting a local store', () => removeDirectory(discarded).catch(() => {}))
+  return {
+    exists: () => existsSync(path),
+    hasSource: () => hasNamedSource || member.hasStateSource(),
+    mayBeFilled: hasNamedSource || member.expectsMembers || existsSync(path),
+    spareBytes: (writer) => freeDiskBytes(path) - floorOf(writer, settings),
+    requiredBytes: ({ genesisHash }) =>
+      (1 + HEADROOM) * estimateStore(genesisHash).bytes + claimedBytes(path),
+    start: ({ chainId }) =>
+      startStore({ ...options, masters: [ownAddress()], chain: String(chainId) }, member, runtime),
+    async remove() {
+      const bytes = bytesIn(path)
+      await removeDirectory(discarded)
+      renameSync(path, discarded) // so that a kill leaves no half of a store
+      await removeDirectory(discarded)
+      return bytes
+    },
+  }
+}
+
+/** Returns the options of a replica that keeps only the state, with its trie. */
+function threadOptions(settings: Settings): ApplierThreadData['options'] {
+  const table = { ...replicaOptions, ...stateSyncOptions, ...baseOptions, ...backfillOptions }
+  return {
+    ...resolveOptions(table, { args: [], environment: {} }).values,
+    ...settings,
+    id: `${settings.id}/store`,
+    dataPath: localStorePath(settings),
+    serve: 'state',
+    trie: true,
+    isLocalStore: true,
+    genesisConfig: undefined,
+    found: undefined,
+  }
+}
+
+function startStore(
+  configured: ApplierThreadData['options'],
+  member: MasterMember,
+  { clock, log, scope: processScope }: Runtime,
+): RunningStore {
+  const scope = openScope('local store')
+  // Its own meter, because a replica's metrics would make dashboards and alerts take this master for one.
+  const meter = createProcessMeter({ clock, log, scope })
+  const buffer = new SharedArrayBuffer(SHARED_STATUS_BYTES)
+  const status = createSharedStatus(buffer)
+  const filled = (): number => meter.threadTotal('drover_replica_state_sync_progress_ratio') ?? 0
+  let hasStarted = false
+  scope.spawn('start threads', async () => {
+    const needsState = (): boolean => status.isReady() && filled() < 1 && !status.baseProgress()
+    const found = member.findSources(configured, () => (needsState() ? filled() : undefined), scope)
+    const broadcast = createPeerBroadcaster(scope)
+    every(REFRESH_INTERVAL_MS, () => broadcast(found()), scope)
+    const options = { ...configured, found: found() }
+    if (options.snapshots.length > 0 || options.found?.snapshots || usesSnapshots(options))
+      lockLocalChunks(options, scope)
+    const data = { options, sharedStatus: buffer, memory: watchMemory(scope) }
+    const { applier, stateSyncThread } = spawnWriterThreads(data, { meter, scope })
+    await Promise.all([applier.started, stateSyncThread?.started])
+    hasStarted = true
+  })
+  return {
+    poll() {
+      scope.signal.throwIfAborted()
+      const conditions: readonly string[] = status.conditions()
+      // Unlike a wrong value in the copy, this cannot be repaired.
+      if (conditions.includes('replica/wrong-state'))
+        throw new Fault('store/damaged', 'a value that a block wrote does not match the state root')
+      return {
+        isOpen: hasStarted && status.sequence() > 0,
+        isCaughtUp: status.isReady(),
+        isHalted: conditions.includes('replica/bad-frame'),
+        problem: conditions.find((code) => OBSTACLES.test(code)),
+        filled: filled(),
+        progress: status.applied() + status.sequence(),
+      }
+    },
+    stop() {
+      const closed = scope.close().catch(() => {}) // `poll` has thrown the error already
+      // `process.exit` would wait for a blocked thread for ever, whereas a shutdown that overruns kills the process.
+      processScope.spawn('stop the local store', () => closed)
+      return closed
+    },
+  }
+}
+
+function watchMemory(scope: Scope): SharedArrayBuffer {
+  const shared = new SharedArrayBuffer(SHARED_MEMORY_BYTES)
+  const memory = createProcessMemory({ maxBytes: undefined })
+  shareMemory(memory, shared)
+  every(REFRESH_INTERVAL_MS, () => shareMemory(memory, shared), scope)
+  return shared
+}
+
+function every(intervalMs: number, task: () => void, scope: Scope): void {
+  const timer = setInterval(task, intervalMs)
+  scope.defer(() => clearInterval(timer))
+}
+
+function bytesIn(path: string): number {
+  return globSync('**', { cwd: path }).reduce(
+    (sum, name) => sum + BLOCK_BYTES * lstatSync(join(path, name)).blocks,
+    0,
+  )
+}
+
+function removeDirectory(path: string): Promise<void> {
+  return rm(path, { recursive: true, force: true })
+}

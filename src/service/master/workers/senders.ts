@@ -1,0 +1,38 @@
+/** Entry file of a thread that recovers the senders of transactions. */
+import { type MessagePort, workerData } from 'node:worker_threads'
+import type { Fork } from '#chain/fork/rules.ts'
+import { recoverSender } from '#chain/transaction/sender.ts'
+import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
+import { installCommittedWasm } from '#runtime/wasm.ts'
+import { createMailbox } from '#io/node/thread/mailbox.ts'
+import { runThread } from '#runtime/worker-entry.ts'
+
+export interface SendersRequest {
+  readonly id: number
+  /** Transactions in their canonical encoding. The caller has already checked that they decode. */
+  readonly raw: readonly Uint8Array[]
+  readonly fork: Fork
+}
+export interface SendersResponse {
+  readonly id: number
+  readonly senders: Uint8Array | undefined
+}
+
+const { port } = workerData as { readonly port: MessagePort }
+
+await runThread('senders', async ({ scope }) => {
+  installCommittedWasm()
+  scope.defer(() => port.close())
+  const mailbox = createMailbox<SendersResponse, SendersRequest>(port)
+  mailbox.onMessage(({ id, raw, fork }) => mailbox.post({ id, senders: recoverAll(raw, fork) }))
+})
+
+function recoverAll(raw: readonly Uint8Array[], fork: Fork): Uint8Array | undefined {
+  const senders = new Uint8Array(20 * raw.length)
+  for (const [i, bytes] of raw.entries()) {
+    const sender = recoverSender(decodeTransaction(bytes), fork)
+    if (sender === undefined) return undefined
+    senders.set(sender, 20 * i)
+  }
+  return senders
+}

@@ -1,0 +1,105 @@
+/**
+ * Fetches missing state on demand, for a replica whose feed was attached to a running node and so lacks the
+ * state from before the start block. The main thread requests the keys that other threads missed from
+ * masters. It is the only writer of the base store (`base` in the data directory).
+ */
+import { join } from 'node:path'
+import { MessageChannel, type MessagePort } from 'node:worker_threads'
+import type { Runtime } from '#runtime/runtime.ts'
+import { createBufferPool } from '#lib/buffer-pool.ts'
+import { freeDiskBytes } from '#io/node/disk/free-space.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+import { openLmdb } from '#store/lmdb/key-value.ts'
+import { openRefillable } from '#store/lmdb/open-refillable.ts'
+import type { MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
+import { createStateFetcher } from '#replica/rpc/state-fetch/state-fetcher.ts'
+import { createMasterClient } from '#replica/rpc/state-fetch/master-client.ts'
+import type { FetchAccount, StateSupplier } from '#replica/rpc/state-fetch/state-need.ts'
+import { createStateSupplierFactory } from '#replica/rpc/trace-state/state-supplier.ts'
+import type { ReplicaOptions } from '#replica/rpc/options.ts'
+import { openBaseStore, openReadonlyBaseStore, type ReadonlyBaseStore } from '#store/base-state/base.ts'
+import { createThreadRoomCheck } from '#io/node/memory/memory.ts'
+
+/** Size and number of the pooled buffers that hold responses from masters. */
+const CHUNK_BYTES = 65_536
+const CHUNKS_MAX = 64
+
+export interface MissingStateFetcher {
+  /** Creates a port on which one thread reports missing keys. That thread must close it. */
+  connect(): MessagePort
+  /** Creates the state supplier for one trace, which waits for the state that it is missing. */
+  readonly supply: (account: FetchAccount) => StateSupplier
+}
+
+/**
+ * Opens the base store and starts fetching missing keys into it.
+ *
+ * @returns undefined without `--masters`. Gateways then forward every such call to a master.
+ */
+export function startMissingStateFetcher(
+  replica: Pick<ReplicaOptions, 'id' | 'dataPath' | 'masters' | 'freeDiskBytesMin' | 'memoryMaxBytes'>,
+  { clock, log, meter, random, scope, secret, transport, peers }: Runtime,
+  currentMasters = (): readonly string[] => replica.masters,
+): MissingStateFetcher | undefined {
+  if (replica.masters.length === 0) return undefined
+  const [path, floorBytes] = [basePath(replica), floorOf('fetchedState', replica)]
+  // Not durable: after a machine crash the store starts empty, and calls refill it.
+  const kv = openRefillable({ path, mode: 'writer', durable: false, access: 'random', floorBytes })
+  scope.defer(() => kv.close())
+  const request = createMasterClient(
+    {
+      name: replica.id,
+      secret,
+      usesCache: true,
+      get masters() {
+        return currentMasters()
+      },
+    },
+    {
+      transport,
+      peers,
+      clock,
+      random,
+      log,
+      hasRoom: createThreadRoomCheck(replica.memoryMaxBytes),
+      chunks: createBufferPool(CHUNK_BYTES, CHUNKS_MAX),
+      signal: scope.signal,
+    },
+  )
+  const kept = meter.counter(
+    'drover_replica_state_keys_fetched_total',
+    'State keys fetched on demand: accounts and storage slots that predate the feed.',
+  )
+  const isDiskLow = (): boolean => freeDiskBytes(path) < floorBytes
+  const fetcher = createStateFetcher({
+    base: openBaseStore(kv, replicaRpcLimits.fetchedStateBytesMax.value),
+    // State that cannot be stored is not worth a request to the node.
+    request: async (...call) => (isDiskLow() ? undefined : request(...call)),
+    log,
+    kept,
+  })
+  return {
+    supply: createStateSupplierFactory({ request, fetcher, isDiskLow, clock }),
+    connect() {
+      const { port1, port2 } = new MessageChannel()
+      port1.on('message', (keys: MissingKeys) => fetcher.enqueue(keys))
+      port1.unref()
+      return port2
+    },
+  }
+}
+
+/** Opens the base store read-only for a worker thread. The main thread must have opened it first. */
+export function openBaseReader(
+  replica: Pick<ReplicaOptions, 'dataPath'>,
+  defer: (close: () => Promise<void>) => void,
+): ReadonlyBaseStore {
+  const kv = openLmdb({ path: basePath(replica), mode: 'reader', durable: false })
+  defer(() => kv.close())
+  return openReadonlyBaseStore(kv)
+}
+
+function basePath({ dataPath }: Pick<ReplicaOptions, 'dataPath'>): string {
+  return join(dataPath, 'base')
+}

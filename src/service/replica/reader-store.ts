@@ -1,0 +1,34 @@
+/**
+ * Opens a replica's store read-only. RPC threads and compute threads share this code, so that both see the
+ * same state and return the same results.
+ */
+import { join } from 'node:path'
+import { openChunkReader } from '#service/snapshot/locations.ts'
+import { createZstd } from '#io/node/compress/zstd.ts'
+import { openLmdb } from '#store/lmdb/key-value.ts'
+import type { Scope } from '#lib/scope.ts'
+import type { ReplicaOptions } from '#replica/rpc/options.ts'
+import type { RepositoryOptions } from '#snapshot/options.ts'
+import { openStore } from '#store/open-store.ts'
+import { openBaseReader } from './missing-state.ts'
+import { openSyncedStateReader } from './synced-state.ts'
+
+/**
+ * Returns a function that opens the store. Call it once the applier has created the store, which is then
+ * closed with the scope.
+ *
+ * @param hasBase whether the replica fetches missing state from masters into a base store
+ */
+export function storeOpener(
+  options: Pick<ReplicaOptions, 'dataPath'> & Pick<RepositoryOptions, 'snapshots'>,
+  { hasBase }: { readonly hasBase: boolean },
+  scope: Scope,
+): () => ReturnType<typeof openStore> {
+  const [copy, chunks] = [openSyncedStateReader(options, scope), openChunkReader(options, scope)]
+  return () => {
+    const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
+    scope.defer(() => kv.close())
+    const base = hasBase ? openBaseReader(options, scope.defer) : undefined
+    return openStore(kv, { compress: createZstd(), copy, chunks, base })
+  }
+}

@@ -1,0 +1,287 @@
+/**
+ * Starts and connects the threads of a replica: the applier, state sync, compute and RPC threads.
+ *
+ * Each RPC thread has a channel for its share of the internal port's sockets, a mailbox to the applier, a mailbox to the
+ * compute queue, and a port for its metrics.
+ */
+import { availableParallelism, totalmem } from 'node:os'
+import { MessageChannel, type MessagePort } from 'node:worker_threads'
+import type { RpcThreadData } from '#service/replica/workers/rpc.ts'
+import type { ApplierThreadData } from '#service/replica/workers/applier.ts'
+import type { ComputeThreadData } from '#service/replica/workers/compute.ts'
+import { createSharedStatus } from '#store/progress/shared-status.ts'
+import { messageOf } from '#lib/fault.ts'
+import type { PortClaim } from '#io/node/net/port-claim.ts'
+import { createMailbox } from '#io/node/thread/mailbox.ts'
+import type { Scope } from '#lib/scope.ts'
+import {
+  CANCELLED_BYTES,
+  type ComputeRequest,
+  type ComputeJobResult,
+  type ComputeJob,
+  type ComputeReply,
+  createCancelFlag,
+} from '#replica/rpc/compute/compute-messages.ts'
+import { type ComputeQueue, createComputeQueue } from '#replica/rpc/compute/compute-queue.ts'
+import { createThreadChannel, type ThreadChannel } from '#io/node/net/thread-channel.ts'
+import { PORT_OF, type ServiceName } from '#net/handshake-machine.ts'
+import type { ProcessPort } from '#runtime/port.ts'
+import { loadAddon } from '#runtime/wasm.ts'
+import type { MissingStateFetcher } from './missing-state.ts'
+import { clearSpools } from '#runtime/spools.ts'
+import { createRestartCounter, openThreadSlot, type ThreadSlot } from './thread-slot.ts'
+import { portTo, spawnWriterThreads } from './writer-threads.ts'
+import { openThread, type Thread, type ThreadSpec } from '#runtime/worker.ts'
+import { YOUNG_GENERATION_MB } from '#runtime/young-generation.ts'
+import type { TraceSettings } from '#runtime/traces.ts'
+import type { Runtime } from '#runtime/runtime.ts'
+
+const RPC_THREADS_MAX = 8
+const COMPUTE_THREADS_MAX = 64
+const COMPUTE_HEAP_MB = 512
+/**
+ * V8 would grow the young generation to 64 MB during large responses, and keep the buffers of dead objects
+ * until it is full.
+ */
+const COMPUTE_YOUNG_MB = 3
+/** An RPC thread's young generation, and its share of a small memory. A larger one saves no CPU. */
+const RPC_YOUNG = { mbMax: YOUNG_GENERATION_MB, share: 0.02 }
+
+export interface ReplicaThreadsOptions {
+  readonly replica: ApplierThreadData['options'] & TraceSettings
+  readonly clientVersion: string
+  readonly port: Pick<PortClaim, 'port' | 'canShare'>
+  readonly internalPort: ProcessPort
+  readonly memory: SharedArrayBuffer
+  readonly sharedStatus: SharedArrayBuffer
+  readonly missingState: MissingStateFetcher | undefined
+}
+
+export interface ReplicaThreads {
+  /** Stops accepting requests, finishes the open ones, and stops all RPC threads. */
+  drain(noticeMs: number): Promise<void>
+}
+
+/** Starts all threads of a replica, and resolves once they are running. They stop with the scope. */
+export async function startReplicaThreads(
+  options: ReplicaThreadsOptions,
+  { log, clock, meter, scope }: Pick<Runtime, 'log' | 'clock' | 'meter' | 'scope'>,
+): Promise<ReplicaThreads> {
+  const deps = { clock, log, restarts: createRestartCounter(clock) }
+  // Compute threads are restarted indefinitely. They run callers' heavy calls, and a call that runs out of
+  // memory must not bring down the process, however often it is repeated.
+  const computeDeps = { clock, log, restarts: createRestartCounter(clock, Number.POSITIVE_INFINITY) }
+  const { replica, sharedStatus } = options
+  const streams = options.port.canShare ? rpcThreads(replica) : 1
+  const pool = createPool(scope)
+  const startComputeThread = (kind: ComputeThreadKind): Promise<Thread> =>
+    pool.start(() => computeThreadSpec(options, { queue, kind }, meter.connectThread()))
+  const queue: ComputeQueue = createComputeQueue(replica, {
+    clock,
+    log,
+    meter,
+    supply: options.missingState?.supply,
+    onWorkers: createSharedStatus(sharedStatus).setComputeThreads,
+    extraWorkers: {
+      max: computeThreads(replica) - 1,
+      async run() {
+        const thread = await startComputeThread('extra')
+        // The queue starts another one if it needs it.
+        await thread.stopped.catch((error) =>
+          log.error('compute thread failed', { reason: messageOf(error) }),
+        )
+        await thread.exited
+      },
+    },
+  })
+  clearSpools(replica)
+
+  // All threads start in parallel, which cuts the startup time to a third. LMDB's writer must open the store
+  // first (store/lmdb), so the other threads wait for its message.
+  const data = { options: replica, sharedStatus, memory: options.memory }
+  const { applier, stateSyncThread } = spawnWriterThreads(data, { meter, scope })
+  await stateSyncThread?.started // it is the writer of the synced state, and must open it first
+
+  const { address, localAddress } = options.internalPort
+  const channels = new WeakMap<Thread, ThreadChannel>()
+  const startRpcThread = (slot: number): Promise<Thread> =>
+    pool.start(() => {
+      const channel = createThreadChannel(loadAddon())
+      const spec = rpcThreadSpec({
+        options,
+        queue,
+        meterPort: meter.connectThread(),
+        link: { address, localAddress, slot, streams },
+        channel,
+        applier: portTo(applier),
+        stateSyncPort: stateSyncThread && portTo(stateSyncThread),
+      })
+      return { ...spec, onStart: (thread) => channels.set(thread, channel) }
+    })
+  const slots: ThreadSlot[] = []
+  // If the thread cannot take a socket, the main thread tells the caller that the service is not available.
+  options.internalPort.divert((arrival) => {
+    const slot = PORT_OF[arrival.service as ServiceName] === 'link' ? slots[arrival.thread] : undefined
+    return slot !== undefined && channels.get(slot.thread())?.send(arrival) === true
+  })
+  const rpcSlots = Array.from({ length: streams }, async (_, index) => {
+    slots[index] = await openThreadSlot(`rpc ${index}`, () => startRpcThread(index), deps, scope)
+  })
+  const computeSlot =
+    computeThreads(replica) > 0 &&
+    openThreadSlot('compute', () => startComputeThread('permanent'), computeDeps, scope)
+  await Promise.all([...rpcSlots, applier.started, computeSlot])
+  return {
+    async drain(noticeMs) {
+      for (const slot of slots) slot.detach()
+      for (const slot of slots) slot.thread().send({ kind: 'drain', noticeMs })
+      await Promise.all(slots.map((slot) => slot.thread().exited))
+    },
+  }
+}
+
+interface PooledThreadSpec extends ThreadSpec {
+  /** Called when the thread has started. */
+  readonly onStart?: (thread: Thread) => void
+  /** Called when the thread has exited. */
+  readonly onExit: () => void
+}
+
+/** Tracks the running threads and stops them with the scope. */
+function createPool(scope: Scope) {
+  const alive = new Set<Thread>()
+  scope.defer(async () => {
+    for (const thread of alive) thread.stop()
+    await Promise.all([...alive].map(({ exited }) => exited))
+  })
+  return {
+    async start(createSpec: () => PooledThreadSpec): Promise<Thread> {
+      scope.signal.throwIfAborted() // a scope that is already closing would not stop a new thread
+      const spec = createSpec()
+      const thread = openThread(spec)
+      alive.add(thread)
+      void thread.exited.then(() => {
+        alive.delete(thread)
+        spec.onExit()
+      })
+      await thread.started
+      spec.onStart?.(thread)
+      return thread
+    },
+  }
+}
+
+function rpcThreadSpec({
+  options,
+  queue,
+  meterPort,
+  link,
+  channel,
+  applier,
+  stateSyncPort,
+}: {
+  readonly options: ReplicaThreadsOptions
+  readonly queue: ComputeQueue
+  readonly meterPort: MessagePort
+  readonly link: RpcThreadData['link']
+  readonly channel: ThreadChannel
+  readonly applier: MessagePort
+  readonly stateSyncPort: MessagePort | undefined
+}): PooledThreadSpec {
+  const { replica, clientVersion, sharedStatus, memory, port } = options
+  const heavy = computeThreads(replica) > 0 ? new MessageChannel() : undefined
+  const missingKeysPort = options.missingState?.connect()
+  const remove = heavy && queue.addRpcThread(createMailbox<ComputeReply, ComputeRequest>(heavy.port1))
+  const data = {
+    options: { ...replica, port: port.port },
+    clientVersion,
+    sharedStatus,
+    memory,
+    meterPort,
+    applier,
+    link,
+    sockets: channel.end,
+    compute: heavy?.port2,
+    missingKeysPort,
+    stateSyncPort,
+    sharesPort: port.canShare,
+  } satisfies RpcThreadData
+  return {
+    name: `rpc ${link.slot}`,
+    entry: threadFile('rpc'),
+    resourceLimits: {
+      maxYoungGenerationSizeMb: Math.min(RPC_YOUNG.mbMax, Math.ceil(RPC_YOUNG.share * memoryMb(replica))),
+    },
+    data,
+    transfer: [meterPort, applier, stateSyncPort, heavy?.port2, missingKeysPort, channel.end].filter(
+      (one) => typeof one === 'object',
+    ),
+    onExit() {
+      remove?.()
+      heavy?.port1.close()
+      channel.close()
+    },
+  }
+}
+
+type ComputeThreadKind = 'permanent' | 'extra'
+
+function computeThreadSpec(
+  { replica, clientVersion, sharedStatus, missingState: state }: ReplicaThreadsOptions,
+  { queue, kind }: { readonly queue: ComputeQueue; readonly kind: ComputeThreadKind },
+  meterPort: MessagePort,
+): PooledThreadSpec {
+  const { port1, port2 } = new MessageChannel()
+  const cancelled = new SharedArrayBuffer(CANCELLED_BYTES)
+  const missingKeysPort = state?.connect()
+  let remove: (() => void) | undefined
+  return {
+    name: 'compute',
+    entry: threadFile('compute'),
+    data: {
+      options: replica,
+      clientVersion,
+      sharedStatus,
+      meterPort,
+      cancelled,
+      queue: port2,
+      missingKeysPort,
+    } satisfies ComputeThreadData,
+    transfer: [meterPort, port2, ...(missingKeysPort ? [missingKeysPort] : [])],
+    resourceLimits: { maxOldGenerationSizeMb: COMPUTE_HEAP_MB, maxYoungGenerationSizeMb: COMPUTE_YOUNG_MB },
+    onStart(thread) {
+      const box = createMailbox<ComputeJob, ComputeJobResult>(port1)
+      remove = queue.addWorker({
+        box,
+        cancelled: createCancelFlag(cancelled),
+        kill: () => thread.kill(),
+        stop: kind === 'extra' ? () => thread.stop() : undefined,
+      })
+    },
+    onExit() {
+      remove?.()
+      port1.close()
+    },
+  }
+}
+
+type ThreadCounts = Pick<ReplicaThreadsOptions['replica'], 'rpcThreads' | 'computeThreads' | 'memoryMaxBytes'>
+
+function rpcThreads(replica: ThreadCounts): number {
+  if (replica.rpcThreads > 0) return replica.rpcThreads
+  return Math.max(1, Math.min(RPC_THREADS_MAX, Math.floor(availableParallelism() / 2)))
+}
+
+/** Both the cores and the memory are those that the process's cgroup allows. */
+function computeThreads(replica: ThreadCounts): number {
+  const heaps = Math.floor(memoryMb(replica) / COMPUTE_HEAP_MB)
+  return replica.computeThreads ?? Math.max(1, Math.min(COMPUTE_THREADS_MAX, availableParallelism(), heaps))
+}
+
+function memoryMb({ memoryMaxBytes = Infinity }: ThreadCounts): number {
+  return Math.min(memoryMaxBytes, process.constrainedMemory() || Infinity, totalmem()) / (1024 * 1024)
+}
+
+function threadFile(name: string): URL {
+  return new URL(`./workers/${name}.ts`, import.meta.url)
+}

@@ -1,0 +1,123 @@
+/**
+ * The `synced-state` directory of a replica, with the full state from before its feed, and the `state-import`
+ * directory, through which a dump reaches it.
+ */
+import { existsSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { Fault, messageOf } from '#lib/fault.ts'
+import { floorOf, type FloorOptions } from '#io/storage/disk-floor.ts'
+import { dataFile } from '#store/lmdb/data-file.ts'
+import { openLmdb } from '#store/lmdb/key-value.ts'
+import type { Scope } from '#lib/scope.ts'
+import { type KeyValue, reading } from '#io/storage/key-value.ts'
+import type { ReplicaOptions } from '#replica/rpc/options.ts'
+import type { VerifiedDump } from '#replica/state-sync/import/import-source.ts'
+import type { StateSyncOptions } from '#replica/state-sync/options.ts'
+import { parseEnode } from '#devp2p/enode.ts'
+import { readSyncMarker } from '#store/base-state/sync-marker.ts'
+
+type DataDirOptions = Pick<ReplicaOptions, 'dataPath'>
+
+/** Returns the directory of the state that was synced, imported or restored. */
+export function syncedStatePath({ dataPath }: DataDirOptions): string {
+  return join(dataPath, 'synced-state')
+}
+
+/**
+ * Returns the directories of an import. `drover state import` renames `staging` to `verified`, which the replica
+ * loads and removes. `root` remains, and makes the replica serve its state even without state sync options.
+ */
+export function importPaths({ dataPath }: DataDirOptions) {
+  const root = join(dataPath, 'state-import')
+  return { root, staging: join(root, 'staging'), verified: join(root, 'verified') }
+}
+
+export function hasImported(options: DataDirOptions): boolean {
+  return existsSync(importPaths(options).root)
+}
+
+export function verifiedDump(options: DataDirOptions): VerifiedDump {
+  const path = importPaths(options).verified
+  return {
+    exists: () => existsSync(path),
+    open(signal) {
+      signal.throwIfAborted()
+      const kv = openLmdb({ path, mode: 'reader', durable: true })
+      signal.addEventListener('abort', () => void kv.close(), { once: true })
+      return kv
+    },
+    remove() {
+      try {
+        rmSync(path, { recursive: true, force: true })
+      } catch (cause) {
+        throw new Fault(
+          'store/not-writable',
+          `cannot remove ${path}: ${messageOf(cause)}; remove it by hand`,
+          { path },
+          { cause },
+        )
+      }
+    },
+  }
+}
+
+/**
+ * Validates the state sync options, and returns whether they enable state sync.
+ *
+ * @throws Fault options/invalid, peer/address
+ */
+export function isStateSyncEnabled({
+  stateSync,
+  stateSyncEnodes,
+  stateFrom,
+  masters,
+}: StateSyncOptions & ReplicaOptions): boolean {
+  if (stateSyncEnodes.length > 0 && !stateSync)
+    throw new Fault('options/invalid', '--state-sync-enode requires --state-sync')
+  for (const enode of stateSyncEnodes) parseEnode(enode)
+  if (stateSync && stateSyncEnodes.length === 0 && masters.length === 0)
+    throw new Fault(
+      'options/invalid',
+      '--state-sync needs to reach an execution client: add --masters or --state-sync-enode',
+    )
+  return stateSync || stateFrom.length > 0
+}
+
+/**
+ * Opens the database of synced state until the scope closes. It is durable because a sync takes hours, and OS
+ * read-ahead is off because its keys are hashes.
+ *
+ * @throws Fault state-sync/format, and the faults of `openLmdb`
+ */
+export function openSyncedState(
+  options: DataDirOptions & Partial<FloorOptions>,
+  mode: 'writer' | 'reader',
+  scope: Pick<Scope, 'defer'>,
+): KeyValue {
+  const path = syncedStatePath(options)
+  const kv = openLmdb({
+    path,
+    mode,
+    durable: true,
+    access: 'random',
+    floorBytes: floorOf('stateCopy', options),
+  })
+  scope.defer(() => kv.close())
+  reading(kv, readSyncMarker)
+  return kv
+}
+
+/**
+ * Opens the synced state read-only, even if state sync is no longer enabled. In a replica, call it after the
+ * state sync thread has started.
+ *
+ * @returns undefined if the database does not exist
+ */
+export function openSyncedStateReader(
+  options: DataDirOptions,
+  scope: Pick<Scope, 'defer'>,
+): KeyValue | undefined {
+  return existsSync(dataFile(syncedStatePath(options)))
+    ? openSyncedState(options, 'reader', scope)
+    : undefined
+}

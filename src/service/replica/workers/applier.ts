@@ -1,0 +1,236 @@
+/** Entry file of a replica's applier thread. It applies the feed, and is the only writer of the store. */
+import { join } from 'node:path'
+import { type MessagePort, workerData } from 'node:worker_threads'
+import { installCommittedWasm } from '#runtime/wasm.ts'
+import { resolveChainId, feedOpener, type FeedSettings } from '#runtime/feed.ts'
+import { acceptRpcThreads } from '#service/replica/rpc-ports.ts'
+import { startBackfill } from '#service/replica/backfill.ts'
+import { readerStarter } from '#service/replica/reader-thread.ts'
+import { loggerFor, type LogSettings } from '#runtime/logging.ts'
+import { type GenesisSettings, genesisSource } from '#runtime/genesis-file.ts'
+import { subscribeToPeers } from '#service/gossip/discovered-peers.ts'
+import { resolveSecret } from '#runtime/secret.ts'
+import { transportFor } from '#runtime/tls.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { freeDiskBytes } from '#io/node/disk/free-space.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
+import { createZstd } from '#io/node/compress/zstd.ts'
+import type { LmdbKeyValue } from '#store/lmdb/key-value.ts'
+import { openRefillable } from '#store/lmdb/open-refillable.ts'
+import { readShared } from '#io/node/memory/shared.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import { createMailbox } from '#io/node/thread/mailbox.ts'
+import type { Part } from '#chain/part.ts'
+import type { Logger } from '#io/logger.ts'
+import { flushUnderPressure } from '#io/writeback.ts'
+import { flushDataFile } from '#store/lmdb/data-file.ts'
+import { createThreadMeter } from '#telemetry/node/process-meter.ts'
+import { createRpcThreadMux } from '#replica/rpc/server/rpc-thread-mux.ts'
+import { createApplierMetrics } from '#replica/sync/metrics.ts'
+import {
+  type RpcThreadRequest,
+  type ApplierNotification,
+  createSharedStatus,
+} from '#store/progress/shared-status.ts'
+import { followFeed } from '#replica/sync/follow/follow-feed.ts'
+import { blocksWithHistory, SHORTEST_WINDOW } from '#replica/sync/follow/state-history.ts'
+import type { ReplicaOptions } from '#replica/rpc/options.ts'
+import { connectBlockSource } from '#replica/state-sync/backfill/block-source.ts'
+import { relayTo } from '#replica/state-sync/serve/relay.ts'
+import type { StateSyncOptions } from '#replica/state-sync/options.ts'
+import { type DiscoveredPeers, createJoinPointFetcher } from '#replica/state-sync/sources.ts'
+import { type BackfillOptions, blockWindowOf, wantsBackfill } from '#replica/sync/backfill/options.ts'
+import { openStore } from '#store/open-store.ts'
+import { PrefetchPool } from '#service/prefetch/prefetch-pool.ts'
+import { createThreadPeers } from '#runtime/thread-peers.ts'
+import { runThread } from '#runtime/worker-entry.ts'
+import { lowerOwnPriority } from '#io/node/thread/priority.ts'
+import { openBaseSources, startTrieBuilder } from './trie.ts'
+import { usesSnapshots } from '#service/snapshot/locations.ts'
+import { startSnapshotSync } from '#service/snapshot/replica.ts'
+import type { Applier } from '#replica/sync/follow/applier.ts'
+import type { BaseOptions } from '#snapshot/options.ts'
+import { watchHolds } from '#service/snapshot/hold.ts'
+import type { Horizon } from '#lib/options.ts'
+
+export interface ApplierThreadData {
+  readonly options: ReplicaOptions &
+    StateSyncOptions &
+    BaseOptions &
+    BackfillOptions &
+    LogSettings &
+    GenesisSettings &
+    FeedSettings & {
+      readonly feed: string
+      readonly found: DiscoveredPeers | undefined
+      /** Set for the local store of a master. */
+      readonly isLocalStore?: true
+    }
+  readonly sharedStatus: SharedArrayBuffer
+  readonly meterPort: MessagePort
+  readonly memory: SharedArrayBuffer
+  /**
+   * Port to the state sync thread. Undefined if the replica syncs no state, and in that thread's own data.
+   */
+  readonly stateSyncPort?: MessagePort | undefined
+  /** Connects the applier's backfill with its source in the state sync thread. Undefined without `--block-history`. */
+  readonly backfillPort?: MessagePort | undefined
+}
+
+const MAINTAIN_EVERY_MS = 60_000
+/** The replica warns if the feed's retention would not cover an outage of this length. */
+const FEED_RETENTION_MIN_MS = 3_600_000
+
+const { options, sharedStatus, meterPort, memory, stateSyncPort, backfillPort } =
+  workerData as ApplierThreadData
+
+await runThread('applier', async ({ scope, onCommand }) => {
+  // No block waits for a master's store, so its upkeep yields to the node, the executor and any replica beside them.
+  if (options.isLocalStore) lowerOwnPriority()
+  installCommittedWasm()
+  scope.defer(() => stateSyncPort?.close())
+  scope.defer(() => backfillPort?.close())
+  const log = loggerFor(options.id, options)
+  const genesis = genesisSource(options)
+  const chainId = genesis?.config.chainId ?? resolveChainId(options)
+  const path = join(options.dataPath, 'store')
+  const kv = openWriter(path, log)
+  scope.defer(() => kv.close())
+  const maintenance = setInterval(() => kv.maintain(), MAINTAIN_EVERY_MS)
+  scope.defer(() => clearInterval(maintenance))
+  const compress = createZstd()
+  const meter = createThreadMeter(meterPort, 'applier', scope)
+  const rpcThreads = createRpcThreadMux()
+  onCommand(
+    acceptRpcThreads(
+      (port) => port.on('close', rpcThreads.add(createMailbox<ApplierNotification, RpcThreadRequest>(port))),
+      scope,
+    ),
+  )
+
+  const clock = createClock()
+  const processMemory = { read: () => readShared(memory) }
+  // The store reports a failing disk itself, and the kernel writes the pages later in any case.
+  const flush = () => flushDataFile(path).catch((error) => log.debug('cannot flush the store', { error }))
+  scope.spawn('flush the store', (signal) =>
+    flushUnderPressure(flush, { memory: processMemory, clock }, signal),
+  )
+  const peers = createThreadPeers(clock, scope)
+  // A master has just read the same rows, to prove the block.
+  const prefetchTrie = options.isLocalStore ? undefined : new PrefetchPool(options, log, scope).trie
+  const progress = createSharedStatus(sharedStatus)
+  const trieOptions = { ...options, mayFindState: stateSyncPort !== undefined || usesSnapshots(options) }
+  const sources = await openBaseSources(trieOptions, { sharedStatus: progress, clock }, scope)
+  const holds = options.serve as Part
+  const store = openStore(kv, {
+    ...sources,
+    compress,
+    prefetchTrie,
+    trie: options.trie,
+    holds,
+    blockHistory: wantsBackfill(options) ? blocksWithHistory(options.history as Horizon) + 1 : 0,
+  })
+  const window = options.isLocalStore ? SHORTEST_WINDOW : blockWindowOf(options, store)
+  if (window.kind === 'all' && options.history === undefined)
+    log.info('this store keeps all blocks: set --block-history to limit its size')
+  if (!options.trie && store.trieStatus().kind !== 'none') {
+    log.info('dropping the state trie, because --trie is not set')
+    store.dropTrie()
+  }
+  const metrics = createApplierMetrics(meter)
+  const found = subscribeToPeers(options.found, scope)
+  let applier: Applier | undefined
+  const commit: Applier['tryCommit'] = (change) => applier?.tryCommit(change) === true
+  const backgroundDeps = { peers, store, commit, sharedStatus: progress, clock, log }
+  const members = backfillPort && connectBlockSource(createMailbox(backfillPort), scope.signal)
+  startBackfill(options, { ...backgroundDeps, members, found, meter, condition: metrics.condition }, scope)
+  const held = watchHolds(options.dataPath, backgroundDeps, scope)
+  const restore = startSnapshotSync({ ...options, window }, { ...backgroundDeps, kv, found, held }, scope)
+  const canWrite = (): boolean => progress.isReady() && applier?.canCommit() === true
+  startTrieBuilder(
+    trieOptions,
+    { ...backgroundDeps, kv, found, meter, canWrite, condition: metrics.condition },
+    scope,
+  )
+  scope.spawn('follow the feed', (signal) =>
+    followFeed(
+      {
+        horizon: options.isLocalStore || holds === 'index' ? SHORTEST_WINDOW : options.horizon,
+        staleAfterMs: options.staleAfterMs,
+        traceFormat: options.traceFormat,
+        isLocalStore: options.isLocalStore,
+        feedRetentionMinMs: FEED_RETENTION_MIN_MS,
+        verify: options.verify as 'digest' | 'strict',
+      },
+      {
+        store,
+        sharedStatus: progress,
+        // A snapshot reads its blocks once it has read the local layer.
+        blockWindow: () => (held() === 'base' ? undefined : window),
+        onApplier: (next) => (applier = next),
+        restore,
+        isDiskLow: () => freeDiskBytes(options.dataPath) < floorOf('stateHistory', options),
+        hasNoStateSource:
+          options.masters.length === 0 && stateSyncPort === undefined && restore === undefined,
+        compress,
+        clock,
+        log,
+        metrics,
+        genesis,
+        fetchJoinPoint:
+          stateSyncPort &&
+          createJoinPointFetcher(
+            { ...options, secret: resolveSecret(options) },
+            {
+              clock,
+              random: createRandom(),
+              found,
+              transport: transportFor(options),
+              peers,
+              stateSyncThread: relayTo(createMailbox(stateSyncPort)),
+            },
+          ),
+        openLog: feedOpener(options.feed, options, {
+          chainId,
+          mayCreate: false,
+          role: 'replica',
+          peers,
+        }),
+        rpcThreads: rpcThreads.all,
+        startReader: readerStarter(options, chainId, { clock, log }),
+        memory: processMemory,
+      },
+      signal,
+    ),
+  )
+})
+
+/**
+ * Opens the store for writing. One that a machine crash may have corrupted is discarded, and then refilled
+ * from a snapshot or the feed.
+ */
+function openWriter(path: string, log: Logger): LmdbKeyValue {
+  const onUnsynced = (): void =>
+    log.warn(
+      'timed out flushing the store to disk: start and stop the replica again before rebooting, or the store will be rebuilt',
+      { path },
+    )
+  return openRefillable(
+    {
+      path,
+      mode: 'writer',
+      durable: false,
+      access: 'random',
+      onUnsynced,
+      floorBytes: floorOf('blocks', options),
+    },
+    () =>
+      log.warn(
+        'unclean shutdown: the machine crashed while the store was being written; rebuilding it from the feed',
+        {
+          code: 'store/unclean',
+          path,
+        },
+      ),
+  )
+}

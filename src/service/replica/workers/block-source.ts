@@ -1,0 +1,83 @@
+/** Starts the exchange of old blocks with other replicas and snapshots, in a replica's state sync thread. */
+import type { MessagePort } from 'node:worker_threads'
+import { resolveSecret } from '#runtime/secret.ts'
+import { locationKind, openRepository } from '#service/snapshot/locations.ts'
+import type { Logger } from '#io/logger.ts'
+import { createMailbox } from '#io/node/thread/mailbox.ts'
+import type { Scope } from '#lib/scope.ts'
+import type { StateHandlers } from '#link/codec/state-sync.ts'
+import {
+  type BlockReader,
+  createBlockSource,
+  serveBlockSource,
+} from '#replica/state-sync/backfill/block-source.ts'
+import { PeerBlocks } from '#replica/state-sync/backfill/peer-blocks.ts'
+import { createBlockServer } from '#replica/state-sync/serve/backfill.ts'
+import { type CallDeps, callMember } from '#replica/state-sync/sources.ts'
+import { notReady } from '#replica/state-sync/store-reads.ts'
+import { GOSSIP_LOCATION } from '#snapshot/options.ts'
+import { SnapshotBlocks } from '#snapshot/restore/history.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
+import type { Store } from '#store/store.ts'
+import type { ApplierThreadData } from './applier.ts'
+
+interface Deps extends CallDeps {
+  /** The port on which the applier's backfill requests blocks. Undefined without `--block-history`. */
+  readonly backfillPort: MessagePort | undefined
+  readonly openStore: () => Store
+  readonly sharedStatus: SharedStatus
+  readonly log: Logger
+}
+
+/** Serves this replica's backfill, and returns the handler that serves its blocks to other replicas. */
+export async function startBlockExchange(
+  options: ApplierThreadData['options'],
+  deps: Deps,
+  scope: Scope,
+): Promise<StateHandlers> {
+  const { backfillPort, sharedStatus, found } = deps
+  const locations = options.snapshots.filter((location) => location !== GOSSIP_LOCATION)
+  const [linked, stored] = [true, false].map((isPeer) =>
+    locations.filter((location) => (locationKind(location) === 'peer') === isPeer),
+  ) as [string[], string[]]
+  const named = [...options.stateFrom, ...linked.map((location) => location.slice('peer:'.length))]
+  const caller = { id: options.id, secret: resolveSecret(options) }
+  const isAlone = found === undefined && named.length === 0
+  const peers = new PeerBlocks(
+    { isAlone },
+    {
+      ...deps,
+      addresses() {
+        const discovered = found === undefined ? [] : found().replicas
+        return discovered && [...new Set([...named, ...discovered])]
+      },
+      dial: (address, signal) => callMember({ ...caller, address }, deps, signal),
+      signal: scope.signal,
+    },
+  )
+  if (backfillPort !== undefined) {
+    scope.defer(() => backfillPort.close())
+    const readers: BlockReader[] = [peers]
+    if (stored.length > 0) {
+      const repository = await openRepository({ ...options, snapshots: stored }, scope.signal)
+      const chainId = (): string => String(deps.openStore().identity()?.chainId)
+      readers.unshift(new SnapshotBlocks({ ...deps, repository, chainId }))
+    }
+    serveBlockSource(createBlockSource(readers), createMailbox(backfillPort))
+  }
+  const snapshot: Store['snapshot'] = () => {
+    if (sharedStatus.sequence() === 0) throw notReady('replica is starting')
+    if (scope.signal.aborted) throw notReady('replica is shutting down')
+    return deps.openStore().snapshot()
+  }
+  // A replica that knows no other will use the node whatever they do, so they follow it even before it begins.
+  const willFetch = (): boolean =>
+    isAlone &&
+    backfillPort !== undefined &&
+    sharedStatus.backfillProgress()?.permille !== 1_000 &&
+    !sharedStatus.conditions().some((code) => code.startsWith('backfill/'))
+  const election = () => ({ ...peers.election(), ...(willFetch() && { claim: 'fetching' as const }) })
+  return {
+    blocks: createBlockServer(options.syncDutyCyclePercent, { ...deps, store: { snapshot }, election }),
+  }
+}

@@ -1,0 +1,201 @@
+/**
+ * Entry file of a replica's RPC thread. It serves JSON-RPC from snapshots of the store, to callers over HTTP
+ * and WebSocket and to gateways over the link.
+ */
+import { type MessagePort, workerData } from 'node:worker_threads'
+import { installCommittedWasm, loadAddon } from '#runtime/wasm.ts'
+import { type GenesisSettings, genesisSource } from '#runtime/genesis-file.ts'
+import { httpServerFor } from '#runtime/http.ts'
+import { loggerFor, type LogSettings } from '#runtime/logging.ts'
+import { openDivertedPort, type ProcessPort } from '#runtime/port.ts'
+import { type ChannelEnd, receiveSockets } from '#io/node/net/thread-channel.ts'
+import { resolveSecret, type SecretSettings } from '#runtime/secret.ts'
+import { openSpools } from '#runtime/spools.ts'
+import { type TlsSettings, transportFor } from '#runtime/tls.ts'
+import { tracerFor, type TraceSettings } from '#runtime/traces.ts'
+import { dropInstances, nativeEvmBytes } from '#wasm/evm.ts'
+import { withSockets } from '#rpc/subscriptions/socket/sockets.ts'
+import { urlOf } from '#lib/url-format.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { releaseWhenIdle, threadUsage } from '#io/node/memory/idle-release.ts'
+import { collectGarbage, createHeapMemory, joinMemories } from '#io/node/memory/memory.ts'
+import { readShared } from '#io/node/memory/shared.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import { createMailbox } from '#io/node/thread/mailbox.ts'
+import { createWebSocketServer } from '#io/node/web-socket/server.ts'
+import { startMemoryGuard } from '#io/memory-guard.ts'
+import { createThreadMeter } from '#telemetry/node/process-meter.ts'
+import type { Scope } from '#lib/scope.ts'
+import {
+  type RpcThreadRequest,
+  type ApplierNotification,
+  createSharedStatus,
+} from '#store/progress/shared-status.ts'
+import type { ComputeRequest, ComputeReply } from '#replica/rpc/compute/compute-messages.ts'
+import type { ReplicaOptions } from '#replica/rpc/options.ts'
+import type { HttpListener } from '#io/net/http.ts'
+import { type RpcService, startRpcService } from '#replica/rpc/server/rpc-service.ts'
+import { relayTo } from '#replica/state-sync/serve/relay.ts'
+import { runThread } from '#runtime/worker-entry.ts'
+import type { RepositoryOptions } from '#snapshot/options.ts'
+import { storeOpener } from '#service/replica/reader-store.ts'
+
+export interface RpcThreadData {
+  readonly options: ReplicaOptions &
+    GenesisSettings &
+    RepositoryOptions &
+    LogSettings &
+    SecretSettings &
+    TlsSettings &
+    TraceSettings
+  readonly clientVersion: string
+  readonly sharedStatus: SharedArrayBuffer
+  readonly memory: SharedArrayBuffer
+  readonly meterPort: MessagePort
+  readonly applier: MessagePort
+  /** Relays other members' state requests to the state sync thread. Undefined without that thread. */
+  readonly stateSyncPort: MessagePort | undefined
+  /** Port to the compute queue, for heavy calls. Undefined without compute threads. */
+  readonly compute: MessagePort | undefined
+  /** Reports missing state keys to the main thread, which fetches them. Undefined without masters. */
+  readonly missingKeysPort: MessagePort | undefined
+  /** The addresses of the replica's internal port, this thread's number there, and the number of RPC threads. */
+  readonly link: Pick<ProcessPort, 'address' | 'localAddress'> & {
+    readonly slot: number
+    readonly streams: number
+  }
+  /** Delivers the sockets of the internal port that this thread serves. */
+  readonly sockets: ChannelEnd
+  /** True if other threads listen on the same port. */
+  readonly sharesPort: boolean
+}
+
+const CLOSE_GRACE_MS = 2_000
+/**
+ * Grace period for idle connections during a drain. A request may already be in flight on one; it is still
+ * served, and the response closes the connection.
+ */
+const DRAIN_IDLE_MS = 1_000
+/** How long a draining RPC thread may take to finish its requests. */
+const DRAIN_TIMEOUT_MS = 10_000
+
+const data = workerData as RpcThreadData
+const { options, memory, applier, link } = data
+
+await runThread('rpc', async ({ scope, onCommand, stop }) => {
+  installCommittedWasm()
+  const log = loggerFor(options.id, options)
+  const meter = createThreadMeter(data.meterPort, 'rpc', scope)
+  // Open message ports would keep the thread alive.
+  scope.defer(() => {
+    applier.close()
+    data.stateSyncPort?.close()
+    data.compute?.close()
+    data.missingKeysPort?.close()
+  })
+  const openStore = storeOpener(options, { hasBase: data.missingKeysPort !== undefined }, scope)
+  const clock = createClock()
+  const guard = startMemoryGuard(
+    {
+      memory: joinMemories(createHeapMemory(), { read: () => readShared(memory) }),
+      clock,
+      log,
+      meter,
+      shrink: dropInstances,
+    },
+    scope,
+  )
+  const release = (): void => {
+    dropInstances()
+    collectGarbage()
+  }
+  const use = () => threadUsage(nativeEvmBytes())
+  scope.spawn('release memory', (signal) => releaseWhenIdle({ use, release, clock }, signal))
+
+  const random = createRandom()
+  const sharedStatus = createSharedStatus(data.sharedStatus)
+  const port = await openDivertedPort(
+    { kind: 'link', name: options.id, services: ['link', 'state'], listen: link.localAddress },
+    options,
+    { log, clock, random, scope },
+  )
+  await receiveSockets(data.sockets, port.receive, scope)
+
+  const service = await startRpcService(
+    {
+      ...options,
+      link: port,
+      streams: link.streams,
+      clientVersion: data.clientVersion,
+      secret: resolveSecret(options),
+    },
+    {
+      openStore,
+      spools: openSpools(options),
+      missed: data.missingKeysPort && ((keys) => data.missingKeysPort?.postMessage(keys)),
+      serveState: data.stateSyncPort && relayTo(createMailbox(data.stateSyncPort)),
+      config: genesisSource(options)?.config,
+      sharedStatus,
+      applier: createMailbox<RpcThreadRequest, ApplierNotification>(applier),
+      transport: transportFor(options),
+      clock,
+      random,
+      log,
+      meter,
+      memory: guard,
+      tracer: await tracerFor(options, 'drover-replica', { clock, log, meter, scope }),
+      renderMetrics: meter.render,
+      nextTurn: setImmediate,
+      compute: data.compute && createMailbox<ComputeRequest, ComputeReply>(data.compute),
+    },
+    scope,
+  )
+  // If the replica is already serving, wait for the store. Otherwise this thread would reject requests that
+  // the others serve.
+  if (sharedStatus.isReady()) await service.storeOpened
+  const close = await listen(service, scope)
+
+  const drain = async (noticeMs: number): Promise<void> => {
+    const draining = service.drain()
+    await clock.sleep(noticeMs, scope.signal)
+    const timeout = clock.sleep(DRAIN_TIMEOUT_MS, scope.signal)
+    await Promise.all([
+      close({ graceMs: DRAIN_TIMEOUT_MS, idleGraceMs: DRAIN_IDLE_MS }),
+      Promise.race([draining.done, timeout]),
+    ])
+    stop()
+  }
+  onCommand((command) => {
+    if (command.kind === 'drain') scope.spawn('drain', () => drain(command.noticeMs))
+  })
+  log.info('JSON-RPC server started', { http: urlOf(options), thread: link.slot })
+})
+
+type Close = HttpListener['close']
+
+/**
+ * Starts the HTTP server. The returned function stops accepting connections and gives open ones time to
+ * finish.
+ */
+async function listen(service: RpcService, scope: Scope): Promise<Close> {
+  const { host, port, bodyBytesMax, messageBytesMax } = options
+  const shared = data.sharesPort ? { shared: 'reusePort' as const } : {}
+  const sockets = createWebSocketServer({ messageBytesMax, sender: loadAddon() })
+  const listener = await httpServerFor(options).listen(
+    {
+      kind: 'replica',
+      link: link.address,
+      host,
+      port,
+      bodyBytesMax,
+      gate: service.gate,
+      onBroken: service.onBroken,
+      ...shared,
+    },
+    withSockets(service.handle, service.sockets, sockets),
+  )
+  let closing: Promise<void> | undefined
+  const close: Close = (grace) => (closing ??= listener.close(grace))
+  scope.defer(() => close({ graceMs: CLOSE_GRACE_MS }))
+  return close
+}

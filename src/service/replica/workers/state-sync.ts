@@ -1,0 +1,91 @@
+/**
+ * Entry file of a replica's state sync thread. It downloads the full state and the chunks of the replica's
+ * snapshot, and serves both to other members. It also exchanges old blocks with them.
+ */
+import { join } from 'node:path'
+import { workerData } from 'node:worker_threads'
+import { installCommittedWasm } from '#runtime/wasm.ts'
+import { loggerFor } from '#runtime/logging.ts'
+import { subscribeToPeers } from '#service/gossip/discovered-peers.ts'
+import { resolveSecret } from '#runtime/secret.ts'
+import { openChunkReader } from '#service/snapshot/locations.ts'
+import { startChunkService } from '#service/snapshot/replica.ts'
+import { acceptRpcThreads } from '#service/replica/rpc-ports.ts'
+import { openSyncedState, syncedStatePath, verifiedDump } from '#service/replica/synced-state.ts'
+import { downloadsState } from '#service/replica/writer-threads.ts'
+import { transportFor } from '#runtime/tls.ts'
+import { KeccakStream } from '#wasm/keccak-stream.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { createSpaceClaim } from '#io/node/disk/free-space.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
+import { createZstd } from '#io/node/compress/zstd.ts'
+import { openLmdb } from '#store/lmdb/key-value.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import { createPeerDialer } from '#devp2p/rlpx/dialer.ts'
+import { loadOrCreateNodeKey } from '#devp2p/rlpx/node-key.ts'
+import { createMailbox } from '#io/node/thread/mailbox.ts'
+import { createThreadMeter } from '#telemetry/node/process-meter.ts'
+import { createApplierMetrics } from '#replica/sync/metrics.ts'
+import { createStateResponder } from '#link/codec/state-sync.ts'
+import { type StateSyncDeps, startStateSync } from '#replica/state-sync/state-sync.ts'
+import { serveRelayed } from '#replica/state-sync/serve/relay.ts'
+import { openStore } from '#store/open-store.ts'
+import { createSharedStatus } from '#store/progress/shared-status.ts'
+import type { Store } from '#store/store.ts'
+import { startBlockExchange } from './block-source.ts'
+import type { ApplierThreadData } from './applier.ts'
+import { createThreadPeers } from '#runtime/thread-peers.ts'
+import { runThread } from '#runtime/worker-entry.ts'
+
+const { options, sharedStatus, meterPort, backfillPort } = workerData as ApplierThreadData
+
+await runThread('state-sync', async ({ scope, onCommand }) => {
+  installCommittedWasm()
+  const copy = downloadsState(options) ? openSyncedState(options, 'writer', scope) : undefined
+  const meter = createThreadMeter(meterPort, 'state_sync', scope)
+  let store: Store | undefined
+  /** Returns the part of a local store's file that its next trie will fill. */
+  let trieSpace = (): number => 0
+  const reusableBytes = (): number => (copy?.reusableBytes?.() ?? 0) + trieSpace()
+  const deps = {
+    dump: verifiedDump(options),
+    space: createSpaceClaim(syncedStatePath(options), floorOf('stateCopy', options), reusableBytes),
+    needsTrie: options.isLocalStore === true,
+    sharedStatus: createSharedStatus(sharedStatus),
+    clock: createClock(),
+    random: createRandom(),
+    openStore() {
+      if (store !== undefined) return store
+      const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
+      scope.defer(() => kv.close())
+      if (options.isLocalStore) trieSpace = () => kv.bytes('trie') + (kv.reusableBytes?.() ?? 0)
+      return (store = openStore(kv, {
+        compress: createZstd(),
+        copy,
+        chunks: openChunkReader(options, scope),
+      }))
+    },
+    dialer: createPeerDialer(
+      loadOrCreateNodeKey(join(options.dataPath, 'node.key')),
+      () => new KeccakStream(),
+    ),
+    found: subscribeToPeers(options.found, scope),
+    transport: transportFor(options),
+    peers: createThreadPeers(createClock(), scope),
+    log: loggerFor(options.id, options),
+    meter,
+    condition: createApplierMetrics(meter).condition,
+  }
+  deps.sharedStatus.setSyncedStateOpen()
+  const startChunkFetcher: StateSyncDeps['startChunkFetcher'] = (onStalled) =>
+    startChunkService(options, { ...deps, onStalled }, scope)
+  const blockHandlers = await startBlockExchange(options, { ...deps, backfillPort }, scope)
+  const serve = copy
+    ? startStateSync(
+        { ...options, secret: resolveSecret(options) },
+        { ...deps, copy, startChunkFetcher, blockHandlers },
+        scope,
+      )
+    : createStateResponder(blockHandlers)
+  onCommand(acceptRpcThreads((port) => serveRelayed(createMailbox(port), serve), scope))
+})

@@ -1,0 +1,93 @@
+/**
+ * Starts the trie builder (`--trie`). It runs in the applier thread, because that is the only
+ * writer of the store.
+ */
+import { join } from 'node:path'
+import { openSyncedStateReader } from '#service/replica/synced-state.ts'
+import { resolveSecret } from '#runtime/secret.ts'
+import { transportFor } from '#runtime/tls.ts'
+import { type LocationSettings, openChunkReader, usesSnapshots } from '#service/snapshot/locations.ts'
+import { importSnapshotTrie } from '#service/snapshot/replica.ts'
+import { KeccakStream } from '#wasm/keccak-stream.ts'
+import type { Scope } from '#lib/scope.ts'
+import { createSpaceClaim } from '#io/node/disk/free-space.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
+import type { KeyValue } from '#io/storage/key-value.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import type { ReplicaOptions } from '#replica/rpc/options.ts'
+import type { StateSyncOptions } from '#replica/state-sync/options.ts'
+import { createPeerDialer } from '#devp2p/rlpx/dialer.ts'
+import { loadOrCreateNodeKey } from '#devp2p/rlpx/node-key.ts'
+import { createProofSources, type DiscoveredPeers } from '#replica/state-sync/sources.ts'
+import {
+  runTrieBuilder,
+  type TrieBuilderDeps,
+  type TrieBuilderOptions,
+} from '#replica/state-sync/trie/trie-builder.ts'
+import type { BaseOptions } from '#snapshot/options.ts'
+import type { BaseSources } from '#store/base-state/base-layers.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
+
+const POLL_INTERVAL_MS = 50
+
+type Settings = ReplicaOptions & StateSyncOptions & BaseOptions & LocationSettings & TrieBuilderOptions
+
+/** Opens the base state, which the applier reads to build a trie. Pruning reads the marker of the synced state. */
+export async function openBaseSources(
+  options: Settings,
+  { sharedStatus, clock }: Pick<TrieBuilderDeps, 'clock'> & { readonly sharedStatus: SharedStatus },
+  scope: Scope,
+): Promise<BaseSources> {
+  // The state sync thread starts at the same time, and must open its database first.
+  while (options.mayFindState && !sharedStatus.isSyncedStateOpen())
+    await clock.sleep(POLL_INTERVAL_MS, scope.signal)
+  return {
+    copy: openSyncedStateReader(options, scope),
+    chunks: options.trie && usesSnapshots(options) ? openChunkReader(options, scope) : undefined,
+  }
+}
+
+/** Builds the trie in the background once the store is open. Without `--trie`, it only reports earlier findings. */
+export function startTrieBuilder(
+  options: Settings,
+  deps: Omit<TrieBuilderDeps, 'sources' | 'space' | 'importTrie'> & {
+    readonly kv: KeyValue
+    readonly store: Store
+    readonly sharedStatus: SharedStatus
+    readonly found: (() => DiscoveredPeers) | undefined
+  },
+  scope: Scope,
+): void {
+  const { store, sharedStatus, clock } = deps
+  const sources: TrieBuilderDeps['sources'] = () =>
+    createProofSources(
+      { ...options, secret: resolveSecret(options) },
+      {
+        ...deps,
+        transport: transportFor(options),
+        random: createRandom(),
+        dialer: createPeerDialer(
+          loadOrCreateNodeKey(join(options.dataPath, 'node.key')),
+          () => new KeccakStream(),
+        ),
+      },
+    )
+  scope.spawn('build the state trie', async (signal) => {
+    while (sharedStatus.sequence() === 0) await clock.sleep(POLL_INTERVAL_MS, signal)
+    const { verdict, repairs } = inSnapshot(store, (snapshot) => snapshot.repairMarker())
+    if (!options.trie && verdict === 'trusted' && repairs === 0) return
+    await runTrieBuilder(
+      options,
+      {
+        ...deps,
+        sources,
+        importTrie: (pace, until) => importSnapshotTrie(options, { ...deps, pace }, until),
+        space: createSpaceClaim(options.dataPath, floorOf('trieBuild', options), () =>
+          deps.kv.reusableBytes?.(),
+        ),
+      },
+      signal,
+    )
+  })
+}

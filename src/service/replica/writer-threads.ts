@@ -1,0 +1,66 @@
+/**
+ * Starts the threads that write a replica's data directory: the applier, and the state sync thread if it has work.
+ * A master starts them too, for its local store.
+ */
+import { MessageChannel, type MessagePort } from 'node:worker_threads'
+import type { ApplierThreadData } from '#service/replica/workers/applier.ts'
+import type { Runtime } from '#runtime/runtime.ts'
+import { spawnThread, type Thread, type ThreadSpec } from '#runtime/worker.ts'
+import { usesSnapshots } from '#service/snapshot/locations.ts'
+import { wantsBackfill } from '#replica/sync/backfill/options.ts'
+import { hasImported, isStateSyncEnabled } from './synced-state.ts'
+
+/** Starts the writer threads in parallel, without waiting for them. They stop with the scope. */
+export function spawnWriterThreads(
+  data: Pick<ApplierThreadData, 'options' | 'sharedStatus' | 'memory'>,
+  { meter, scope }: Pick<Runtime, 'meter' | 'scope'>,
+): { readonly applier: Thread; readonly stateSyncThread: Thread | undefined } {
+  const { options } = data
+  const spawnWriter = (
+    spec: Omit<ThreadSpec, 'data'>,
+    backfillPort?: MessagePort,
+    stateSyncPort?: MessagePort,
+  ): Thread => {
+    const meterPort = meter.connectThread()
+    return spawnThread(scope, {
+      ...spec,
+      data: { ...data, meterPort, backfillPort, stateSyncPort } satisfies ApplierThreadData,
+      transfer: [meterPort, backfillPort, stateSyncPort].filter((port) => port !== undefined),
+    })
+  }
+  const backfill = wantsBackfill(options) ? new MessageChannel() : undefined
+  const servesBlocks =
+    options.found !== undefined && options.genesisPath === undefined && !options.isLocalStore
+  const stateSyncThread =
+    downloadsState(options) || backfill || servesBlocks
+      ? spawnWriter(
+          {
+            name: 'state-sync',
+            entry: new URL('./workers/state-sync.ts', import.meta.url),
+          },
+          backfill?.port1,
+        )
+      : undefined
+  const applier = spawnWriter(
+    { name: 'applier', entry: new URL('./workers/applier.ts', import.meta.url) },
+    backfill?.port2,
+    stateSyncThread && syncsState(options) ? portTo(stateSyncThread) : undefined,
+  )
+  return { applier, stateSyncThread }
+}
+
+/** Checks whether the state sync thread has state or a snapshot to download. Otherwise it only exchanges old blocks. */
+export function downloadsState(options: ApplierThreadData['options']): boolean {
+  return syncsState(options) || usesSnapshots(options)
+}
+
+function syncsState(options: ApplierThreadData['options']): boolean {
+  return isStateSyncEnabled(options) || options.found?.state !== undefined || hasImported(options)
+}
+
+/** Creates a channel to `thread`, and returns the end for a new thread that will send it requests. */
+export function portTo(thread: Thread): MessagePort {
+  const { port1, port2 } = new MessageChannel()
+  thread.send({ kind: 'addRpcThread', port: port1 }, [port1])
+  return port2
+}

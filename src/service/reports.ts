@@ -1,0 +1,172 @@
+/** Serves this process's report for the cluster's status at its internal port (dashboard/reports/). */
+import { resolve } from 'node:path'
+import type { ClusterContext } from '#cluster-file/machine.ts'
+import { describeSelf } from '#runtime/about.ts'
+import type { Runtime } from '#runtime/runtime.ts'
+import type { ProcessPort } from '#runtime/port.ts'
+import { collectReports } from '#dashboard/reports/collect.ts'
+import {
+  type MemberAddress,
+  type MemberReport,
+  MEMBERS_MAX,
+  OCCASIONAL_SERVICES,
+  type PeerReport,
+  type ReportPart,
+  REPORTING_ROLES,
+} from '#dashboard/reports/member-report.ts'
+import { createReportRequester, createReportServer } from '#dashboard/reports/service.ts'
+import { splitThread } from '#io/net/transport.ts'
+import { freeDiskBytes } from '#io/node/disk/free-space.ts'
+import { floorOf, type FloorOptions } from '#io/storage/disk-floor.ts'
+import { listenForServices } from '#net/listen.ts'
+import type { PeerStatus } from '#net/peers.ts'
+import { STATUS_VERSIONS } from '#net/versions.ts'
+import { countersOf } from '#dashboard/model/traffic.ts'
+import { standardSnapshot } from '#telemetry/node/prometheus.ts'
+
+const MEASURE_EVERY_MS = 2_000
+/** A peer that has not been dialled for this long is no longer needed, so its last failure says nothing. */
+const FAILURE_MAX_AGE_MS = 8_000
+/** Pause between two collections for HTTP callers, each of which costs a handshake with every member. */
+const COLLECT_PAUSE_MS = 250
+
+type DataDirectory = FloorOptions & { readonly dataPath: string }
+
+/**
+ * Serves the report, and keeps the metrics of unreachable peers and of the disk current, until the runtime's scope closes.
+ *
+ * @returns a function that collects the reports of the whole cluster as JSON. Concurrent calls share one collection
+ */
+export async function serveReports(
+  port: ProcessPort,
+  {
+    name,
+    role,
+    describe,
+    cluster,
+    disk,
+  }: Pick<MemberReport, 'name' | 'role'> & {
+    readonly disk?: DataDirectory
+    readonly describe?: ReportPart
+    readonly cluster?: ClusterContext | undefined
+  },
+  runtime: Runtime,
+): Promise<() => Promise<string>> {
+  const { clock, random, transport, log, meter, secret, scope } = runtime
+  port.reportParts.push(() => ({ ...describe?.(), peers: runtime.peers.list() }))
+  const report = (): MemberReport => {
+    const parts = port.reportParts.map((part) => part())
+    const members = parts.flatMap((part) => part.members ?? []).slice(0, MEMBERS_MAX)
+    const rows = parts.flatMap(({ peers = [] }) => peers)
+    return {
+      ...parts.reduce((all, part) => ({ ...all, ...part })),
+      name,
+      role,
+      address: port.address,
+      conditions: parts.flatMap(({ conditions = [] }) => conditions),
+      members,
+      lowDisk: disk && findLowDisk(disk),
+      peers: describePeers(rows.map(identifyIn(members)), clock.wallMs()),
+    }
+  }
+  const fullReport = (): MemberReport => ({
+    counters: countersOf([...standardSnapshot(), ...meter.snapshotAll()]),
+    wallMs: clock.wallMs(),
+    ...report(),
+  })
+  const listener = await listenForServices(
+    port,
+    {
+      name,
+      services: { status: { versions: STATUS_VERSIONS, secret } },
+      about: describeSelf(cluster?.file.path),
+    },
+    { clock, random, transport, logger: log, take: createReportServer(fullReport, runtime) },
+  )
+  scope.defer(() => listener.close())
+
+  const unreachable = meter.gauge(
+    'drover_peers_unreachable',
+    'Peers that this process cannot reach, by their role. Kafka brokers count as feed, and members of etcd as control.',
+    { role: ['master', 'replica', 'gateway', 'feed', 'control'] },
+  )
+  const spare =
+    disk &&
+    meter.gauge(
+      'drover_datadir_spare_bytes',
+      'Free disk space above the floor: negative while less than --min-free-disk is free.',
+    )
+  scope.spawn('count unreachable peers', async (signal) => {
+    for (; ; await clock.sleep(MEASURE_EVERY_MS, signal)) {
+      if (disk) spare?.set(freeDiskBytes(disk.dataPath) - disk.freeDiskBytesMin)
+      const failed = report().peers.filter(
+        ({ address, service, isConnected }) =>
+          address !== undefined && !isConnected && !OCCASIONAL_SERVICES.includes(service),
+      )
+      for (const each of REPORTING_ROLES)
+        unreachable.set(failed.filter((peer) => peer.role === each).length, { role: each })
+    }
+  })
+
+  const request = createReportRequester(runtime)
+  let collecting: Promise<string> | undefined
+  let nextMs = 0
+  const collect = async (): Promise<string> => {
+    await clock.sleep(Math.max(0, nextMs - clock.nowMs()))
+    const reports = await collectReports(
+      { seeds: [], own: fullReport() },
+      { request, clock, signal: scope.signal },
+    )
+    nextMs = clock.nowMs() + COLLECT_PAUSE_MS
+    collecting = undefined
+    return JSON.stringify(reports)
+  }
+  return () => (collecting ??= collect())
+}
+
+function findLowDisk(disk: DataDirectory): MemberReport['lowDisk'] {
+  const freeBytes = freeDiskBytes(disk.dataPath)
+  if (freeBytes >= disk.freeDiskBytesMin) return undefined
+  return { path: resolve(disk.dataPath), freeBytes, isFull: freeBytes < floorOf('blocks', disk) }
+}
+
+/** Gossip names a peer by its address. Its connection shows that a member is up, even if nobody can dial that. */
+function identifyIn(members: readonly MemberAddress[]): (row: PeerStatus) => PeerStatus {
+  const byAddress = new Map(members.map((member) => [member.address, member]))
+  return (row) => {
+    const member = row.service === 'gossip' ? byAddress.get(row.name ?? '') : undefined
+    return member === undefined ? row : { ...row, role: member.role, name: member.name }
+  }
+}
+
+/** Converts rows of the table of peers. The threads of one peer count as connected if any of them is. */
+function describePeers(rows: readonly PeerStatus[], nowMs: number): PeerReport[] {
+  const peers = new Map<string, PeerReport>()
+  for (const {
+    service,
+    direction,
+    name,
+    state,
+    sinceMs,
+    roundTripMs,
+    lastError,
+    lastErrorMs = 0,
+    ...row
+  } of rows) {
+    const role = REPORTING_ROLES.find((each) => each === row.role)
+    const isConnected = state === 'connected'
+    const isHistory = state === 'unreachable' && nowMs - lastErrorMs > FAILURE_MAX_AGE_MS
+    if (role === undefined || isHistory || (direction === 'inbound' && !isConnected)) continue
+    const address = direction === 'outbound' ? splitThread(row.address).address : undefined
+    const key = `${service} ${address ?? name}`
+    if (peers.get(key)?.isConnected) continue
+    const error = isConnected
+      ? undefined
+      : state === 'silent'
+        ? 'it is connected, but does not respond'
+        : lastError
+    const forMs = Math.max(0, Math.round(nowMs - sinceMs))
+    peers.set(key, { service, role, name, address, isConnected, forMs, roundTripMs, error })
+  }
+  return [...peers.values()].slice(0, MEMBERS_MAX)
+}

@@ -1,0 +1,116 @@
+/** Starts a role as a child process of a command, and waits for a replica to finish syncing. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
+import { superviseChild } from '#runtime/supervisor.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import type { Logger } from '#io/logger.ts'
+import type { OptionTable } from '#lib/options.ts'
+import type { Scope } from '#lib/scope.ts'
+import type { ProgressCallback } from '#snapshot/repository/verify.ts'
+import { httpRequest } from '#runtime/http-request.ts'
+
+const [POLL_INTERVAL_MS, REQUEST_TIMEOUT_MS] = [1_000, 5_000]
+const MAIN = fileURLToPath(new URL('../../cli/main.ts', import.meta.url))
+
+/**
+ * Converts text, list and switch options to environment variables for a child process. Flags would expose
+ * secrets, because other users can read a command line.
+ */
+export function toEnvironment<T extends OptionTable>(
+  table: T,
+  values: Readonly<Record<keyof T, unknown>>,
+): Record<string, string> {
+  return Object.fromEntries(
+    Object.entries(table)
+      .map(([name, { flag }]) => [
+        `DROVER_${flag.toUpperCase().replaceAll('-', '_')}`,
+        String(values[name] || ''),
+      ])
+      .filter(([, value]) => value !== ''),
+  )
+}
+
+/**
+ * Starts `drover ARGS…` as a child process that stops with the scope. Once it has exited, `ready` and `check`
+ * throw Fault dev/role-failed.
+ */
+export function startRole(
+  name: string,
+  args: readonly string[],
+  deps: {
+    readonly variables: Readonly<Record<string, string>>
+    readonly log: Logger
+    readonly scope: Scope
+  },
+): { readonly ready: Promise<unknown>; check(): void } {
+  const { variables, log, scope } = deps
+  let failure: Fault | undefined
+  const onExit = (reason: string): Fault =>
+    (failure = new Fault('dev/role-failed', `${name} exited (${reason}): see its output above`))
+  const child = superviseChild(name, [MAIN, ...args], {
+    log,
+    restart: () => false,
+    onExit,
+    variables: () => variables,
+  })
+  scope.defer(() => child.stop())
+  return {
+    ready: child.ready,
+    check() {
+      if (failure !== undefined) throw failure
+    },
+  }
+}
+
+/**
+ * Waits until the replica at an HTTP address is ready and has finished state sync.
+ *
+ * @param feed `CLUSTER/GENERATION`, which the replica must follow
+ * @throws Fault options/invalid if it follows another feed
+ */
+export async function waitUntilSynced(url: string, step: ProgressCallback, feed?: string): Promise<void> {
+  // Require two successes in a row, because state sync starts shortly after the replica becomes ready.
+  for (let successes = 0; ; await sleep(POLL_INTERVAL_MS)) {
+    const ready = await httpRequest(new URL('/ready', url), { timeoutMs: REQUEST_TIMEOUT_MS }).catch(
+      messageOf,
+    )
+    const isReady = typeof ready !== 'string' && ready.status === 200 && (await follows(url, feed))
+    const metrics = isReady ? await fetchText(url, '/metrics') : undefined
+    const share =
+      metrics === undefined
+        ? 0
+        : Number(/^drover_replica_state_sync_progress_ratio (\S+)/m.exec(metrics)?.[1] ?? 1)
+    successes = share === 1 ? successes + 1 : 0
+    if (successes === 2) return
+    await step(`waiting for the replica at ${url}${typeof ready === 'string' ? `: ${ready}` : ''}`, share)
+  }
+}
+
+/** Checks that the replica follows `feed`. Returns false until the replica reports which feed it follows. */
+async function follows(url: string, feed: string | undefined): Promise<boolean> {
+  if (feed === undefined) return true
+  const status = await fetchText(url, '/', JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'drover_status' }))
+  const { cluster, generation } = parseResult(status) ?? {}
+  if (cluster === undefined) return false
+  if (`${cluster}/${generation}` === feed) return true
+  throw new Fault(
+    'options/invalid',
+    `--ready: ${url} follows ${cluster}/${generation}, but the new generation is ${feed}; list replicas of the new generation and run the command again`,
+  )
+}
+
+function parseResult(text = ''): { readonly cluster?: string; readonly generation?: number } | undefined {
+  try {
+    return JSON.parse(text).result
+  } catch {
+    return undefined // the response did not come from a replica
+  }
+}
+
+/** Returns undefined unless the request succeeds. */
+async function fetchText(url: string, path: string, body?: string): Promise<string | undefined> {
+  const response = await httpRequest(new URL(path, url), { body, timeoutMs: REQUEST_TIMEOUT_MS }).catch(
+    () => undefined,
+  )
+  return response?.status === 200 ? response.text : undefined
+}

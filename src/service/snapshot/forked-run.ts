@@ -1,0 +1,62 @@
+/**
+ * Starts each run of a scheduled job in a child process (../scheduled-run.ts). The scheduler lives for months and is idle
+ * for most of a day, so it should neither keep the memory of its last run nor die with a run that crashes.
+ */
+import { fork } from 'node:child_process'
+import { once } from 'node:events'
+import { ownRelease } from '#runtime/release.ts'
+import { compileCacheDir } from '#io/node/disk/private-temp-dir.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import type { Job } from '#snapshot/repository/lock.ts'
+
+const ENTRY = new URL('../../cli/snapshot/scheduled-run.ts', import.meta.url)
+
+/** The first message to the child. Any later one asks it to stop. */
+export interface RunRequest<Values> {
+  readonly release: string
+  readonly job: Job
+  /** As the scheduler has parsed them, because the cluster file may have been edited since. */
+  readonly values: Values
+}
+
+/** The child's only message. */
+export type RunFailure = Pick<Fault, 'code' | 'message'>
+
+/**
+ * Runs a job once in a child process, and waits for it to exit.
+ *
+ * @param stop asks the child to stop gracefully
+ * @throws the Fault with which the run failed, or Fault snapshot/run-exited
+ */
+export async function forkRun(job: Job, values: object, stop: AbortSignal): Promise<void> {
+  if (stop.aborted) return
+  const request = { release: ownRelease(), job, values }
+  const failure = await runChild(request, stop).catch((error: unknown) => exited(messageOf(error)))
+  if (failure !== undefined) throw new Fault(failure.code, failure.message)
+}
+
+async function runChild(request: RunRequest<object>, stop: AbortSignal): Promise<RunFailure | undefined> {
+  const cache = compileCacheDir()
+  const child = fork(ENTRY, [], {
+    serialization: 'advanced',
+    env: { ...process.env, ...(cache !== undefined && { NODE_COMPILE_CACHE: cache }) },
+  })
+  await once(child, 'spawn')
+  let failure: RunFailure | undefined
+  child.on('message', (message) => void (failure = message as RunFailure))
+  child.send(request, () => {})
+  // Not a signal: the child may have had one from the terminal, and a second would end it at once.
+  const askToStop = (): void => void child.send('stop', () => {})
+  stop.addEventListener('abort', askToStop)
+  const [code, signal] = await once(child, 'close').finally(() =>
+    stop.removeEventListener('abort', askToStop),
+  )
+  return failure ?? (code === 0 ? undefined : exited(signal ?? `exit code ${code}`))
+}
+
+function exited(reason: string): RunFailure {
+  return new Fault(
+    'snapshot/run-exited',
+    `the run's process ended with ${reason}: see its output above, or the kernel's log if it was killed`,
+  )
+}

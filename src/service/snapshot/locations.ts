@@ -1,0 +1,214 @@
+/**
+ * Opens the storage locations that `--snapshots` names (a directory, S3 or a peer), and a replica's local
+ * chunk directory (`snapshot` in its data directory).
+ */
+import { existsSync, readdirSync, writeFileSync } from 'node:fs'
+import { hostname } from 'node:os'
+import { join, resolve } from 'node:path'
+import { BroadcastChannel } from 'node:worker_threads'
+import { checkLinkAddress } from '#runtime/members.ts'
+import { resolveSecret, type SecretSettings } from '#runtime/secret.ts'
+import { type TlsSettings, transportFor } from '#runtime/tls.ts'
+import { openExchange } from '#net/exchange.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import { type DiskWriter, floorOf, type FloorOptions } from '#io/storage/disk-floor.ts'
+import { checksum } from '#io/node/checksum/crc32c.ts'
+import { sha256 } from '#io/node/checksum/sha256.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { lockDirectory } from '#io/node/disk/directory-lock.ts'
+import { openDirectoryStorage, openDirectoryFiles } from '#snapshot/storage/directory.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import type { Scope } from '#lib/scope.ts'
+import type { ObjectStore } from '#io/storage/object-store.ts'
+import { type BaseOptions, GOSSIP_LOCATION, type RepositoryOptions } from '#snapshot/options.ts'
+import { peerObjects } from '#snapshot/repository/peer.ts'
+import { Repository } from '#snapshot/repository/repository.ts'
+import { type Retry, withChunkRetries } from '#snapshot/repository/retry.ts'
+import { openLookups, type ChunkReader } from '#store/chunks/lookup.ts'
+import { createStateRequester } from '#link/codec/state-sync.ts'
+import { makeDirectory } from '#io/node/disk/make-directory.ts'
+
+/** Marks a directory as owned by a replica, which deletes all other snapshots from it. */
+const OWNER_MARKER = 'owned-by-replica'
+const MISSING_CHUNKS_CHANNEL = 'missing chunks'
+const REPORT_INTERVAL_MS = 1_000
+
+export type LocationSettings = RepositoryOptions &
+  Partial<FloorOptions> &
+  SecretSettings &
+  TlsSettings & {
+    /** Lets a long job outlast an outage of S3, if it has no other location to fall back on. */
+    readonly retry?: Retry
+  }
+type Owner = { readonly dataPath: string }
+
+/**
+ * Validates and classifies a `--snapshots` location. `gossip` is rejected, so callers that support it must
+ * check for it first.
+ *
+ * @throws Fault options/*
+ */
+export function locationKind(location: string): 'folder' | 's3' | 'peer' {
+  if (location === GOSSIP_LOCATION)
+    throw new Fault(
+      'options/invalid',
+      '--snapshots gossip is only valid for a replica with --join; for a directory of that name, use ./gossip',
+    )
+  if (/^s3:\/\/[^/]/.test(location)) return 's3'
+  if (/^\w+:\/\/|^unix:|^[^/:]+:\d+$/.test(location))
+    throw new Fault(
+      'options/invalid',
+      `--snapshots: ${location} is not a directory, s3://BUCKET/PREFIX or peer:ADDRESS`,
+    )
+  if (!location.startsWith('peer:')) return 'folder'
+  checkLinkAddress(location.slice('peer:'.length), '--snapshots')
+  return 'peer'
+}
+
+/**
+ * Opens a repository over all `--snapshots` locations. The signal closes its connections. @throws Fault
+ * options/*
+ */
+export async function openRepository(settings: LocationSettings, signal: AbortSignal): Promise<Repository> {
+  const locations = await Promise.all(
+    settings.snapshots.map((location) => openLocation(location, settings, signal)),
+  )
+  return new Repository(locations, { sha256, checksum })
+}
+
+type OpenSettings = LocationSettings & { readonly callerName?: string }
+
+/** Opens one location as an object store. @throws Fault options/* */
+export async function openLocation(
+  location: string,
+  settings: OpenSettings,
+  signal: AbortSignal,
+): Promise<ObjectStore> {
+  const kind = locationKind(location)
+  if (kind === 'folder') return openDirectoryStorage(location, floorOf('snapshot', settings))
+  if (kind === 'peer') return openPeer(location, settings, signal)
+  const { retry, snapshots, s3Endpoint } = settings
+  const bucket = (await import('#snapshot/storage/s3.ts')).openS3(location, s3Endpoint, signal)
+  return retry && snapshots.length === 1 ? withChunkRetries(bucket, retry) : bucket
+}
+
+/** Opens a `peer:ADDRESS` location, which reads objects from another replica over its link. */
+export function openPeer(location: string, settings: OpenSettings, signal: AbortSignal): ObjectStore {
+  const call = {
+    address: location.slice('peer:'.length),
+    name: processName(),
+    secret: resolveSecret(settings),
+  }
+  const deps = { transport: transportFor(settings), clock: createClock(), random: createRandom() }
+  const dial = (until: AbortSignal) =>
+    openExchange({ ...call, role: 'replica' }, deps, until).then(createStateRequester)
+  return peerObjects(location, { dial, clock: deps.clock, callerName: settings.callerName }, signal)
+}
+
+export const processName = (): string => `${hostname()}/${process.pid}`
+
+/**
+ * Opens a repository with exactly one location, for commands that modify or verify it. @throws Fault
+ * options/*
+ */
+export function openSingleLocation(settings: LocationSettings, signal: AbortSignal): Promise<Repository> {
+  const [location, other] = settings.snapshots
+  if (location === undefined || other !== undefined)
+    throw new Fault(
+      'options/missing',
+      '--snapshots must name exactly one location: a directory, s3://BUCKET/PREFIX or peer:ADDRESS',
+    )
+  if (existsSync(join(location, OWNER_MARKER)))
+    throw new Fault(
+      'options/invalid',
+      `--snapshots: ${location} belongs to a replica, which would delete other snapshots in it; choose another directory`,
+    )
+  return openRepository(settings, signal)
+}
+
+export const localChunksPath = ({ dataPath }: Owner): string => join(dataPath, 'snapshot')
+
+/**
+ * Checks whether the replica has a local chunk directory, which stays in use even if `--snapshots` is
+ * removed.
+ */
+export const usesSnapshots = (owner: Owner): boolean => existsSync(localChunksPath(owner))
+
+/** Opens the replica's local chunk directory as a repository. */
+export function openLocalChunks(
+  owner: Owner & Partial<FloorOptions>,
+  writer: DiskWriter = 'snapshot',
+): Repository {
+  const storage = openDirectoryStorage(localChunksPath(owner), floorOf(writer, owner))
+  return new Repository([storage], { sha256, checksum })
+}
+
+/**
+ * Creates and locks the replica's local chunk directory. It may be a mount point or a symbolic link.
+ *
+ * @throws Fault options/invalid, store/locked
+ */
+export function lockLocalChunks(owner: Owner & Pick<BaseOptions, 'snapshots'>, scope: Scope): void {
+  const path = resolve(localChunksPath(owner))
+  try {
+    for (const dir of [owner.dataPath, path]) makeDirectory(dir)
+    const isShared = owner.snapshots.some((location) => resolve(location) === path)
+    if (isShared || (readdirSync(path).includes('chunks') && !existsSync(join(path, OWNER_MARKER))))
+      throw new Error('it is a snapshot repository; each replica needs its own empty directory')
+    writeFileSync(join(path, OWNER_MARKER), '')
+  } catch (cause) {
+    throw new Fault(
+      'options/invalid',
+      `cannot use ${path} for the replica's snapshot: ${messageOf(cause)}`,
+      {},
+      { cause },
+    )
+  }
+  scope.defer(lockDirectory(path, { code: 'store/locked', what: 'snapshot' }))
+}
+
+/**
+ * Opens snapshot lookups for a thread that reads state. A chunk that has not been downloaded yet is read
+ * directly from any `--snapshots` location that is a directory.
+ */
+export function openChunkReader(
+  owner: Owner & Pick<RepositoryOptions, 'snapshots'>,
+  scope: Pick<Scope, 'defer'>,
+): (id: string) => ChunkReader {
+  const dirs = [
+    localChunksPath(owner),
+    ...owner.snapshots.filter(
+      (location) => location !== GOSSIP_LOCATION && locationKind(location) === 'folder',
+    ),
+  ]
+  const locations = dirs.map((dir) => openDirectoryFiles(dir, 'for a while'))
+  for (const location of locations) scope.defer(location.close)
+  return openLookups({ locations, checksum, onMissing: createMissingChunkReporter(scope) })
+}
+
+/**
+ * Returns a function that reports a missing chunk to the chunk fetcher's thread, at most about once a second
+ * per chunk.
+ */
+function createMissingChunkReporter(scope: Pick<Scope, 'defer'>): (name: string) => void {
+  let channel: BroadcastChannel | undefined = new BroadcastChannel(MISSING_CHUNKS_CHANNEL)
+  scope.defer(() => {
+    channel?.close()
+    channel = undefined
+  })
+  let reported = { names: new Set<string>(), untilMs: 0 }
+  return (name) => {
+    if (performance.now() > reported.untilMs)
+      reported = { names: new Set(), untilMs: performance.now() + REPORT_INTERVAL_MS }
+    if (!reported.names.has(name)) channel?.postMessage(name)
+    reported.names.add(name)
+  }
+}
+
+/** Returns a live set of the chunks that other threads have reported missing. */
+export function collectMissingChunks(scope: Scope): Set<string> {
+  const [missing, channel] = [new Set<string>(), new BroadcastChannel(MISSING_CHUNKS_CHANNEL)]
+  channel.onmessage = ({ data }) => missing.add(data as string)
+  scope.defer(() => channel.close())
+  return missing
+}

@@ -1,0 +1,190 @@
+/**
+ * Code shared by the `drover snapshot` commands: their options, access to the repository and the feed, and
+ * scheduled runs.
+ */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { FEED_ADDRESS_HELP } from '#options/roles/feed.ts'
+import { installCommittedWasm } from '#runtime/wasm.ts'
+import { feedOpener, feedOptions, type FeedSettings } from '#runtime/feed.ts'
+import { runTask } from '#runtime/task.ts'
+import { loggerFor, logOptions, type LogSettings } from '#runtime/logging.ts'
+import { forkRun } from './forked-run.ts'
+import { createRunMetrics, serveMetrics } from './metrics.ts'
+import { openSingleLocation, type LocationSettings } from './locations.ts'
+import { createProgressCallback } from './progress.ts'
+import { anySignal } from '#lib/abort.ts'
+import { Fault } from '#lib/fault.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { createZstd } from '#io/node/compress/zstd.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Compressor } from '#io/compress.ts'
+import type { Logger } from '#io/logger.ts'
+import { createProcessMeter } from '#telemetry/node/process-meter.ts'
+import type { OptionTable } from '#lib/options.ts'
+import type { Random } from '#io/random.ts'
+import type { TrimmableLog } from '#io/record-log/record-log.ts'
+import { openScope, type Scope } from '#lib/scope.ts'
+import { type MetricsOptions, metricsOptions } from '#telemetry/metrics/options.ts'
+import { repositoryOptions } from '#snapshot/options.ts'
+import type { Repository } from '#snapshot/repository/repository.ts'
+import { createRetry, type Retry } from '#snapshot/repository/retry.ts'
+import { claimRun, type Schedule } from '#snapshot/repository/schedule.ts'
+import type { ProgressCallback } from '#snapshot/repository/verify.ts'
+import type { Manifest } from '#store/chunks/manifest.ts'
+import { scheduleOptions } from '#options/roles/snapshot.ts'
+
+const RETRY_MS = 600_000
+/** A new cluster has neither the state nor a snapshot for hours. */
+const NOT_YET = /^(snapshot\/(not-ready|none)|store\/not-found)$/
+/** Faults that every later run of this scheduler would repeat. */
+const FATAL = /^(options\/|thread\/release-mismatch$)/
+
+export const commonOptions = { ...repositoryOptions, ...feedOptions, ...logOptions }
+
+export const feedAndScheduleOptions = {
+  feed: { flag: 'feed', type: 'text', address: 'feed', value: 'address', help: FEED_ADDRESS_HELP },
+  everyMs: scheduleOptions.everyMs,
+  ...metricsOptions,
+} as const satisfies OptionTable
+
+export interface SnapshotTask {
+  readonly repository: Repository
+  /** Closes at the end of each run. */
+  readonly scope: Scope
+  readonly step: ProgressCallback
+  readonly retry: Retry
+  readonly compress: Compressor
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+}
+
+type Settings = LocationSettings &
+  Partial<MetricsOptions> &
+  LogSettings & {
+    readonly everyMs?: number | undefined
+    readonly loadPercent?: number
+    readonly logName?: string
+  }
+
+/** A command with `--interval`. Machines that share its repository take turns. */
+interface ScheduledJob<Values> {
+  readonly job: Schedule['job']
+  run(values: Values, task: SnapshotTask): Promise<void>
+  /** Returns when the job last succeeded, in Unix milliseconds. */
+  lastAtMs(repository: Repository): Promise<number | undefined>
+}
+
+/**
+ * Opens the repository and calls `run`.
+ *
+ * @param schedulerStop set in the process of a scheduled run, which logs its progress and leaves metrics to the scheduler
+ */
+export function runOnce(
+  values: Settings,
+  run: (task: SnapshotTask) => Promise<void>,
+  schedulerStop?: AbortSignal,
+): Promise<void> {
+  return runTask('snapshot', async (processScope, signalled) => {
+    const stop = schedulerStop === undefined ? signalled : anySignal(signalled, schedulerStop)
+    const own = schedulerStop === undefined ? values : { ...values, metricsPort: undefined }
+    const { metrics: _, ...deps } = await setUp(own, processScope, stop)
+    if (stop.aborted) throw new Fault('snapshot/stopped', 'interrupted while opening the repository')
+    const { loadPercent = 100 } = values
+    const step = createProgressCallback(stop, { loadPercent, log: schedulerStop && deps.log })
+    await using scope = openScope('round')
+    await run({ ...deps, scope, step })
+  })
+}
+
+/**
+ * Runs a job once, or with `--interval` repeatedly until the process is stopped, each time in a child process. A
+ * scheduled run that fails is logged and retried, unless the options are invalid or the package was replaced.
+ */
+export function runScheduled<Values extends Settings>(
+  values: Values,
+  scheduled: ScheduledJob<NoInfer<Values>>,
+): Promise<void> {
+  const [{ everyMs }, { job }] = [values, scheduled]
+  if (everyMs === undefined) return runOnce(values, (task) => scheduled.run(values, task))
+  return runTask('snapshot', async (scope, stop) => {
+    const { repository, metrics, ...deps } = await setUp(values, scope, stop)
+    const ageMs = () => scheduled.lastAtMs(repository).then((atMs) => atMs && Date.now() - atMs)
+    let lastAtMs = Date.now() // a new cluster has no snapshot for hours
+    const measureSchedule = async (): Promise<void> => {
+      if (metrics === undefined) return
+      lastAtMs = (await scheduled.lastAtMs(repository)) ?? lastAtMs // the repository may be unreachable
+      metrics.setSchedule(job, { everyMs, lastAtMs })
+    }
+    await measureSchedule()
+    while (!stop.aborted) {
+      let nextMs = performance.now() + everyMs
+      let outcome: 'succeeded' | 'failed' | undefined
+      try {
+        const claim = await claimRun(repository.first, { job, everyMs, ageMs }, deps)
+        if ('waitMs' in claim) nextMs = performance.now() + claim.waitMs
+        else {
+          await using _lock = claim
+          await forkRun(job, values, stop)
+          outcome = 'succeeded'
+        }
+      } catch (error) {
+        if (!(error instanceof Fault) || FATAL.test(error.code)) throw error
+        const [level, message] = NOT_YET.test(error.code)
+          ? (['warn', 'scheduled run postponed'] as const)
+          : (['error', 'scheduled run failed'] as const)
+        const pauseMs = Math.min(everyMs, RETRY_MS)
+        if (!stop.aborted) deps.log[level](message, { code: error.code, error: error.message, pauseMs })
+        nextMs = performance.now() + pauseMs
+        outcome = 'failed'
+      }
+      if (stop.aborted) return
+      await metrics?.measureNewest(repository)
+      await measureSchedule()
+      if (outcome !== undefined) metrics?.runs.add(1, { outcome })
+      await sleep(Math.max(0, nextMs - performance.now()), undefined, { signal: stop }).catch(() => {}) // stopped
+    }
+  })
+}
+
+/** Opens the repository, and serves metrics if `--metrics-port` is set. */
+async function setUp(values: Settings, scope: Scope, stop: AbortSignal) {
+  installCommittedWasm()
+  const [clock, log] = [createClock(), loggerFor(values.logName ?? 'snapshot', values)]
+  const deps = { compress: createZstd(), clock, random: createRandom(), log }
+  const retry = createRetry(deps, anySignal(stop, scope.signal))
+  const repository = await openSingleLocation({ ...values, retry }, scope.signal)
+  const meter = createProcessMeter({ clock, log, scope })
+  const metrics = values.metricsPort === undefined ? undefined : createRunMetrics(meter)
+  await metrics?.measureNewest(repository)
+  await serveMetrics(values, { meter, log, scope })
+  return { ...deps, retry, repository, metrics }
+}
+
+/** Opens a connection to the feed that closes with the scope. */
+export async function openFeed(
+  { feed, ...settings }: FeedSettings & { readonly feed: string },
+  { chainId, trimSecret }: { readonly chainId: bigint | string; readonly trimSecret?: string | undefined },
+  scope: Scope,
+): Promise<TrimmableLog> {
+  const log = await feedOpener(feed, settings, { chainId: BigInt(chainId), mayCreate: false, trimSecret })()
+  scope.defer(() => log.close())
+  return log
+}
+
+/** Returns the snapshot with this ID prefix, or the newest one by default. @throws Fault snapshot/* */
+export async function chooseSnapshot(repository: Repository, id = ''): Promise<Manifest> {
+  const { found, faults } = await repository.list('manifests')
+  const chosen = found.find((one) => one.id.startsWith(id))
+  // An unreadable manifest might be the newest one.
+  if (faults[0] !== undefined && (id === '' || chosen === undefined)) throw faults[0]
+  if (chosen !== undefined) return chosen
+  throw new Fault(
+    'snapshot/none',
+    `${repository.first.address} has no snapshot${id && ` ${id}`}: see drover snapshot list, or create one`,
+  )
+}
+
+/** Returns the prefix of a snapshot's ID that commands print. */
+export const shortId = ({ id }: { readonly id: string }): string => id.slice(0, 12)
