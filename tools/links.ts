@@ -14,8 +14,7 @@ const FILES = [
   '*.md',
   'Containerfile',
   '{.ci,.github,bin,deploy,findings,proto}/**/*',
-  '{clients,docs,src,test,tools,web}/**/*.{md,ts,js,html,txt,yaml,yml}',
-  'vendor/*/*.md',
+  '{clients,docs,sim,src,test,tools,vendor,web}/**/*.{md,ts,js,html,txt,yaml,yml}',
   'crates/*/src/**/*.rs',
 ]
 

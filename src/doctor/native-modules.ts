@@ -1,5 +1,5 @@
 /** Checks that the native modules load on this machine. */
-import { installCommittedWasm } from '#cli/shared/wasm.ts'
+import { installCommittedWasm } from '#runtime/wasm.ts'
 import { silent } from '#io/logger.ts'
 import {
   loadNative,
