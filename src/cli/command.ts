@@ -1,6 +1,6 @@
 /** A subcommand of `drover`: its help, its option table, and the function that runs it. */
 import { existsSync } from 'node:fs'
-import type { ClusterContext } from '#cluster-file/machine.ts'
+import type { Invocation } from '#cluster-file/machine.ts'
 import { parseCommandLine, readsDefaultFile, REMOVED_FLAGS, removedFlag } from '#options/flags.ts'
 import type { CommandHelp } from './help.ts'
 import { nearest } from '#options/nearest.ts'
@@ -21,11 +21,6 @@ import type { ProcessPort } from '#runtime/port.ts'
 
 export const DEFAULT_CLUSTER_FILE = '/etc/drover/drover.yaml'
 
-/** Present if the command has a cluster file. */
-interface InCluster {
-  readonly cluster?: ClusterContext | undefined
-}
-
 export interface Command extends CommandHelp {
   /** Fixed limits, which are not options. */
   readonly limits?: LimitTable
@@ -37,7 +32,7 @@ export interface Command extends CommandHelp {
 
 export interface DefinedCommand extends Command {
   /** Runs the command with options that were already parsed, from its table or a superset of it. */
-  start(parsed: ParsedOptions<OptionTable> & InCluster, port?: ProcessPort): Promise<void>
+  start(parsed: Invocation<OptionTable>, port?: ProcessPort): Promise<void>
 }
 
 /** What is known about a command before its code is loaded. */
@@ -56,7 +51,7 @@ export function defineCommand<const T extends OptionTable>(
     readonly options: T
     readonly limits?: LimitTable
     /** @param port the process's internal port, if an embedded control store member has opened it already */
-    run(parsed: ParsedOptions<T> & InCluster, port?: ProcessPort): Promise<void>
+    run(parsed: Invocation<T>, port?: ProcessPort): Promise<void>
   },
 ): DefinedCommand {
   const start: DefinedCommand['start'] = async (parsed, port) => {
@@ -101,7 +96,7 @@ export async function readSources(
   }: Pick<OptionSources, 'args'> &
     Partial<Pick<OptionSources, 'environment'>> & { readonly defaultPath?: string },
   registry: Registry,
-): Promise<OptionSources & InCluster> {
+): Promise<OptionSources & Pick<Invocation<OptionTable>, 'cluster'>> {
   const { flags, operands } = parseCommandLine(command.options, args)
   if (command.operands === undefined && operands.length > 0)
     throw new Fault(

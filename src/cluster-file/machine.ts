@@ -4,9 +4,10 @@ import { isIP } from 'node:net'
 import { hostname, networkInterfaces } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { readsClusterFile } from '#options/flags.ts'
-import type { Environment, FileOptions } from '#options/parse.ts'
+import type { Environment, FileOptions, ParsedOptions } from '#options/parse.ts'
 import { isLocal } from '#io/net/transport.ts'
 import { Fault } from '#lib/fault.ts'
+import type { OptionTable } from '#lib/options.ts'
 import { type ClusterFile, type Machine, parseClusterFile, readClusterFile } from './cluster-file.ts'
 import { type Role, ROLES } from './layout.ts'
 import {
@@ -30,6 +31,11 @@ const ON_REPLICA = ['drain', 'check', 'export', 'state import', 'snapshot restor
 export interface ClusterContext {
   readonly file: ClusterFile
   readonly machine: Machine | undefined
+}
+
+/** The parsed options of a command, and its cluster file if it has one. */
+export type Invocation<T extends OptionTable> = ParsedOptions<T> & {
+  readonly cluster?: ClusterContext | undefined
 }
 
 /** How this machine is known. */

@@ -19,7 +19,7 @@ const ENTRIES = [
   'src/cli/main.ts',
   'src/service/*/workers/*.ts',
   'src/dev/watchdog.ts',
-  'src/cli/snapshot/scheduled-run.ts',
+  'src/service/snapshot/scheduled-run.ts',
   'src/io/node/disk/liveness-probe.ts',
 ]
 /**

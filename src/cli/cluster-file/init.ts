@@ -1,22 +1,20 @@
 /** `drover init`: writes a cluster file with its schema, secrets and certificates. It never replaces a file. */
 import { randomBytes } from 'node:crypto'
-import { lstatSync, rmSync, writeFileSync } from 'node:fs'
 import { hostname } from 'node:os'
-import { dirname, join, resolve } from 'node:path'
+import { dirname, resolve } from 'node:path'
 import { Document } from 'yaml'
 import { fetchChainId } from '#doctor/require-client.ts'
 import { DEFAULT_CLUSTER_FILE, defineCommand } from '#cli/command.ts'
 import { wrap } from '#cli/help.ts'
 import { PRESET_NAMES, presetConfig } from '#chain/fork/presets.ts'
 import { isLocal } from '#io/net/transport.ts'
-import { makeDirectory } from '#io/node/disk/make-directory.ts'
-import { Fault, messageOf } from '#lib/fault.ts'
+import { Fault } from '#lib/fault.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { masterOptions } from '#master/options.ts'
 import { createCertificates } from '#cluster-file/certificates.ts'
-import { type ClusterFile, parseClusterFile } from '#cluster-file/cluster-file.ts'
 import { DEFAULT_DATADIR, PROCESS_OPTIONS } from '#cluster-file/layout.ts'
 import { renderSchema, SCHEMA_FILE } from '#cluster-file/schema.ts'
+import { checkRendered, writeAll, requireAbsent } from '#cluster-file/create.ts'
 
 const [PRIVATE, PUBLIC] = [0o600, 0o644]
 const [RPC_PORT, SPARE_RPC_PORT] = [8545, 8547]
@@ -192,18 +190,6 @@ function inline(value: unknown): string {
   return text.trimEnd().replaceAll(/(?<=\[) | (?=\])/g, '')
 }
 
-/** The file does not exist yet, so its line numbers would not help. */
-function checkRendered(text: string, path: string): ClusterFile {
-  try {
-    return parseClusterFile(text, { path, environment: {} })
-  } catch (error) {
-    if (!(error instanceof Fault)) throw error
-    const mistakes = error.message.split('\n').filter((line) => line.startsWith(path))
-    const reasons = mistakes.map((line) => line.slice(path.length).replace(/^:\d+: /, ''))
-    throw new Fault('options/invalid', `these options do not describe a valid cluster: ${reasons.join('; ')}`)
-  }
-}
-
 /** Returns the name of the client's chain if it is a public network, and otherwise its chain ID. */
 async function fetchChain(url: string): Promise<string> {
   const id = (await fetchChainId(url))?.toString()
@@ -211,42 +197,5 @@ async function fetchChain(url: string): Promise<string> {
   throw new Fault(
     'options/missing',
     'the client did not report its chain: start it, or name the chain, as in --chain mainnet',
-  )
-}
-
-/** Writes all files or none. @throws Fault options/exists, disk/not-writable */
-function writeAll(
-  directory: string,
-  files: readonly (readonly [name: string, text: string, mode: number])[],
-): void {
-  for (const [name] of files) requireAbsent(join(directory, name))
-  const written: string[] = []
-  try {
-    for (const [name, text, mode] of files) {
-      const path = join(directory, name)
-      makeDirectory(dirname(path))
-      writeFileSync(path, text, { mode, flag: 'wx', flush: true })
-      written.push(path)
-    }
-  } catch (cause) {
-    for (const path of written) rmSync(path)
-    throw new Fault(
-      'disk/not-writable',
-      `cannot write to ${directory}: ${messageOf(cause)}; run as a user who may, or choose another --dir`,
-      {},
-      { cause },
-    )
-  }
-}
-
-function requireAbsent(path: string): void {
-  try {
-    lstatSync(path)
-  } catch {
-    return // if it is only inaccessible, the write reports that
-  }
-  throw new Fault(
-    'options/exists',
-    `${path} already exists, and drover init replaces nothing: edit the cluster file, or choose another --dir`,
   )
 }

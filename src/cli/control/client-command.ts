@@ -2,20 +2,11 @@
 import type { ClusterFile } from '#cluster-file/cluster-file.ts'
 import { type Command, defineCommand } from '#cli/command.ts'
 import { loggerFor } from '#runtime/logging.ts'
-import { secretOptions } from '#runtime/secret.ts'
-import { tlsOptions } from '#runtime/tls.ts'
 import type { ControlClient } from '#control/client/client.ts'
 import type { Control } from '#control/control.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import type { ControlSettings } from '#service/control/open.ts'
-import { controlOptions, DEFAULT_ADDRESS, controlOptionError } from '#options/roles/control.ts'
-
-export const clientOptions = {
-  ...controlOptions,
-  control: { ...controlOptions.control, default: DEFAULT_ADDRESS },
-  ...secretOptions,
-  ...tlsOptions,
-}
+import { controlOptionError, clientOptions } from '#options/roles/control.ts'
 
 /**
  * Defines a command that operates on the control store. It adds the connection options, validates the

@@ -5,8 +5,8 @@ import { switchFeed } from '#gateway/group/store.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import type { OptionTable } from '#lib/options.ts'
 import { gatewayGroupOptions } from '#gateway/group/options.ts'
-import { clientOptions, printLines } from './client-command.ts'
-import { parseGroupName, controlOptionError } from '#options/roles/control.ts'
+import { printLines } from './client-command.ts'
+import { clientOptions, parseGroupName, controlOptionError } from '#options/roles/control.ts'
 
 const options = {
   generation: { flag: 'generation', type: 'integer', min: 1, value: 'n', help: 'Generation to serve' },

@@ -11,8 +11,7 @@ import type { Item } from '#control/control.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { embeddedMemberOptions } from '#control/server/options.ts'
 import { checkAddresses } from '#options/check-addresses.ts'
-import { controlOptions, controlOptionError } from '#options/roles/control.ts'
-import type { runtimeOptions } from './serve.ts'
+import { controlOptions, controlOptionError, type runtimeOptions } from '#options/roles/control.ts'
 import { readConfig, storedOptions } from '#service/control/stored-options.ts'
 
 const controlStoreOptions = {

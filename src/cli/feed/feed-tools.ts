@@ -2,21 +2,16 @@
  * `drover feed verify` validates every record of a feed. `drover feed copy` copies a feed between feed hosts
  * and Kafka, preserving record positions.
  */
-import { describeBlock } from '#chain/block/block-ref.ts'
 import { installCommittedWasm } from '#runtime/wasm.ts'
 import { resolveChainId, feedOpener, feedOptions } from '#runtime/feed.ts'
-import { concatBytes, equalBytes } from '#lib/bytes.ts'
-import { Fault, messageOf } from '#lib/fault.ts'
-import { createZstd } from '#io/node/compress/zstd.ts'
+import { Fault } from '#lib/fault.ts'
 import type { OptionTable } from '#lib/options.ts'
-import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
-import { createFeedMachine } from '#feed/fork-choice/machine.ts'
-import type { FeedRecord } from '#feed/records/records.ts'
-import { checkFrame } from '#feed/codec/frame-check.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
+import type { LogRecord } from '#io/record-log/record-log.ts'
 import { defineCommand } from '#cli/command.ts'
 import { feedAddress, feedChain, oneFeedOptions } from '#options/roles/feed.ts'
 import { readAll } from '#service/feed/read-all.ts'
+import { createVerifier } from '#service/feed/verifier.ts'
+import { findResumePosition, appendCopies } from '#service/feed/copy.ts'
 
 const stateSyncOptions = {
   from: {
@@ -74,14 +69,7 @@ export const feedCopyCommand = defineCommand({
       mayCreate: true,
     })()
     const start = await findResumePosition(from, to)
-    const append = async (records: readonly LogRecord[]): Promise<void> => {
-      const positions = await to.append(records.map(({ bytes }) => bytes))
-      if (positions[0] !== records[0]?.position)
-        throw new Fault(
-          'feed/copy',
-          `another process is writing to the target feed: record ${records[0]?.position} was appended at position ${positions[0]}`,
-        )
-    }
+    const append = (records: readonly LogRecord[]) => appendCopies(to, records)
     const { next } = await readAll(from, 'records copied', append, start)
     process.stdout.write(`${next - start} records copied, up to position ${next - 1}\n`)
     if (values.follow)
@@ -89,78 +77,3 @@ export const feedCopyCommand = defineCommand({
     await Promise.all([from.close(), to.close()])
   },
 })
-
-/**
- * Returns the position at which to resume copying: the one after the target's last record.
- *
- * @throws Fault feed/copy if either feed was trimmed, or that record differs from the source's
- */
-async function findResumePosition(from: RecordLog, to: RecordLog): Promise<number> {
-  const [sourceBounds, targetBounds] = await Promise.all([from.bounds(), to.bounds()])
-  if (sourceBounds.first !== 0 || targetBounds.first !== 0)
-    throw new Fault('feed/copy', 'cannot copy from or to a trimmed feed: record positions would not match')
-  const last = targetBounds.next - 1
-  if (last < 0) return 0
-  const [targetRecord] = await to.read(last, { maxBytes: 1 })
-  const [sourceRecord] = await from.read(last, { maxBytes: 1 })
-  if (
-    targetRecord === undefined ||
-    sourceRecord === undefined ||
-    !equalBytes(targetRecord.bytes, sourceRecord.bytes)
-  )
-    throw new Fault(
-      'feed/copy',
-      `the target holds a different feed (record ${last} differs from the source): copy to an empty feed`,
-    )
-  return targetBounds.next
-}
-
-/** Creates a verifier that replays records through fork choice and checks each complete frame. */
-function createVerifier() {
-  const machine = createFeedMachine()
-  const compress = createZstd()
-  const parts = new Map<string, Uint8Array[]>()
-  let frames = 0
-  const step = (position: number, record: FeedRecord): void => {
-    const { body, producer } = record
-    for (const effect of machine.step(position, record)) {
-      if (effect.kind === 'partsDropped') parts.delete(effect.producer)
-      else if (effect.kind === 'partKept' && body.kind === 'framePart')
-        parts.set(producer, [...(effect.index === 0 ? [] : (parts.get(producer) ?? [])), body.bytes])
-      else if (effect.kind === 'alarm')
-        process.stderr.write(`record ${position}: ${JSON.stringify(effect.alarm)}\n`)
-      else if (effect.kind === 'frameComplete') {
-        const verdict = checkFrame(
-          concatBytes(...(parts.get(producer) ?? [])),
-          effect.frame,
-          'strict',
-          compress,
-        )
-        if (verdict.kind === 'bad')
-          throw new Error(`frame ${describeBlock(effect.frame.block)}: ${verdict.reason}`)
-        frames++
-      }
-    }
-  }
-  return {
-    verify(records: readonly LogRecord[]): void {
-      for (const { position, bytes } of records) {
-        try {
-          step(position, decodeRecord(bytes))
-        } catch (error) {
-          throw new Fault(
-            'feed/damaged',
-            `record ${position} is invalid: ${messageOf(error)}`,
-            { position },
-            { cause: error },
-          )
-        }
-      }
-    },
-    frames: () => frames,
-    head(): string {
-      const heads = machine.heads()
-      return heads === undefined ? 'none' : describeBlock(heads.head)
-    },
-  }
-}

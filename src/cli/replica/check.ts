@@ -1,109 +1,21 @@
-/**
- * `drover check`: recomputes the state root of a stopped store from its flat state, and compares it with the
- * block header.
- */
-import { existsSync } from 'node:fs'
-import { join } from 'node:path'
-import type { Header } from '#chain/header/header.ts'
-import { installCommittedWasm } from '#runtime/wasm.ts'
-import { progressBar, startProgress, timeLeft } from '#runtime/progress.ts'
-import { openLocalChunks } from '#service/snapshot/locations.ts'
-import { createProgressCallback } from '#service/snapshot/progress.ts'
-import { openSyncedStateReader } from '#service/replica/synced-state.ts'
+/** `drover check`: reports whether a stopped store matches its state root. */
 import { toHex } from '#lib/bytes.ts'
-import { floorOf, floorOptions } from '#io/storage/disk-floor.ts'
 import { Fault } from '#lib/fault.ts'
-import { createZstd } from '#io/node/compress/zstd.ts'
-import { openLmdb } from '#store/lmdb/key-value.ts'
-import { openScratch } from '#store/lmdb/scratch.ts'
-import type { OptionTable } from '#lib/options.ts'
-import { openScope } from '#lib/scope.ts'
-import { reading } from '#io/storage/key-value.ts'
-import { withProgress } from '#snapshot/repository/verify.ts'
-import { readState, type StateDeps } from '#snapshot/create/read-state.ts'
-import { checkSyncedState } from '#store/base-state/check-synced-state.ts'
-import { proveRows } from '#store/chunks/state-root.ts'
-import { openStore } from '#store/open-store.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
-import { type CheckDeps, checkState, type CheckResult } from '#store/trie/check.ts'
-import { checkSnapshotTrie } from '#store/trie/check-trie.ts'
+import type { CheckResult } from '#store/trie/check.ts'
 import { defineCommand } from '#cli/command.ts'
-import { datadirOption } from '#options/datadir.ts'
-
-const options = {
-  dataPath: datadirOption('Data directory of a stopped master, replica or import'),
-  ...floorOptions,
-} as const satisfies OptionTable
+import { checkOptions, checkStore } from '#service/replica/check.ts'
 
 export const checkCommand = defineCommand({
   name: 'check',
   description:
     'Flushes the diff layers, then reads every account and storage slot. If the store has a state trie, reports the first key at which the two differ; otherwise compares only the root. The store must hold the full state.',
   examples: ['drover check --datadir ./r1'],
-  options,
+  options: checkOptions,
   async run({ values }) {
-    installCommittedWasm()
-    const path = join(values.dataPath, 'store')
-    if (!existsSync(path))
-      throw new Fault(
-        'check/empty',
-        `no store in ${values.dataPath}: set --datadir to a replica's data directory (drover dev uses r1, r2, … inside its own)`,
-      )
-    await using scope = openScope('check')
-    const kv = openLmdb({ path, mode: 'writer', durable: true, floorBytes: floorOf('blocks', values) })
-    scope.defer(() => kv.close())
-    const copy = openSyncedStateReader(values, scope)
-    const store = openStore(kv, { compress: createZstd(), copy })
-    if (store.identity() === undefined)
-      throw new Fault('check/empty', `the store in ${values.dataPath} is still empty`)
-    if (store.identity()?.holds === 'index')
-      throw new Fault('store/part', 'nothing to check: a replica with --serve index stores no state')
-    if (!store.hasPartialState()) store.flushDiffLayers()
-    const progress = startProgress(process.stderr)
     const startedMs = performance.now()
-    const deps: CheckDeps = {
-      scratch: () => openScratch(join(values.dataPath, 'check-scratch'), scope, floorOf('scratch', values)),
-      onProgress: (done, of) =>
-        progress.show(
-          () => `${progressBar(done, of)}  ${timeLeft(done, of, performance.now() - startedMs)} left`,
-        ),
-    }
-    const result = inSnapshot(store, (view) => view.baseMarker())
-      ? await checkSnapshotBacked(
-          store,
-          { kv, base: openLocalChunks(values), scratch: deps.scratch() },
-          scope.signal,
-        )
-      : store.hasPartialState()
-        ? inSnapshot(store, (snapshot) => checkSyncedState(snapshot, copy, deps))
-        : reading(kv, (tx) => checkState(tx, deps))
-    const hasTrieToCheck = result.kind === 'equal' && store.hasPartialState()
-    const difference = hasTrieToCheck
-      ? inSnapshot(store, (snapshot) => checkSnapshotTrie(snapshot, result.root, deps))
-      : undefined
-    report(difference ?? result, (performance.now() - startedMs) / 1_000)
+    report(await checkStore(values), (performance.now() - startedMs) / 1_000)
   },
 })
-
-/** Checks a store whose base layer is a snapshot. @throws Fault snapshot/* */
-async function checkSnapshotBacked(
-  store: Store,
-  deps: Omit<StateDeps, 'copy' | 'step'>,
-  signal: AbortSignal,
-): Promise<CheckResult> {
-  const step = createProgressCallback(signal)
-  const { number, stateRoot } = inSnapshot(store, (view) => view.header(view.heads.head.number)) as Header
-  const state = await readState(number, (read) => inSnapshot(store, read), {
-    ...deps,
-    copy: undefined,
-    step,
-  })
-  const counts = await proveRows(withProgress('checking', state(), step), {
-    stateRoot: toHex(stateRoot),
-    hasPlainKeys: false,
-  })
-  return { kind: 'equal', block: number, root: stateRoot, ...counts }
-}
 
 function report(result: CheckResult, seconds: number): void {
   if (result.kind === 'differs') {

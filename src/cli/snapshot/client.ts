@@ -2,23 +2,12 @@
  * `drover snapshot client`: backs up the data directory of an execution client into the snapshot repository.
  */
 import { defineCommand } from '#cli/command.ts'
-import { createSocketClient } from '#runtime/client-address.ts'
-import { backUpClient, isPrivate, listPaths, runShell } from '#service/snapshot/client-files.ts'
-import { clientOptions } from '#options/roles/master.ts'
+import { isPrivate, listPaths } from '#service/snapshot/client-files.ts'
 import { printLine, formatSize, formatDuration } from '#service/snapshot/progress.ts'
-import { Fault } from '#lib/fault.ts'
-import { floorOptions } from '#io/storage/disk-floor.ts'
-import { createHttpClient } from '#io/node/http/client.ts'
-import { silent } from '#io/logger.ts'
-import { openScope } from '#lib/scope.ts'
-import { createExecutionClient } from '#master/client/client.ts'
-import { lockForWriting } from '#snapshot/repository/lock.ts'
 import { blobsOfClient } from '#snapshot/repository/prune.ts'
-import { type ClientBackup, inParallel } from '#snapshot/repository/repository.ts'
-import { bytesOf, chunkName } from '#store/chunks/manifest.ts'
-import { commonOptions, runOnce, shortId, type SnapshotTask } from '#service/snapshot/task.ts'
-
-const REQUEST_TIMEOUT_MS = 10_000
+import { bytesOf } from '#store/chunks/manifest.ts'
+import { runOnce, shortId } from '#service/snapshot/task.ts'
+import { backupOptions, createClientBackup } from '#service/snapshot/client-backup.ts'
 
 export const clientCommand = defineCommand({
   name: 'snapshot client',
@@ -27,104 +16,15 @@ export const clientCommand = defineCommand({
   examples: [
     "drover maintain -- drover snapshot client --snapshots ./snapshots \\\n    --client-datadir /var/lib/geth --client-stop 'systemctl stop geth' \\\n    --client-start 'systemctl start geth'",
   ],
-  options: {
-    ...clientOptions,
-    clientPath: {
-      ...clientOptions.clientPath,
-      required: true,
-      help: 'Data directory of the execution client',
-    },
-    clientUrl: {
-      flag: 'client',
-      type: 'text',
-      address: 'client',
-      secret: 'url',
-      value: 'url',
-      group: 'Execution client',
-      help: 'Query this client for its head before stopping it, so that the feed is retained from that block (default: assume that it is synced)',
-    },
-    clientStop: {
-      flag: 'client-stop',
-      type: 'text',
-      value: 'command',
-      group: 'Execution client',
-      help: 'Shell command that stops the client cleanly and waits for it to exit',
-    },
-    ...commonOptions,
-    ...floorOptions,
-  },
+  options: backupOptions,
   run: ({ values }) =>
     runOnce(values, async (task) => {
-      const { clientPath, clientName: name, clientStop, clientStart } = values
-      const { repository } = task
-      await using lock = await lockForWriting(repository, task)
-      const head = values.clientUrl === undefined ? undefined : await fetchHead(values.clientUrl, name, task)
-      const takenAtMs = Date.now()
-      let files: ClientBackup['files']
-      try {
-        if (clientStop !== undefined) await runShell(clientStop)
-        files = await backUpClient(clientPath, task)
-      } finally {
-        if (clientStart !== undefined) await runShell(clientStart)
-      }
-      const downtimeMs = Date.now() - takenAtMs
-      await verifyClientBackup({ files }, task).catch(async (error: unknown) => {
-        // Delete the damaged chunk, or the next backup would reuse it.
-        if (error instanceof Fault && error.detail['hash'])
-          await repository.first.remove(chunkName(String(error.detail['hash'])))
-        throw error
-      })
-      const backup = await lock.confirm(
-        () => blobsOfClient({ files }),
-        () => repository.publish('clients', { name, takenAtMs, head, files }),
-      )
-      printLine(`excluded private files: ${listPaths(clientPath).filter(isPrivate).join(', ') || 'none'}`)
+      const { backup, downtimeMs } = await createClientBackup(values, task)
       printLine(
-        `created and verified client backup ${shortId(backup)}: ${files.length} files, ${formatSize(bytesOf(blobsOfClient(backup)))} (copied in ${formatDuration(downtimeMs)})`,
+        `excluded private files: ${listPaths(values.clientPath).filter(isPrivate).join(', ') || 'none'}`,
+      )
+      printLine(
+        `created and verified client backup ${shortId(backup)}: ${backup.files.length} files, ${formatSize(bytesOf(blobsOfClient(backup)))} (copied in ${formatDuration(downtimeMs)})`,
       )
     }),
 })
-
-/**
- * Queries the execution client for its chain ID and head.
- *
- * @throws Fault snapshot/client if backups with this name belong to another chain, master/client-*
- */
-async function fetchHead(url: string, name: string, task: SnapshotTask): Promise<ClientBackup['head']> {
-  await using scope = openScope('client')
-  const http = createHttpClient()
-  scope.defer(() => http.close())
-  const client = createExecutionClient(
-    { url, timeoutMs: REQUEST_TIMEOUT_MS },
-    { ...task, http, webSocket: createSocketClient(), log: silent },
-  )
-  scope.spawn('connect', (signal) => client.run(() => {}, signal))
-  for (
-    const untilMs = task.clock.nowMs() + REQUEST_TIMEOUT_MS;
-    !client.connected() && task.clock.nowMs() < untilMs;
-  )
-    await task.clock.sleep(20)
-  const chainId = String(BigInt(String(await client.call('eth_chainId', []))))
-  const { number, timestamp } = (await client.call('eth_getBlockByNumber', ['latest', false])) as Record<
-    string,
-    string
-  >
-  const { found } = await task.repository.list('clients')
-  if (found.some((backup) => backup.name === name && (backup.head?.chainId ?? chainId) !== chainId))
-    throw new Fault(
-      'snapshot/client',
-      `the existing backups named "${name}" belong to another chain: use a separate --snapshots for each chain`,
-    )
-  return { chainId, number: Number(number), atMs: 1_000 * Number(timestamp) }
-}
-
-/** Verifies a client backup by reading all of its chunks. @throws Fault snapshot/damaged, snapshot/storage */
-export function verifyClientBackup(
-  backup: Pick<ClientBackup, 'files'>,
-  { repository, step }: SnapshotTask,
-): Promise<void> {
-  const blobs = blobsOfClient(backup)
-  return inParallel(blobs.entries(), ([i, blob]) =>
-    step('verifying the client backup', i / blobs.length).then(() => repository.get(blob)),
-  )
-}

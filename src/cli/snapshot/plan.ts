@@ -10,7 +10,7 @@ import { openScope } from '#lib/scope.ts'
 import { type PlanInputs, planCapacity } from '#snapshot/plan.ts'
 import { blobsOfClient } from '#snapshot/repository/prune.ts'
 import { blobsOf, bytesOf } from '#store/chunks/manifest.ts'
-import { lastTestRestore } from './status.ts'
+import { lastTestRestore } from '#service/snapshot/test-restore.ts'
 import { commonOptions, openFeed, feedAndScheduleOptions } from '#service/snapshot/task.ts'
 
 const inputOptions = {

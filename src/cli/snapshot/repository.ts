@@ -8,20 +8,19 @@ import { printLine, formatSize, formatDuration } from '#service/snapshot/progres
 import { Fault } from '#lib/fault.ts'
 import { joinCheckFromRecords } from '#snapshot/repository/feed-coverage.ts'
 import { countBlocks } from '#snapshot/repository/history.ts'
-import { lockRepository } from '#snapshot/repository/lock.ts'
-import { blobsOfClient, prune, type PruneOptions } from '#snapshot/repository/prune.ts'
+import { blobsOfClient } from '#snapshot/repository/prune.ts'
 import { verifyHistory, verifySnapshot } from '#snapshot/repository/verify.ts'
 import { allBlobsOf, bytesOf, type Manifest } from '#store/chunks/manifest.ts'
-import { verifyClientBackup } from './client.ts'
 import {
+  pruneAndReport,
   chooseSnapshot,
   commonOptions,
   openFeed,
   runOnce,
   shortId,
   feedAndScheduleOptions,
-  type SnapshotTask,
 } from '#service/snapshot/task.ts'
+import { verifyClientBackup } from '#service/snapshot/client-backup.ts'
 
 export const listCommand = defineCommand({
   name: 'snapshot list',
@@ -156,10 +155,3 @@ export const pruneCommand = defineCommand({
   },
   run: ({ values }) => runOnce(values, (task) => pruneAndReport(values, task)),
 })
-
-/** Prunes the repository under its lock, and prints a summary. */
-export async function pruneAndReport(options: PruneOptions, task: SnapshotTask): Promise<void> {
-  await using lock = await lockRepository(task.repository.first, 'prune', task)
-  const { removed, kept, freedBytes } = await prune(task.repository, options, lock)
-  printLine(`pruned snapshots and backups: ${removed} removed, ${kept} kept, ${formatSize(freedBytes)} freed`)
-}

@@ -2,24 +2,12 @@
  * `drover snapshot restore`: restores a snapshot into a replica's data directory before the replica starts.
  * `drover replica --snapshots` does the same while it serves.
  */
-import { join } from 'node:path'
 import { defineCommand } from '#cli/command.ts'
 import { datadirOption } from '#options/datadir.ts'
-import { locationKind, lockLocalChunks, openLocalChunks } from '#service/snapshot/locations.ts'
 import { printLine } from '#service/snapshot/progress.ts'
-import { Fault } from '#lib/fault.ts'
-import { floorOf, floorOptions } from '#io/storage/disk-floor.ts'
-import { openRefillable } from '#store/lmdb/open-refillable.ts'
-import type { KeyValue } from '#io/storage/key-value.ts'
-import type { Repository } from '#snapshot/repository/repository.ts'
-import { fetchChunks } from '#snapshot/restore/fetch.ts'
-import { restoreHistory } from '#snapshot/restore/history.ts'
-import { storeBlocks } from '#snapshot/restore/rebase.ts'
-import { restoreStore } from '#snapshot/restore/restore.ts'
-import type { Manifest } from '#store/chunks/manifest.ts'
-import { openStore } from '#store/open-store.ts'
-import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
-import { chooseSnapshot, commonOptions, runOnce, shortId, type SnapshotTask } from '#service/snapshot/task.ts'
+import { floorOptions } from '#io/storage/disk-floor.ts'
+import { chooseSnapshot, commonOptions, runOnce, shortId } from '#service/snapshot/task.ts'
+import { restoreReplica } from '#service/snapshot/restore.ts'
 
 export const restoreCommand = defineCommand({
   name: 'snapshot restore',
@@ -40,47 +28,9 @@ export const restoreCommand = defineCommand({
   run: ({ values, operands: [id] }) =>
     runOnce(values, async (task) => {
       const snapshot = await chooseSnapshot(task.repository, id)
-      const [path, floorBytes] = [join(values.dataPath, 'store'), floorOf('snapshot', values)]
-      const kv = openRefillable({ path, mode: 'writer', durable: false, floorBytes })
-      task.scope.defer(() => kv.close())
-      if (!snapshot.hasPlainKeys) lockLocalChunks(values, task.scope)
-      const base = openLocalChunks(values)
-      const store = await restoreFully(snapshot, values, { ...task, kv, base })
-      if (snapshot.history && locationKind(task.repository.first.address) === 'peer')
-        printLine('a peer serves blocks from before the feed only to a running replica with --block-history')
-      else await restoreHistory(snapshot, { ...task, store, signal: task.scope.signal })
+      await restoreReplica(snapshot, values, task)
       printLine(
         `restored snapshot ${shortId(snapshot)} to ${values.dataPath}: a replica there will resume after block ${snapshot.block.number}`,
       )
     }),
 })
-
-/**
- * Restores a snapshot into a store with all of its chunks and the blocks of its feed, resuming an interrupted restore.
- *
- * @throws Fault snapshot/*, store/*
- */
-export async function restoreFully(
-  snapshot: Manifest,
-  options: { readonly trie: boolean },
-  task: SnapshotTask & { readonly kv: KeyValue; readonly base: Repository },
-): Promise<Store> {
-  const store = openStore(task.kv, { compress: task.compress })
-  const feed = store.identity()?.feed
-  if (
-    feed !== undefined &&
-    (feed !== snapshot.feed || inSnapshot(store, ({ position }) => position) !== snapshot.position)
-  )
-    throw new Fault(
-      'snapshot/not-empty',
-      'the data directory already contains a different store: delete it, or choose another --datadir',
-    )
-  if (!snapshot.hasPlainKeys) await fetchChunks(snapshot, task)
-  if (feed === undefined) await restoreStore(snapshot, options, task)
-  const commit = (change: (writer: StoreWriter) => void): boolean => store.commit(change) > 0
-  for (const [i, chunk] of snapshot.blocks.toReversed().entries()) {
-    await task.step('restoring blocks', i / snapshot.blocks.length)
-    await storeBlocks({ blocks: [chunk] }, { ...task, store, commit }, task.scope.signal)
-  }
-  return store
-}

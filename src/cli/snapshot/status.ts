@@ -8,27 +8,10 @@ import { formatDuration } from '#service/snapshot/progress.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { openScope } from '#lib/scope.ts'
 import { joinCheckFromRecords, writtenAtMs } from '#snapshot/repository/feed-coverage.ts'
-import { collectFault, type Repository } from '#snapshot/repository/repository.ts'
+import { collectFault } from '#snapshot/repository/repository.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { openFeed, shortId } from '#service/snapshot/task.ts'
-
-/** Name of the repository object that records the last test restore. */
-export const TEST_RESTORE_KEY = 'trials/last'
-
-/** The last test restore by `drover snapshot retain`. The next scheduled one is timed from it. */
-export interface TestRestore {
-  readonly id: string
-  readonly atMs: number
-  readonly restoreMs: number
-}
-
-/** Reads the record of the last test restore. Returns undefined if it is missing or malformed. */
-export async function lastTestRestore({ first }: Repository): Promise<TestRestore | undefined> {
-  const text = new TextDecoder().decode(await collectFault([], first.get(TEST_RESTORE_KEY)))
-  return /^\{"id":"\w+","atMs":[1-9]\d*,"restoreMs":[1-9]\d*\}$/.test(text)
-    ? (JSON.parse(text) as TestRestore)
-    : undefined
-}
+import { lastTestRestore } from '#service/snapshot/test-restore.ts'
 
 /**
  * Renders the snapshot section as lines of text. With a feed, it also checks who can join from a snapshot.

@@ -3,6 +3,13 @@ import * as v from 'valibot'
 import { Fault } from '#lib/fault.ts'
 import type { OptionTable } from '#lib/options.ts'
 import { addressShape, type MemberAddress } from '#control/codec/raft-messages.ts'
+import { logOptions } from '#runtime/logging.ts'
+import { secretOptions } from '#runtime/secret.ts'
+import { tlsOptions } from '#runtime/tls.ts'
+import { listenOptions } from '#net/options.ts'
+import { memoryOptions } from '#io/memory-guard.ts'
+import { memberOptions } from '#control/server/options.ts'
+import { gossipOptions } from '#gossip/options.ts'
 
 export const DEFAULT_ADDRESS = '127.0.0.1:8670'
 
@@ -99,4 +106,22 @@ export function parseGroupName(text: string): string {
   if (!/^[\w.-]{1,64}$/.test(text))
     throw controlOptionError('--group must consist of 1 to 64 letters, digits, dots, dashes or underscores')
   return text
+}
+
+export const runtimeOptions = { ...secretOptions, ...tlsOptions, ...logOptions }
+
+/** All options of `drover control serve`. */
+export const controlCommandOptions = {
+  ...memberOptions,
+  ...listenOptions("this member's address in --control-initial-cluster, or 127.0.0.1:8670"),
+  ...gossipOptions,
+  ...memoryOptions,
+  ...runtimeOptions,
+}
+
+export const clientOptions = {
+  ...controlOptions,
+  control: { ...controlOptions.control, default: DEFAULT_ADDRESS },
+  ...secretOptions,
+  ...tlsOptions,
 }

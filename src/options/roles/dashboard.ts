@@ -2,12 +2,16 @@
  * Access control of the dashboard. On a loopback address it may be open to every local user; any other
  * address requires TLS and a token.
  */
-import { loadSecretFile } from '#runtime/secret.ts'
-import { httpsOptions, loadCertificate } from '#runtime/tls.ts'
+import { loadSecretFile, secretOptions } from '#runtime/secret.ts'
+import { httpsOptions, loadCertificate, tlsOptions } from '#runtime/tls.ts'
 import { Fault } from '#lib/fault.ts'
 import type { ServerCertificate } from '#io/net/http.ts'
 import { isLocal } from '#io/net/transport.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
+import { listenOptions } from '#net/options.ts'
+import { dashboardOptions } from '#dashboard/options.ts'
+import { gossipOptions } from '#gossip/options.ts'
+import { logOptions } from '#runtime/logging.ts'
 
 export const accessOptions = {
   ...httpsOptions,
@@ -46,4 +50,15 @@ export function loadAccess(
     token,
     certificate: hasTls ? loadCertificate(httpsCertPath, httpsKeyPath) : undefined,
   }
+}
+
+/** All options of `drover dashboard`. */
+export const dashboardCommandOptions = {
+  ...dashboardOptions,
+  ...accessOptions,
+  ...listenOptions('a free port on 127.0.0.1'),
+  ...gossipOptions,
+  ...secretOptions,
+  ...tlsOptions,
+  ...logOptions,
 }

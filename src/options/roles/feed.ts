@@ -1,5 +1,11 @@
-/** The `--feed` and `--chain` options, shared by the commands that read a feed. */
+/** Options of the feed host, and the `--feed` and `--chain` options of the commands that read a feed. */
 import type { OptionTable } from '#lib/options.ts'
+import { logOptions } from '#runtime/logging.ts'
+import { listenOptionsOf } from '#net/options.ts'
+import { secretOptions, trimSecretOptions } from '#runtime/secret.ts'
+import { tlsOptions } from '#runtime/tls.ts'
+import { feedHostOptions } from '#feed/server/options.ts'
+import { gossipOptions } from '#gossip/options.ts'
 
 export const FEED_ADDRESS_HELP = 'Feed address: host:port, unix:PATH or kafka://BROKERS/CLUSTER'
 
@@ -17,3 +23,14 @@ export const oneFeedOptions = {
   feed: { ...feedAddress, flag: 'feed', help: FEED_ADDRESS_HELP },
   chain: feedChain,
 } as const satisfies OptionTable
+
+/** All options of `drover feed serve`. */
+export const feedCommandOptions = {
+  ...feedHostOptions,
+  ...listenOptionsOf('feed'),
+  ...gossipOptions,
+  ...secretOptions,
+  ...trimSecretOptions,
+  ...tlsOptions,
+  ...logOptions,
+}

@@ -1,8 +1,13 @@
-/** Options of a master's local store, and of its execution client's backups. */
+/** Options of a master process, including its local store and the backups of its node. */
 import type { OptionTable } from '#lib/options.ts'
 import { floorOptions } from '#io/storage/disk-floor.ts'
 import { stateSyncOptions } from '#replica/state-sync/options.ts'
 import { repositoryOptions } from '#snapshot/options.ts'
+import { feedOptions } from '#runtime/feed.ts'
+import { logOptions } from '#runtime/logging.ts'
+import { listenOptionsOf } from '#net/options.ts'
+import { masterOptions } from '#master/options.ts'
+import { gossipOptions } from '#gossip/options.ts'
 
 export const localStoreOptions = {
   localProving: {
@@ -58,3 +63,14 @@ export const clientOptions = {
 } as const satisfies OptionTable
 
 export const masterSnapshotOptions = { ...repositoryOptions, ...clientOptions }
+
+/** All options of `drover master`. */
+export const masterCommandOptions = {
+  ...masterOptions,
+  ...localStoreOptions,
+  ...masterSnapshotOptions,
+  ...listenOptionsOf('master'),
+  ...gossipOptions,
+  ...feedOptions,
+  ...logOptions,
+}

@@ -9,7 +9,7 @@ import { compileCacheDir } from '#io/node/disk/private-temp-dir.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { Job } from '#snapshot/repository/lock.ts'
 
-const ENTRY = new URL('../../cli/snapshot/scheduled-run.ts', import.meta.url)
+const ENTRY = new URL('./scheduled-run.ts', import.meta.url)
 
 /** The first message to the child. Any later one asks it to stop. */
 export interface RunRequest<Values> {

@@ -11,7 +11,7 @@ import { loggerFor, logOptions, type LogSettings } from '#runtime/logging.ts'
 import { forkRun } from './forked-run.ts'
 import { createRunMetrics, serveMetrics } from './metrics.ts'
 import { openSingleLocation, type LocationSettings } from './locations.ts'
-import { createProgressCallback } from './progress.ts'
+import { createProgressCallback, printLine, formatSize } from './progress.ts'
 import { anySignal } from '#lib/abort.ts'
 import { Fault } from '#lib/fault.ts'
 import { createClock } from '#io/node/clock/clock.ts'
@@ -33,6 +33,8 @@ import { claimRun, type Schedule } from '#snapshot/repository/schedule.ts'
 import type { ProgressCallback } from '#snapshot/repository/verify.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { scheduleOptions } from '#options/roles/snapshot.ts'
+import { lockRepository } from '#snapshot/repository/lock.ts'
+import { prune, type PruneOptions } from '#snapshot/repository/prune.ts'
 
 const RETRY_MS = 600_000
 /** A new cluster has neither the state nor a snapshot for hours. */
@@ -188,3 +190,10 @@ export async function chooseSnapshot(repository: Repository, id = ''): Promise<M
 
 /** Returns the prefix of a snapshot's ID that commands print. */
 export const shortId = ({ id }: { readonly id: string }): string => id.slice(0, 12)
+
+/** Prunes the repository under its lock, and prints a summary. */
+export async function pruneAndReport(options: PruneOptions, task: SnapshotTask): Promise<void> {
+  await using lock = await lockRepository(task.repository.first, 'prune', task)
+  const { removed, kept, freedBytes } = await prune(task.repository, options, lock)
+  printLine(`pruned snapshots and backups: ${removed} removed, ${kept} kept, ${formatSize(freedBytes)} freed`)
+}

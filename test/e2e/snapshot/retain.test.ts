@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { retentionConstraints } from '#cli/snapshot/retain.ts'
+import { retentionConstraints } from '#service/snapshot/retain.ts'
 import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
 import { chunkName } from '#store/chunks/manifest.ts'
 import '#test/support/wasm.ts'

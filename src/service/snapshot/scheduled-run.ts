@@ -3,11 +3,11 @@ import { exitOnBrokenPipe, exitWhenIdle, raiseSignal } from '#runtime/exit.ts'
 import { reportFatal } from '#runtime/fatal.ts'
 import { setProcessTitle } from '#runtime/process-title.ts'
 import { assertRelease } from '#runtime/worker-entry.ts'
-import type { RunFailure, RunRequest } from '#service/snapshot/forked-run.ts'
+import type { RunFailure, RunRequest } from './forked-run.ts'
 import { Fault } from '#lib/fault.ts'
 import { createAndPrune } from './create.ts'
 import { retain } from './retain.ts'
-import { runOnce } from '#service/snapshot/task.ts'
+import { runOnce } from './task.ts'
 
 const JOBS = { create: createAndPrune, retain }
 type Request = RunRequest<Parameters<typeof createAndPrune>[0] & Parameters<typeof retain>[0]>

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { shellExitCode } from './maintain.ts'
+import { shellExitCode } from './maintenance.ts'
 
 test('shellExitCode passes an exit code through', () => {
   assert.equal(shellExitCode(0, null), 0)

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { gatewayStatus } from '#gateway/testing/gateway-status.ts'
 import type { GatewayStatus, MasterSummary, ReplicaSummary } from '#gateway/status/status.ts'
-import { findUpgradeBlocker } from './feed-upgrade.ts'
+import { findUpgradeBlocker } from './upgrade.ts'
 
 const replica = (id: string, recordVersion: number | null): ReplicaSummary => ({
   address: id,

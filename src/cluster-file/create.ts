@@ -1,0 +1,56 @@
+/** Checks and writes the files of a new cluster. It never replaces a file. */
+import { lstatSync, rmSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { makeDirectory } from '#io/node/disk/make-directory.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import { type ClusterFile, parseClusterFile } from './cluster-file.ts'
+
+/** Parses a rendered file. It does not exist yet, so errors omit its line numbers. @throws Fault options/invalid */
+export function checkRendered(text: string, path: string): ClusterFile {
+  try {
+    return parseClusterFile(text, { path, environment: {} })
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
+    const mistakes = error.message.split('\n').filter((line) => line.startsWith(path))
+    const reasons = mistakes.map((line) => line.slice(path.length).replace(/^:\d+: /, ''))
+    throw new Fault('options/invalid', `these options do not describe a valid cluster: ${reasons.join('; ')}`)
+  }
+}
+
+/** Writes all files or none. @throws Fault options/exists, disk/not-writable */
+export function writeAll(
+  directory: string,
+  files: readonly (readonly [name: string, text: string, mode: number])[],
+): void {
+  for (const [name] of files) requireAbsent(join(directory, name))
+  const written: string[] = []
+  try {
+    for (const [name, text, mode] of files) {
+      const path = join(directory, name)
+      makeDirectory(dirname(path))
+      writeFileSync(path, text, { mode, flag: 'wx', flush: true })
+      written.push(path)
+    }
+  } catch (cause) {
+    for (const path of written) rmSync(path)
+    throw new Fault(
+      'disk/not-writable',
+      `cannot write to ${directory}: ${messageOf(cause)}; run as a user who may, or choose another --dir`,
+      {},
+      { cause },
+    )
+  }
+}
+
+/** Checks that nothing exists at a path. @throws Fault options/exists */
+export function requireAbsent(path: string): void {
+  try {
+    lstatSync(path)
+  } catch {
+    return // if it is only inaccessible, the write reports that
+  }
+  throw new Fault(
+    'options/exists',
+    `${path} already exists, and drover init replaces nothing: edit the cluster file, or choose another --dir`,
+  )
+}

@@ -1,0 +1,51 @@
+/** Wires up a member of the control store that has a process of its own. */
+import { runService } from '#runtime/service.ts'
+import { isWildcard } from '#runtime/addresses.ts'
+import { serveReports } from '#service/reports.ts'
+import { preparePort } from '#runtime/port.ts'
+import { USUAL_PORTS } from '#net/options.ts'
+import { prepareJoin } from '#service/gossip/join.ts'
+import { controlLimits } from '#control/client/limits.ts'
+import { createProcessMemory, hasAmpleMemory, keepHeapSmall } from '#io/node/memory/memory.ts'
+import type { MemberAddress } from '#control/codec/raft-messages.ts'
+import { controlOptionError, parseMember, controlCommandOptions } from '#options/roles/control.ts'
+import type { Invocation } from '#cluster-file/machine.ts'
+import { prepareMember } from './member.ts'
+
+/** Runs a member of the control store until the process is stopped. */
+export async function runControlMember({ values }: Invocation<typeof controlCommandOptions>): Promise<void> {
+  // A small heap costs a sixth of the CPU time under load, so use one only if memory is scarce.
+  if (!hasAmpleMemory(createProcessMemory({ maxBytes: values.memoryMaxBytes }))) keepHeapSmall()
+  const id = values.controlId
+  if (id === undefined)
+    throw controlOptionError('a control store member requires --control-id and --control-datadir')
+  const initialMembers = parseInitialCluster(values.controlInitialCluster ?? [])
+  const listed = initialMembers.find((member) => member.id === id)?.address
+  const listen = values.listen ?? listed ?? `127.0.0.1:${USUAL_PORTS.control}`
+  const addresses = { listen, advertise: values.advertise ?? (isWildcard(listen) ? listed : undefined) }
+  const { runtime, start } = prepareMember(values)
+  const name = `control-${id}`
+  const join = prepareJoin({ ...values, ...addresses }, runtime)
+  const openPort = preparePort(
+    { kind: 'control', name, services: ['control'] },
+    { ...values, ...addresses },
+    runtime,
+  )
+  await runService(runtime, async () => {
+    const port = await openPort()
+    await serveReports(port, { name, role: 'control' }, runtime)
+    const started = await start(port, async () => ({ id, initialMembers }))
+    await join(port, { name, role: 'control', link: port.address })
+    return started
+  })
+}
+
+function parseInitialCluster(entries: readonly string[]): MemberAddress[] {
+  const initialMembers = entries.map(parseMember)
+  const membersMax = controlLimits.controlMembersMax.value
+  if (initialMembers.length > membersMax)
+    throw controlOptionError(`--control-initial-cluster lists more than ${membersMax} members`)
+  if (new Set(initialMembers.flatMap(({ id, address }) => [id, address])).size < 2 * initialMembers.length)
+    throw controlOptionError('--control-initial-cluster contains a duplicate ID or address')
+  return initialMembers
+}

@@ -1,0 +1,75 @@
+/** Wires up the process that hosts the embedded feed: its log on disk, its server and its retention. */
+import { secretsIn } from '#net/handshake-codec.ts'
+import { generationName } from '#runtime/feed.ts'
+import { createRuntime } from '#runtime/runtime.ts'
+import { runService } from '#runtime/service.ts'
+import { serveReports } from '#service/reports.ts'
+import { preparePort } from '#runtime/port.ts'
+import { prepareJoin } from '#service/gossip/join.ts'
+import { resolveTrimSecret } from '#runtime/secret.ts'
+import { Fault } from '#lib/fault.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
+import { urlOf } from '#lib/url-format.ts'
+import { checksum } from '#io/node/checksum/crc32c.ts'
+import { createDisk } from '#io/node/disk/disk.ts'
+import { lockDirectory } from '#io/node/disk/directory-lock.ts'
+import { reduceGcFrequency, createBufferSweeper, createProcessMemory } from '#io/node/memory/memory.ts'
+import { startFeedHost } from '#feed/server/host.ts'
+import { createFeedHostEndpoints } from '#feed/server/endpoints.ts'
+import { checkRetention, runRetention } from '#feed/server/retention.ts'
+import { openSegmentedLog } from '#io/record-log/segmented-log.ts'
+import { feedCommandOptions } from '#options/roles/feed.ts'
+import type { Invocation } from '#cluster-file/machine.ts'
+
+/** Runs a feed host until the process is stopped. */
+export async function runFeedHost({ values, cluster }: Invocation<typeof feedCommandOptions>): Promise<void> {
+  checkRetention(values)
+  const runtime = createRuntime('feed host', values)
+  const { log, clock, random, transport, meter, secret, scope } = runtime
+  const join = prepareJoin(values, runtime)
+  const openPort = preparePort({ kind: 'feed', name: 'the feed host', services: ['feed'] }, values, runtime)
+  const trimSecret = resolveTrimSecret(values)
+  if (secret !== undefined && secretsIn(secret).some((one) => secretsIn(trimSecret).includes(one)))
+    throw new Fault(
+      'options/secret',
+      '--trim-secret must differ from --secret, or every process of the cluster could trim the feed',
+    )
+  await runService(runtime, async () => {
+    const disk = createDisk(values.dataPath, floorOf('feed', values))
+    scope.defer(lockDirectory(values.dataPath, { code: 'feed/locked', what: 'feed' }))
+    const segments = await openSegmentedLog(values, { disk, random, checksum, clock, log })
+    scope.defer(() => segments.close())
+    scope.spawn('write the log', (signal) => segments.untilBroken(signal))
+    const port = await openPort()
+    await serveReports(port, { name: 'feed', role: 'feed', cluster, disk: values }, runtime)
+    // A control store gives each generation an address of its own.
+    const { control, controlGeneration = 1 } = values as { control?: string; controlGeneration?: number }
+    const host = await startFeedHost(
+      {
+        listen: port,
+        secret,
+        trimSecret,
+        cluster: control ? undefined : generationName(controlGeneration),
+      },
+      { log: segments, transport, clock, random, logger: log, meter },
+    )
+    scope.defer(() => host.close())
+    // A full garbage collection delays an append by 14 ms; a young-generation collection by only 0.5 ms.
+    reduceGcFrequency(createProcessMemory({ maxBytes: undefined }))
+    scope.defer(segments.onAppend(createBufferSweeper()))
+    scope.spawn('retention', (signal) =>
+      runRetention(values, { log: segments, clock, logger: log, meter }, signal),
+    )
+    await join(port, { name: 'feed', role: 'feed host', link: host.address })
+    const { first, next } = segments.bounds()
+    log.info('feed host started', { address: host.address, first, next })
+    if (values.metricsPort === undefined) return { address: host.address }
+    const metricsListener = await runtime.listen(
+      { kind: 'metrics', host: values.metricsHost, port: values.metricsPort, bodyBytesMax: 0 },
+      createFeedHostEndpoints(segments, meter),
+    )
+    const metrics = urlOf(metricsListener)
+    log.info('metrics server started', { metrics })
+    return { address: host.address, metrics }
+  })
+}

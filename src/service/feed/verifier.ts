@@ -1,0 +1,60 @@
+/** Validates the records of a feed, for `drover feed verify`. */
+import { describeBlock } from '#chain/block/block-ref.ts'
+import { concatBytes } from '#lib/bytes.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import { createZstd } from '#io/node/compress/zstd.ts'
+import type { LogRecord } from '#io/record-log/record-log.ts'
+import { createFeedMachine } from '#feed/fork-choice/machine.ts'
+import type { FeedRecord } from '#feed/records/records.ts'
+import { checkFrame } from '#feed/codec/frame-check.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
+
+/** Creates a verifier that replays records through fork choice and checks each complete frame. */
+export function createVerifier() {
+  const machine = createFeedMachine()
+  const compress = createZstd()
+  const parts = new Map<string, Uint8Array[]>()
+  let frames = 0
+  const step = (position: number, record: FeedRecord): void => {
+    const { body, producer } = record
+    for (const effect of machine.step(position, record)) {
+      if (effect.kind === 'partsDropped') parts.delete(effect.producer)
+      else if (effect.kind === 'partKept' && body.kind === 'framePart')
+        parts.set(producer, [...(effect.index === 0 ? [] : (parts.get(producer) ?? [])), body.bytes])
+      else if (effect.kind === 'alarm')
+        process.stderr.write(`record ${position}: ${JSON.stringify(effect.alarm)}\n`)
+      else if (effect.kind === 'frameComplete') {
+        const verdict = checkFrame(
+          concatBytes(...(parts.get(producer) ?? [])),
+          effect.frame,
+          'strict',
+          compress,
+        )
+        if (verdict.kind === 'bad')
+          throw new Error(`frame ${describeBlock(effect.frame.block)}: ${verdict.reason}`)
+        frames++
+      }
+    }
+  }
+  return {
+    verify(records: readonly LogRecord[]): void {
+      for (const { position, bytes } of records) {
+        try {
+          step(position, decodeRecord(bytes))
+        } catch (error) {
+          throw new Fault(
+            'feed/damaged',
+            `record ${position} is invalid: ${messageOf(error)}`,
+            { position },
+            { cause: error },
+          )
+        }
+      }
+    },
+    frames: () => frames,
+    head(): string {
+      const heads = machine.heads()
+      return heads === undefined ? 'none' : describeBlock(heads.head)
+    },
+  }
+}

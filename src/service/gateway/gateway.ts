@@ -1,0 +1,114 @@
+/** Wires up a gateway, which serves requests in this process or, with `--processes`, in worker processes. */
+import { createRuntime, type Runtime } from '#runtime/runtime.ts'
+import { serveReports } from '#service/reports.ts'
+import { preparePort, type ProcessPort } from '#runtime/port.ts'
+import { runService } from '#runtime/service.ts'
+import { openDirectory } from '#runtime/members.ts'
+import { followDirectory, publishTrends, warnOfOtherGateways } from '#service/gossip/gateway.ts'
+import { prepareJoin } from '#service/gossip/join.ts'
+import { checkForwardLists } from '#gateway/forward/policy.ts'
+import { unlistedReplicas } from '#gossip/membership/discovery.ts'
+import { parseCorsOrigins } from '#rpc/cors.ts'
+import { Fault } from '#lib/fault.ts'
+import { type MaxLag, MAX_LAG_FORMS, parseMaxLag } from '#gateway/group/freshness.ts'
+import type { ReportPart } from '#dashboard/reports/member-report.ts'
+import type { GatewayStatus } from '#gateway/status/status.ts'
+import { splitThread } from '#io/net/transport.ts'
+import { drainGateway } from './drain.ts'
+import { commandOptions, type GatewayValues } from '#options/roles/gateway.ts'
+import { openPorts } from './ports.ts'
+import { startPrimary } from '#service/gateway/processes/primary.ts'
+import { checkProcesses } from '#options/roles/gateway-workers.ts'
+import { type ClusterAccess, type Serving, startGatewayIn } from './serving.ts'
+import { checkGroupAddress, generateGatewayId, openGroupConfig } from '#service/control/gateway-group.ts'
+import { checkMethodLists } from '#gateway/forward/prefer-node.ts'
+import type { Invocation } from '#cluster-file/machine.ts'
+
+/** Runs a gateway until the process is stopped. */
+export async function runGateway(
+  { values: given, origins, cluster }: Invocation<typeof commandOptions>,
+  opened?: ProcessPort,
+): Promise<void> {
+  const values = {
+    ...given,
+    id: given.id ?? (await generateGatewayId(given)),
+    maxLag: readMaxLag(given.maxLagText),
+    listSource: cluster && { path: cluster.file.path, machine: cluster.machine?.name, origins },
+  }
+  checkForwardLists(values)
+  checkMethodLists(values)
+  checkProcesses(values)
+  parseCorsOrigins(values)
+  const runtime = createRuntime(values.id, values)
+  const { log, clock } = runtime
+  checkGroupAddress(values)
+  const addressed = { ...values, listen: opened?.address ?? values.listen ?? '127.0.0.1:0' }
+  const join = prepareJoin(addressed, runtime)
+  const openPort = opened
+    ? async () => opened
+    : preparePort({ kind: 'group', name: values.id, services: ['head-switch'] }, addressed, runtime)
+  // A seed has no --join, but it has an address that the others can join.
+  const isSeed = values.replicas.length === 0 && (opened ?? values.listen) !== undefined
+  const discovers = values.join.length > 0 || isSeed
+  let started: Serving | undefined
+  const start = async (): Promise<Readonly<Record<string, unknown>>> => {
+    const port = await openPort()
+    const describe = () => describeGateway(started?.status(), values)
+    const collectReports = await serveReports(
+      port,
+      { name: values.id, role: 'gateway', describe, cluster },
+      runtime,
+    )
+    const member = await join(port, { name: values.id, role: 'gateway' }, () => {
+      const status = started?.status()
+      return { head: status?.head?.number, load: status?.requestsPerSecond }
+    })
+    if ((values as { control?: string }).control === undefined) warnOfOtherGateways(member, values.id, log)
+    const discovered = discovers ? followDirectory(member, () => started?.status()) : undefined
+    const directory = openDirectory(values, discovered)
+    const members = { directory, unlisted: discovered && (() => unlistedReplicas(member.membership)) }
+    const serve = values.processes === 1 ? serveAlone : startPrimary
+    const serving = (started = await serve(values, { members, port, collectReports }, runtime))
+    publishTrends(member, () => serving.takeUsageSamples(), runtime)
+    log.info('JSON-RPC server started', serving.urls)
+    return { ...serving.urls, address: port.address }
+  }
+  await runService(runtime, start, {
+    drain: async (reason) => started && drainGateway(reason, values, { serving: started, clock, log }),
+  })
+}
+
+async function serveAlone(
+  values: GatewayValues,
+  { members, port, collectReports }: ClusterAccess,
+  runtime: Runtime,
+): Promise<Serving> {
+  const sharing = await openGroupConfig(values, port, runtime)
+  const gateway = await startGatewayIn(runtime, values, { ...members, sharing })
+  return { ...gateway, ...(await openPorts(values, gateway, { ...runtime, collectReports })) }
+}
+
+/** Returns the gateway's part of its report. It names the others of its group, which gossip may not know. */
+function describeGateway(
+  status: GatewayStatus | undefined,
+  { control }: GatewayValues & { readonly control?: string },
+): ReturnType<ReportPart> {
+  const others = control === undefined ? [] : (status?.group?.voterAddresses ?? [])
+  return {
+    gateway: status,
+    conditions: status?.conditions ?? [],
+    members: others.map(({ id, address }) => ({
+      name: id.slice(0, id.lastIndexOf('/')),
+      role: 'gateway',
+      address: splitThread(address).address,
+      hasLeft: false,
+    })),
+  }
+}
+
+/** @throws Fault options/invalid */
+function readMaxLag(text: string | undefined): MaxLag | undefined {
+  const maxLag = text === undefined ? undefined : parseMaxLag(text)
+  if (text === undefined || maxLag !== undefined) return maxLag
+  throw new Fault('options/invalid', `--max-lag must be ${MAX_LAG_FORMS}, not "${text}"`)
+}

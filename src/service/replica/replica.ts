@@ -1,0 +1,151 @@
+/**
+ * Validates the options and starts a replica process, in which an applier thread follows the feed and RPC
+ * threads serve JSON-RPC.
+ */
+import { type GenesisSettings, readChainConfig } from '#runtime/genesis-file.ts'
+import { configText } from '#chain/fork/later-forks.ts'
+import { resolveChainId, feedOpener, type FeedSettings } from '#runtime/feed.ts'
+import { createRuntime } from '#runtime/runtime.ts'
+import { resolveId } from '#runtime/member-id.ts'
+import { ownRelease } from '#runtime/release.ts'
+import { runService } from '#runtime/service.ts'
+import { checkLinkAddress } from '#runtime/members.ts'
+import { prepareJoin } from '#service/gossip/join.ts'
+import { joinAsReplica } from '#service/gossip/replica.ts'
+import { listenForDrain } from './drain-request.ts'
+import { startMissingStateFetcher } from './missing-state.ts'
+import { startReplicaThreads } from './replica-threads.ts'
+import { isStateSyncEnabled } from './synced-state.ts'
+import { serveReports } from '#service/reports.ts'
+import { preparePort } from '#runtime/port.ts'
+import { Fault } from '#lib/fault.ts'
+import { storeLimits } from '#store/lmdb/limits.ts'
+import { claimPort } from '#io/node/net/port-claim.ts'
+import { reservePort } from '#io/node/net/reserve-port.ts'
+import { reduceGcFrequency, createProcessMemory } from '#io/node/memory/memory.ts'
+import { SHARED_MEMORY_BYTES, shareMemory } from '#io/node/memory/shared.ts'
+import { lowerPriority, V8_HELPERS } from '#io/node/thread/priority.ts'
+import { MEMORY_POLL_INTERVAL_MS } from '#io/memory-guard.ts'
+import type { ReplicaOptions } from '#replica/rpc/options.ts'
+import type { StateSyncOptions } from '#replica/state-sync/options.ts'
+import { lockLocalChunks, locationKind, usesSnapshots } from '#service/snapshot/locations.ts'
+import { GOSSIP_LOCATION } from '#snapshot/options.ts'
+import { createSharedStatus, describeReplica, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
+import { clientVersionOf } from '#rpc/dialect/geth-version.ts'
+import { replicaCommandOptions } from '#options/roles/replica.ts'
+import type { Invocation } from '#cluster-file/machine.ts'
+
+/** Shutdown timeout. Most of it is for flushing the store to disk, without which a reboot loses the store. */
+const STOP_MS = storeLimits.closeTimeoutMs.value + 6_000
+/**
+ * Nice value of V8's helper threads. JIT compilation and GC marking can wait a few milliseconds; blocks and
+ * requests cannot.
+ */
+const HELPERS_NICE = 10
+
+/** Runs a replica until the process is stopped. */
+export async function runReplica({
+  values: given,
+  cluster,
+}: Invocation<typeof replicaCommandOptions>): Promise<void> {
+  const values = { ...given, id: await resolveId('replica', given) }
+  checkServeMode(values)
+  const sharedStatus = new SharedArrayBuffer(SHARED_STATUS_BYTES)
+  const runtime = createRuntime(values.id, values)
+  const { log, scope } = runtime
+  const join = prepareJoin(values, runtime)
+  const validated = values.join.length === 0 ? validateOptions(values) : undefined
+  if (validated === undefined) readChainConfig(values)
+  for (const address of values.stateFrom) checkLinkAddress(address, '--state-from')
+  for (const address of values.masters) checkLinkAddress(address, '--masters')
+  for (const location of values.snapshots)
+    if (location !== GOSSIP_LOCATION || values.join.length === 0) locationKind(location)
+  const openPort = preparePort(
+    { kind: 'link', name: values.id, services: ['link', 'state'] },
+    values,
+    runtime,
+  )
+  const start = async () => {
+    const wanted = values.port || (await reservePort(scope, { host: values.host, kind: 'replica' }))
+    const claim = await claimPort(values.host, wanted)
+    scope.defer(() => claim.release())
+    const port = await openPort()
+    const status = createSharedStatus(sharedStatus)
+    let draining = false
+    const describe = () => ({
+      ...describeReplica(status, { draining }),
+      head: runtime.meter.threadTotal('drover_replica_head_block'),
+    })
+    await serveReports(port, { name: values.id, role: 'replica', describe, cluster, disk: values }, runtime)
+    if (!claim.canShare)
+      log.warn('this platform cannot share a port between threads: using a single RPC thread', {
+        port: claim.port,
+      })
+    const { options, found } = await joinAsReplica(values, { join, port, sharedStatus }, runtime)
+    const replica = {
+      ...(validated ?? validateOptions({ ...values, ...options })),
+      found: found?.(),
+    }
+    if (replica.snapshots.length > 0 || replica.found?.snapshots || usesSnapshots(replica))
+      lockLocalChunks(replica, scope)
+    const memory = new SharedArrayBuffer(SHARED_MEMORY_BYTES)
+    const processMemory = createProcessMemory({ maxBytes: values.memoryMaxBytes })
+    shareMemory(processMemory, memory)
+    const memoryTimer = setInterval(() => shareMemory(processMemory, memory), MEMORY_POLL_INTERVAL_MS)
+    scope.defer(() => clearInterval(memoryTimer))
+    const threads = await startReplicaThreads(
+      {
+        replica,
+        clientVersion: clientVersionOf(ownRelease()),
+        port: claim,
+        internalPort: port,
+        memory,
+        sharedStatus,
+        missingState: startMissingStateFetcher(replica, runtime, found && (() => found().masters)),
+      },
+      runtime,
+    )
+    reduceGcFrequency(processMemory) // only after the threads have loaded, because a V8 flag invalidates the compile cache
+    void lowerPriority(V8_HELPERS, HELPERS_NICE)
+    const drain = async (): Promise<void> => {
+      draining = true
+      await threads.drain(values.drainNoticeMs)
+      void scope.close().catch(() => {}) // the caller that awaits the service gets the error
+    }
+    listenForDrain(values.dataPath, drain, log)
+    return { address: port.address }
+  }
+  await runService(runtime, start, { stopMs: STOP_MS })
+}
+
+/** Rejects options that need data that the `--serve` mode does not store. @throws Fault options/invalid */
+function checkServeMode(values: ReplicaOptions & StateSyncOptions): void {
+  const { serve: holds, trie, stateSync, stateFrom } = values
+  if (holds !== 'index') return
+  const conflicts = { trie, 'state-sync': stateSync, 'state-from': stateFrom.length > 0 }
+  const [flag] = Object.entries(conflicts).find(([, isSet]) => isSet) ?? []
+  if (flag !== undefined)
+    throw new Fault('options/invalid', `--${flag} cannot be used with --serve ${holds}: remove one of them`)
+}
+
+/**
+ * Validates the options on the main thread, so that a wrong file or feed is reported in one clear line and
+ * not as a thread failure.
+ *
+ * @throws Fault options/*
+ */
+function validateOptions<V extends ReplicaOptions & StateSyncOptions & FeedSettings>(
+  values: V,
+): V & GenesisSettings & { readonly feed: string } {
+  const { feed } = values
+  if (feed === undefined)
+    throw new Fault(
+      'options/missing',
+      '--feed is required: set it with --feed ADDRESS, DROVER_FEED or the cluster file, or find it with --join',
+    )
+  const config = readChainConfig(values)
+  const chainId = config?.chainId ?? resolveChainId({ ...values, feed })
+  feedOpener(feed, values, { chainId, mayCreate: false, role: 'replica' })
+  isStateSyncEnabled(values)
+  return { ...values, feed, genesisConfig: config && configText(config.json) }
+}

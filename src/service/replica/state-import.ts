@@ -1,0 +1,264 @@
+/**
+ * Gives a replica the full state from a dump (docs/operations/full-state.md).
+ *
+ * An import stages the dump in a database of its own, computes its state root, finds the block with that root
+ * and waits until it is finalized. It then renames the database, and the replica's state sync loads it from
+ * there. It never writes to the replica's store, and may be killed at any point.
+ */
+import {
+  existsSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmdirSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { describeBlock } from '#chain/block/block-ref.ts'
+import type { Header } from '#chain/header/header.ts'
+import { datadirOption } from '#options/datadir.ts'
+import { progressBar, startProgress, timeLeft } from '#runtime/progress.ts'
+import { installCommittedWasm } from '#runtime/wasm.ts'
+import { printLine } from '#service/snapshot/progress.ts'
+import { toHex } from '#lib/bytes.ts'
+import { bytesToReach, createSpaceClaim } from '#io/node/disk/free-space.ts'
+import { floorOf, floorOptions } from '#io/storage/disk-floor.ts'
+import { estimateStore } from '#store/size-estimate.ts'
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import type { OptionTable, OptionValues } from '#lib/options.ts'
+import { openScope, type Scope } from '#lib/scope.ts'
+import { createZstd } from '#io/node/compress/zstd.ts'
+import { lockHolderPid } from '#io/node/disk/directory-lock.ts'
+import { openReadable } from '#io/node/disk/readable-file.ts'
+import { findDumpBlock, requireDumpBlock } from '#replica/state-sync/import/dump-block.ts'
+import type { DumpFile } from '#replica/state-sync/import/dump-file.ts'
+import { type Dump, DUMP_TABLES, type DumpTable } from '#replica/state-sync/import/dump-tables.ts'
+import { markVerified } from '#replica/state-sync/import/import-source.ts'
+import { resetStaging, stageDump } from '#replica/state-sync/import/stage-dump.ts'
+import { settledNumber } from '#replica/state-sync/source.ts'
+import type { StateRoot } from '#store/trie/compute-root.ts'
+import { fractionBelow } from '#store/base-state/entries.ts'
+import { openLmdb } from '#store/lmdb/key-value.ts'
+import { openStore } from '#store/open-store.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
+import { importPaths, openSyncedStateReader, syncedStatePath } from './synced-state.ts'
+
+const POLL_INTERVAL_MS = 250
+/** Longer than loading the largest contract takes, during which the loaded share does not grow. */
+const LOADING_STALL_MS = 30 * 60_000
+/** Lists the files from which a staging database was made, so that only the same dump resumes it. */
+const ORIGIN_FILE = 'origin.json'
+
+export const stateImportOptions = {
+  dataPath: datadirOption('Data directory of the replica, which may be running'),
+  block: {
+    flag: 'block',
+    type: 'integer',
+    min: 0,
+    value: 'number',
+    help: "The dump's block, to check before reading that the replica can use it (default: found by its state root)",
+  },
+  waitMs: {
+    flag: 'wait',
+    type: 'duration',
+    default: '1h',
+    help: "How long to wait for the dump's block to be finalized",
+  },
+  ...floorOptions,
+} as const satisfies OptionTable
+
+type Values = OptionValues<typeof stateImportOptions>
+
+/** Imports the dump in `directory`, and waits until a running replica has loaded it. @throws Fault state-import/* */
+export async function importState(directory: string, values: Values): Promise<void> {
+  installCommittedWasm()
+  await using scope = openScope('state import')
+  const store = openReplicaStore(values, scope)
+  if (loadedShare(store) === 1) return printLine('nothing to import: this replica already has the full state')
+  if (values.block !== undefined) requireDumpBlock(store, values.block)
+  const { dump, origin } = await openDump(directory, scope)
+  if (originOf(importPaths(values).verified) !== origin) await verify(dump, { values, store, origin })
+  await waitUntilLoaded(store, values)
+}
+
+function openReplicaStore({ dataPath }: Values, scope: Scope): Store {
+  const path = join(dataPath, 'store')
+  if (!existsSync(path))
+    throw new Fault(
+      'state-import/no-replica',
+      `no store in ${dataPath}: set --datadir to the data directory of a replica that has followed the feed (drover dev uses r1, r2, … inside its own)`,
+    )
+  const kv = openLmdb({ path, mode: 'reader', durable: false })
+  scope.defer(() => kv.close())
+  const store = openStore(kv, { compress: createZstd(), copy: openSyncedStateReader({ dataPath }, scope) })
+  if (store.identity() === undefined)
+    throw new Fault(
+      'state-import/no-replica',
+      `the store in ${dataPath} is still empty: let the replica follow the feed first`,
+    )
+  if (store.identity()?.holds === 'index')
+    throw new Fault('store/part', 'a replica with --serve index stores no state: import into another replica')
+  return store
+}
+
+/** Returns the share of the state that the replica has, from 0 to 1. */
+function loadedShare(store: Store): number {
+  return inSnapshot(store, (snapshot) => {
+    if (!snapshot.hasPartialState || snapshot.baseMarker() !== undefined) return 1
+    const marker = snapshot.stateSyncMarker()
+    return marker === undefined ? 0 : fractionBelow(marker.next)
+  })
+}
+
+/** Opens the files of each table: `TABLE.json`, or `TABLE.0.json`, `TABLE.1.json` and so on. */
+async function openDump(directory: string, scope: Scope): Promise<{ dump: Dump; origin: string }> {
+  let names: string[]
+  try {
+    names = readdirSync(directory).sort(new Intl.Collator('en', { numeric: true }).compare)
+  } catch (cause) {
+    throw new Fault('disk/not-readable', `cannot list the dump directory: ${messageOf(cause)}`, {}, { cause })
+  }
+  const dump: Record<DumpTable, DumpFile[]> = { HashedAccounts: [], HashedStorages: [], Bytecodes: [] }
+  const origin: unknown[] = []
+  for (const table of DUMP_TABLES) {
+    for (const name of names.filter((one) => new RegExp(`^${table}(\\.\\d+)?\\.json$`).test(one))) {
+      const path = join(directory, name)
+      if (statSync(path, { throwIfNoEntry: false })?.isFile() !== true)
+        throw new Fault(
+          'disk/not-readable',
+          `${path} is not a regular file: a dump cannot be read from a pipe`,
+        )
+      const file = await openReadable(path)
+      scope.defer(() => file.close())
+      const { size, mtimeMs } = statSync(path)
+      dump[table].push({ name: path, size, read: file.read })
+      origin.push([name, size, mtimeMs])
+    }
+    if (dump[table].length === 0)
+      throw new Fault(
+        'state-import/malformed',
+        `${directory} has no ${table}.json: write it with \`reth db list ${table} --json --len N\`, as docs/operations/full-state.md describes`,
+      )
+  }
+  return { dump, origin: JSON.stringify(origin) }
+}
+
+function originOf(database: string): string | undefined {
+  const path = join(database, ORIGIN_FILE)
+  return existsSync(path) ? readFileSync(path, 'utf8') : undefined
+}
+
+/** Stages and verifies the dump, and leaves it where the replica looks for it. A rejected dump leaves nothing. */
+async function verify(
+  dump: Dump,
+  { values, store, origin }: { readonly values: Values; readonly store: Store; readonly origin: string },
+): Promise<void> {
+  const paths = importPaths(values)
+  const staging = openLmdb({
+    path: paths.staging,
+    mode: 'writer',
+    durable: true,
+    floorBytes: floorOf('stateCopy', values),
+  })
+  const show = createPhaseDisplay()
+  try {
+    if (originOf(paths.staging) === origin) printLine('resuming an earlier import of this dump')
+    else {
+      rmSync(join(paths.staging, ORIGIN_FILE), { force: true })
+      resetStaging(staging)
+      // The replica copies the staged state, so for a while it is stored twice. Both databases reuse their files.
+      const { stateBytes } = estimateStore(store.identity()?.genesisHash ?? '')
+      let bytes = 0
+      for (const path of [paths.staging, syncedStatePath(values)])
+        bytes += await bytesToReach(path, stateBytes)
+      createSpaceClaim(paths.staging, floorOf('stateCopy', values)).check(bytes)
+      writeFileSync(join(paths.staging, ORIGIN_FILE), origin, { flush: true })
+    }
+    const state = await stageDump(dump, { staging, onProgress: show })
+    const header = await waitUntilFinalized(store, state, values)
+    markVerified(staging, header)
+    printLine(
+      `block ${describeBlock(header)}: ${state.accounts} accounts and ${state.slots} slots match the header's state root ${toHex(state.root)}`,
+    )
+  } catch (error) {
+    await staging.close()
+    if (['state-import/malformed', 'state-import/mismatch'].includes(faultCode(error) ?? '')) {
+      rmSync(paths.staging, { recursive: true })
+      if (readdirSync(paths.root).length === 0) rmdirSync(paths.root)
+    }
+    throw error
+  }
+  await staging.close()
+  rmSync(paths.verified, { recursive: true, force: true })
+  renameSync(paths.staging, paths.verified)
+}
+
+async function waitUntilFinalized(store: Store, state: StateRoot, values: Values): Promise<Header> {
+  const untilMs = performance.now() + values.waitMs
+  let header = findDumpBlock(store, state, values.block)
+  for (let isFirst = true; ; isFirst = false) {
+    const { hash, settled } = inSnapshot(store, (snapshot) => ({
+      hash: snapshot.hashAt(header.number),
+      settled: settledNumber(snapshot),
+    }))
+    if (hash !== header.hash) header = findDumpBlock(store, state, values.block)
+    else if (header.number <= settled) return header
+    const status = `the dump is the state of block ${header.number}, but the chain is finalized only up to block ${settled}`
+    const isRunning = hasWriter(join(values.dataPath, 'store'))
+    if (!isRunning || performance.now() >= untilMs)
+      throw new Fault(
+        'state-import/not-finalized',
+        `${status}: ${isRunning ? 'wait' : 'start the replica'}, and run the command again. It will not read the dump a second time`,
+      )
+    if (isFirst) printLine(`${status}: waiting`)
+    await sleep(POLL_INTERVAL_MS)
+  }
+}
+
+async function waitUntilLoaded(store: Store, values: Values): Promise<void> {
+  const show = createPhaseDisplay()
+  const synced = syncedStatePath(values)
+  for (let moved = { share: -1, atMs: 0 }; ; await sleep(POLL_INTERVAL_MS)) {
+    // The replica removes the dump after loading it, so this is read first.
+    const isWaiting = existsSync(importPaths(values).verified)
+    const share = loadedShare(store)
+    if (share === 1) return printLine('the replica has the full state')
+    if (!hasWriter(synced))
+      return printLine(
+        'the dump is verified. The replica is stopped or runs without state sync, and loads it at its next start',
+      )
+    // A store in the middle of a large commit reports no synced state.
+    if (
+      !isWaiting &&
+      inSnapshot(store, (snapshot) => snapshot.catchingUpTo === undefined && loadedShare(store) < 1)
+    )
+      throw new Fault(
+        'state-import/not-loaded',
+        'the replica has discarded the dump: see its log, and import a new one',
+      )
+    if (share > moved.share) moved = { share, atMs: performance.now() }
+    if (performance.now() - moved.atMs > LOADING_STALL_MS)
+      throw new Fault(
+        'state-import/not-loaded',
+        'the dump is verified, but the replica is not loading it: see its log for the reason. It keeps trying by itself',
+      )
+    show('loading into the replica', share)
+  }
+}
+
+function hasWriter(database: string): boolean {
+  return lockHolderPid(join(database, 'writer.lock')) !== undefined
+}
+
+function createPhaseDisplay(): (what: string, share: number) => void {
+  const progress = startProgress(process.stderr)
+  let phase = { what: '', share: 0, atMs: 0 }
+  return (what, share) => {
+    if (what !== phase.what) phase = { what, share, atMs: performance.now() }
+    const left = (): string => timeLeft(share - phase.share, 1 - phase.share, performance.now() - phase.atMs)
+    progress.show(() => `${progressBar(share, 1)}  ${what}, ${left()} left`)
+  }
+}

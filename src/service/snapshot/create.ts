@@ -1,0 +1,229 @@
+/**
+ * Takes a snapshot of a replica's store. This runs as a separate process, so that it uses none of the replica's
+ * threads or memory.
+ */
+import { existsSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { SHORTEST_WINDOW } from '#replica/sync/follow/state-history.ts'
+import { datadirOption } from '#options/datadir.ts'
+import { lowerOwnPriority } from '#io/node/thread/priority.ts'
+import { floorOf, floorOptions } from '#io/storage/disk-floor.ts'
+import { reservePort } from '#io/node/net/reserve-port.ts'
+import { toEnvironment, startRole, waitUntilSynced } from './children.ts'
+import { holdReplica } from './hold.ts'
+import { replayAsMaster } from './master.ts'
+import { openLocalChunks, usesSnapshots } from './locations.ts'
+import { printLine, formatSize, formatDuration } from './progress.ts'
+import { openSyncedStateReader } from '#service/replica/synced-state.ts'
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import { openLmdb } from '#store/lmdb/key-value.ts'
+import { openScratch } from '#store/lmdb/scratch.ts'
+import type { OptionTable, OptionValues } from '#lib/options.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
+import { type Checkpoint, decodeCheckpoint } from '#master/publish/checkpoint.ts'
+import { countBlocks } from '#snapshot/repository/history.ts'
+import { lockForWriting } from '#snapshot/repository/lock.ts'
+import { collectFault } from '#snapshot/repository/repository.ts'
+import { openWithReadRetries } from '#snapshot/repository/retry.ts'
+import { notReady } from '#snapshot/create/pinned-block.ts'
+import { type TakeDeps, takeSnapshot } from '#snapshot/create/take.ts'
+import { allBlobsOf, bytesOf } from '#store/chunks/manifest.ts'
+import { openStore } from '#store/open-store.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
+import { keepOption, scheduleOptions } from '#options/roles/snapshot.ts'
+import {
+  pruneAndReport,
+  commonOptions,
+  openFeed,
+  shortId,
+  feedAndScheduleOptions,
+  type SnapshotTask,
+} from './task.ts'
+
+/** Pause between two holds, in which the replica can rebase onto the previous snapshot. */
+const REBASE_PAUSE_MS = 1_500
+
+export const createOptions = {
+  dataPath: datadirOption('Data directory of a replica with the full state'),
+  ...feedAndScheduleOptions,
+  keep: { ...keepOption, help: 'Prune afterwards, keeping this many snapshots (default: do not prune)' },
+  loadPercent: scheduleOptions.loadPercent,
+  waitMs: {
+    flag: 'wait',
+    type: 'duration',
+    default: '1h',
+    help: "How long to wait for the snapshot's block to be finalized",
+  },
+  checkpointPath: {
+    flag: 'checkpoint',
+    type: 'text',
+    value: 'file',
+    help: "A master's feed-checkpoint file. Needed for the first snapshot of a feed that was already trimmed",
+  },
+  trie: scheduleOptions.trie,
+  dropsBlocks: {
+    flag: 'drop-old-blocks',
+    type: 'switch',
+    help: 'Proceed even if old blocks of the previous snapshot cannot be included',
+  },
+  sync: {
+    flag: 'run-replica',
+    type: 'switch',
+    help: 'Run a replica on --datadir for the duration of each snapshot. Its options follow --',
+  },
+  ...commonOptions,
+  ...floorOptions,
+} as const satisfies OptionTable
+
+type Values = OptionValues<typeof createOptions>
+
+/** Performs one run of `drover snapshot create`. */
+export async function createAndPrune(
+  values: Values & { readonly replicaArgs: readonly string[] },
+  task: SnapshotTask,
+): Promise<void> {
+  if (values.sync) await syncReplica(values, values.replicaArgs, task)
+  else lowerOwnPriority()
+  const faults: Fault[] = []
+  await collectFault(faults, create(values, task))
+  // Prune even after a failure, because its chunks may have filled the disk.
+  if (values.keep !== undefined && !task.scope.signal.aborted)
+    await pruneAndReport({ keep: values.keep }, task).catch((error: unknown) => {
+      if (faultCode(error) !== 'snapshot/busy' && faults.length === 0) throw error
+      printLine(`skipped pruning: ${messageOf(error)}`)
+    })
+  if (faults[0] !== undefined) throw faults[0]
+}
+
+/** Returns when the newest snapshot was taken. */
+export async function lastAtMs(repository: SnapshotTask['repository']): Promise<number | undefined> {
+  const { found } = await repository.list('manifests')
+  return found.length === 0 ? undefined : Math.max(...found.map(({ takenAtMs }) => takenAtMs))
+}
+
+async function create(values: Values, task: SnapshotTask): Promise<void> {
+  const { repository, scope, clock } = task
+  const startedMs = clock.nowMs()
+  const path = join(values.dataPath, 'store')
+  if (!existsSync(path))
+    throw notReady(
+      `no store in ${values.dataPath}: wait until its replica has started, or set --datadir to a replica's data directory (drover dev uses r1, r2, … inside its own)`,
+    )
+  const kv = openLmdb({ path, mode: 'reader', durable: false, access: 'random' })
+  scope.defer(() => kv.close())
+  const copy = openSyncedStateReader(values, scope)
+  const store = openStore(kv, { compress: task.compress, copy })
+  const identity = store.identity()
+  if (identity === undefined) throw notReady('the store is still empty')
+  const { feed: address } = values
+  const feed =
+    address === undefined
+      ? undefined
+      : await openWithReadRetries(() => openFeed({ ...values, feed: address }, identity, scope), task.retry)
+  if (feed !== undefined && (await feed.identity()) !== identity.feed)
+    throw new Fault('feed/foreign', 'the replica follows a different feed than --feed')
+  await using lock = await lockForWriting(repository, task)
+  if (usesSnapshots(values)) await clock.sleep(REBASE_PAUSE_MS)
+  const existedBefore = await repository.inventory()
+  const snapshot = await takeSnapshot(values, {
+    ...task,
+    lock,
+    kv,
+    copy,
+    store,
+    base: openLocalChunks(values).withFallback(repository),
+    scratch: openScratch(join(values.dataPath, 'snapshot-scratch'), scope, floorOf('scratch', values)),
+    holdHistory: holdReplica(values.dataPath, scope),
+    feed,
+    checkpointAt: feed && (await prepareCheckpoint(values, store, { ...task, feed })),
+  })
+  const { history = [] } = snapshot
+  const blobs = allBlobsOf(snapshot)
+  const added = [
+    ...blobs.filter((one) => !existedBefore(one)),
+    ...history.filter(({ index }) => !existedBefore(index)),
+  ]
+  const sizes = `${formatSize(bytesOf([...blobs, ...history]))}, of which ${formatSize(bytesOf(added))} are new`
+  printLine(
+    `created and verified snapshot ${shortId(snapshot)} of block ${snapshot.block.number}: ${sizes} (${formatDuration(clock.nowMs() - startedMs)})`,
+  )
+  if (history.length > 0) printLine(`it includes ${countBlocks(history)} blocks from before the feed`)
+  if (feed === undefined)
+    printLine('without --feed, this snapshot can only start replicas, and does not count for retention')
+}
+
+/**
+ * Chooses the checkpoint from which to read the feed, and returns a function that advances it to the
+ * snapshot. This happens before the state is read, so that a missing checkpoint does not waste hours of work,
+ * and a running master's checkpoint file cannot move past the snapshot in the meantime.
+ *
+ * @throws Fault snapshot/not-ready
+ */
+async function prepareCheckpoint(
+  values: Values,
+  store: Store,
+  { repository, step, feed }: SnapshotTask & { readonly feed: RecordLog },
+): Promise<TakeDeps['checkpointAt']> {
+  const { identity, position } = inSnapshot(store, (view) => ({
+    identity: view.identity(),
+    position: view.position,
+  }))
+  const { first } = await feed.bounds()
+  const { checkpointPath: path } = values
+  const { found } = await repository.list('manifests')
+  const sources = [
+    ...found
+      .filter((one) => one.feed === identity.feed && one.position <= position)
+      .map(
+        ({ checkpoint }) =>
+          async () =>
+            checkpoint && collectFault([], repository.get(checkpoint)),
+      ),
+    async () => (path === undefined ? undefined : readFile(path).catch(() => undefined)),
+  ]
+  const startFrom =
+    (from: Checkpoint | undefined): TakeDeps['checkpointAt'] =>
+    ({ joined }) =>
+      replayAsMaster({ from, end: joined.position }, { feed, step })
+  for (const read of sources) {
+    const from = await read().then((bytes) => bytes && decodeCheckpoint(bytes))
+    if (from?.identity === identity.feed && from.position + 1 >= first) return startFrom(from)
+  }
+  if (first === 0) return startFrom(undefined)
+  const reason = path === undefined ? '' : `, and ${path} is unreadable, too old or from another feed`
+  throw notReady(
+    `the feed has been trimmed${reason}: set --checkpoint to the feed-checkpoint file of a running master`,
+  )
+}
+
+/**
+ * Starts a temporary replica and waits until it is synced. It stops at the end of the run, and no gateway
+ * routes to it.
+ */
+async function syncReplica(values: Values, extraArgs: readonly string[], task: SnapshotTask): Promise<void> {
+  const [port, link] = [await reservePort(task.scope), await reservePort(task.scope)]
+  const baseArgs = [
+    '--id',
+    'snapshotter',
+    '--datadir',
+    values.dataPath,
+    '--host',
+    '127.0.0.1',
+    '--port',
+    `${port}`,
+    '--listen',
+    `127.0.0.1:${link}`,
+  ]
+  const variables = {
+    // It serves no callers. As a variable, this gives way to a flag in `extraArgs`.
+    DROVER_STATE_HISTORY: process.env['DROVER_STATE_HISTORY'] ?? String(SHORTEST_WINDOW.blocks),
+    ...toEnvironment({ ...commonOptions, ...floorOptions, feed: feedAndScheduleOptions.feed }, values),
+  }
+  const child = startRole('snapshotter', ['replica', ...baseArgs, '--rpc-threads', '1', ...extraArgs], {
+    ...task,
+    variables,
+  })
+  await child.ready
+  await waitUntilSynced(`http://127.0.0.1:${port}`, (what, share) => task.step(what, share).then(child.check))
+}

@@ -1,0 +1,68 @@
+/** Restores a whole snapshot into a store that no replica is using. */
+import { join } from 'node:path'
+import { locationKind, lockLocalChunks, openLocalChunks } from './locations.ts'
+import { printLine } from './progress.ts'
+import { Fault } from '#lib/fault.ts'
+import { floorOf, floorOptions } from '#io/storage/disk-floor.ts'
+import { openRefillable } from '#store/lmdb/open-refillable.ts'
+import type { KeyValue } from '#io/storage/key-value.ts'
+import type { Repository } from '#snapshot/repository/repository.ts'
+import { fetchChunks } from '#snapshot/restore/fetch.ts'
+import { restoreHistory } from '#snapshot/restore/history.ts'
+import { storeBlocks } from '#snapshot/restore/rebase.ts'
+import { restoreStore } from '#snapshot/restore/restore.ts'
+import type { Manifest } from '#store/chunks/manifest.ts'
+import { openStore } from '#store/open-store.ts'
+import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
+import { commonOptions, type SnapshotTask } from './task.ts'
+import type { OptionValues } from '#lib/options.ts'
+
+/** Restores a snapshot, with its block history, into the data directory of a stopped replica. */
+export async function restoreReplica(
+  snapshot: Manifest,
+  values: OptionValues<typeof commonOptions & typeof floorOptions> & {
+    readonly dataPath: string
+    readonly trie: boolean
+  },
+  task: SnapshotTask,
+): Promise<void> {
+  const [path, floorBytes] = [join(values.dataPath, 'store'), floorOf('snapshot', values)]
+  const kv = openRefillable({ path, mode: 'writer', durable: false, floorBytes })
+  task.scope.defer(() => kv.close())
+  if (!snapshot.hasPlainKeys) lockLocalChunks(values, task.scope)
+  const base = openLocalChunks(values)
+  const store = await restoreFully(snapshot, values, { ...task, kv, base })
+  if (snapshot.history && locationKind(task.repository.first.address) === 'peer')
+    printLine('a peer serves blocks from before the feed only to a running replica with --block-history')
+  else await restoreHistory(snapshot, { ...task, store, signal: task.scope.signal })
+}
+
+/**
+ * Restores a snapshot into a store with all of its chunks and the blocks of its feed, resuming an interrupted restore.
+ *
+ * @throws Fault snapshot/*, store/*
+ */
+export async function restoreFully(
+  snapshot: Manifest,
+  options: { readonly trie: boolean },
+  task: SnapshotTask & { readonly kv: KeyValue; readonly base: Repository },
+): Promise<Store> {
+  const store = openStore(task.kv, { compress: task.compress })
+  const feed = store.identity()?.feed
+  if (
+    feed !== undefined &&
+    (feed !== snapshot.feed || inSnapshot(store, ({ position }) => position) !== snapshot.position)
+  )
+    throw new Fault(
+      'snapshot/not-empty',
+      'the data directory already contains a different store: delete it, or choose another --datadir',
+    )
+  if (!snapshot.hasPlainKeys) await fetchChunks(snapshot, task)
+  if (feed === undefined) await restoreStore(snapshot, options, task)
+  const commit = (change: (writer: StoreWriter) => void): boolean => store.commit(change) > 0
+  for (const [i, chunk] of snapshot.blocks.toReversed().entries()) {
+    await task.step('restoring blocks', i / snapshot.blocks.length)
+    await storeBlocks({ blocks: [chunk] }, { ...task, store, commit }, task.scope.signal)
+  }
+  return store
+}

@@ -1,0 +1,213 @@
+/**
+ * Trims an embedded or Kafka feed safely. Each run first test-restores a snapshot on this machine, and then
+ * deletes only records that precede it. It keeps no state, and any failure leaves the feed untouched.
+ */
+import { join } from 'node:path'
+import { datadirOption } from '#options/datadir.ts'
+import { requireTrimSecret } from '#runtime/feed.ts'
+import { trimSecretOptions } from '#runtime/secret.ts'
+import { replayAsMaster } from './master.ts'
+import { openLocalChunks } from './locations.ts'
+import { printLine, formatDuration } from './progress.ts'
+import { utf8 } from '#lib/bytes.ts'
+import { floorOf, floorOptions, isDiskShortage } from '#io/storage/disk-floor.ts'
+import { Fault } from '#lib/fault.ts'
+import { openScratch } from '#store/lmdb/scratch.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import type { OptionTable, OptionValues } from '#lib/options.ts'
+import { openScope } from '#lib/scope.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
+import { Applier } from '#replica/sync/follow/applier.ts'
+import { prepareStore } from '#replica/sync/follow/starting-point.ts'
+import { createApplierMetrics } from '#replica/sync/metrics.ts'
+import { decodeCheckpoint } from '#master/publish/checkpoint.ts'
+import { joinCheckFromRecords, positionAt, recordsBetween } from '#snapshot/repository/feed-coverage.ts'
+import { lockForWriting } from '#snapshot/repository/lock.ts'
+import { blobsOfClient } from '#snapshot/repository/prune.ts'
+import type { ClientBackup } from '#snapshot/repository/repository.ts'
+import { openWithReadRetries } from '#snapshot/repository/retry.ts'
+import { verifySnapshot } from '#snapshot/repository/verify.ts'
+import type { Blob } from '#store/chunks/chunk.ts'
+import { blobsOf, type Manifest } from '#store/chunks/manifest.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
+import type { Store } from '#store/store.ts'
+import { keepOption, scheduleOptions } from '#options/roles/snapshot.ts'
+import { restoreFully } from './restore.ts'
+import { lastTestRestore, type TestRestore, TEST_RESTORE_KEY } from './test-restore.ts'
+import {
+  chooseSnapshot,
+  commonOptions,
+  openFeed,
+  shortId,
+  feedAndScheduleOptions,
+  type SnapshotTask,
+} from './task.ts'
+
+/** Some hundred blocks, with the heartbeats between them. */
+const TEST_RECORDS = 5_000
+/** Safety margin for client backups, because clocks differ and the client's head may be unknown. */
+const CLIENT_MARGIN_MS = 600_000
+
+export const retainOptions = {
+  ...feedAndScheduleOptions,
+  feed: { ...feedAndScheduleOptions.feed, required: true },
+  dataPath: datadirOption('Scratch directory for the test restore, with space for one replica'),
+  retainAgeMs: scheduleOptions.retainAgeMs,
+  keep: { ...keepOption, default: '2', help: 'Keep the records that this many of the newest snapshots need' },
+  ...trimSecretOptions,
+  ...commonOptions,
+  ...floorOptions,
+} as const satisfies OptionTable
+
+type Values = OptionValues<typeof retainOptions>
+
+/** Returns when a snapshot was last test-restored. */
+export async function lastAtMs(repository: SnapshotTask['repository']): Promise<number | undefined> {
+  return (await lastTestRestore(repository))?.atMs
+}
+
+/** Performs one run of `drover snapshot retain`. */
+export async function retain(values: Values, task: SnapshotTask): Promise<void> {
+  const { repository, scope, retry } = task
+  const trimSecret = requireTrimSecret(values)
+  const { chainId } = await chooseSnapshot(repository)
+  await using lock = await lockForWriting(repository, task)
+  const feed = await openWithReadRetries(() => openFeed(values, { chainId, trimSecret }, scope), retry)
+  const usable = await usableSnapshots((await repository.list('manifests')).found, feed)
+  const [newest] = usable
+  const restoreMs = await testRestore(newest, values, { ...task, feed }).catch(async (error: Error) => {
+    if (!isDiskShortage(error)) throw error
+    // Trimming frees space, so it must not depend on room for a copy.
+    task.log.warn('no room for a test restore: verifying the snapshot in its repository', {
+      reason: error.message,
+    })
+    await verifySnapshot(newest, task)
+    return undefined
+  })
+  await testCheckpoint(newest, { ...task, feed })
+  if (restoreMs !== undefined) {
+    const result: TestRestore = { id: newest.id, atMs: Date.now(), restoreMs }
+    await retry(() => repository.first.put(TEST_RESTORE_KEY, utf8(JSON.stringify(result))))
+    printLine(
+      `restored and verified snapshot ${shortId(newest)} of block ${newest.block.number} (restored in ${formatDuration(restoreMs)})`,
+    )
+  }
+  await usableSnapshots([newest], feed)
+  const [reason, before] = (
+    await retentionConstraints(usable.slice(0, values.keep), values, { ...task, feed })
+  ).reduce((a, b) => (b[1] < a[1] ? b : a))
+  const previous = await feed.bounds()
+  const { first } = await lock.confirm(
+    () => blobsOf(newest),
+    () => feed.trim(before),
+  )
+  printLine(
+    `trimmed ${first - previous.first} records: the feed now starts at ${first}, and records from ${before} on are kept for ${reason}`,
+  )
+}
+
+/**
+ * Returns the snapshots from which both a replica and a master can join the feed, newest first.
+ *
+ * @throws Fault snapshot/none
+ */
+async function usableSnapshots(
+  all: readonly Manifest[],
+  feed: RecordLog,
+): Promise<[Manifest, ...Manifest[]]> {
+  const reason = await joinCheckFromRecords(feed, all)
+  const [newest, ...older] = all.filter((one) => one.checkpoint !== undefined && reason(one) === undefined)
+  if (newest !== undefined) return [newest, ...older]
+  const cause = (all[0] && reason(all[0])) ?? 'it was created without --feed'
+  throw new Fault(
+    'snapshot/none',
+    `feed not trimmed because the newest snapshot is not usable: ${cause}; create a new snapshot`,
+  )
+}
+
+/**
+ * Restores and verifies a snapshot in a scratch directory, and checks that a replica can follow the feed from it.
+ *
+ * @returns the duration of the restore alone, in milliseconds
+ */
+async function testRestore(
+  snapshot: Manifest,
+  values: Values,
+  task: SnapshotTask & { readonly feed: RecordLog },
+): Promise<number> {
+  const { repository, clock, feed } = task
+  await using scope = openScope('test restore')
+  const dataPath = join(values.dataPath, 'retain-scratch')
+  const [kv, base, startedMs] = [
+    openScratch(dataPath, scope, floorOf('scratch', values)),
+    openLocalChunks({ ...values, dataPath }),
+    clock.nowMs(),
+  ]
+  const store = await restoreFully(snapshot, { trie: false }, { ...task, kv, base })
+  const restoreMs = Math.ceil(clock.nowMs() - startedMs)
+  await verifySnapshot(snapshot, { ...task, repository: base.withFallback(repository) }, snapshot.blocks)
+  await applyTestRecords(store, feed, task)
+  return restoreMs
+}
+
+/** Checks that a master can follow the feed from a snapshot. */
+async function testCheckpoint(
+  snapshot: Manifest,
+  { repository, step, feed }: SnapshotTask & { readonly feed: RecordLog },
+): Promise<void> {
+  const from = decodeCheckpoint(await repository.get(snapshot.checkpoint as Blob))
+  if (from === undefined)
+    throw new Fault(
+      'snapshot/schema',
+      "the snapshot's master checkpoint was written by another release: create a new snapshot",
+    )
+  await replayAsMaster({ from, end: (await feed.bounds()).next }, { feed, step })
+}
+
+async function applyTestRecords(store: Store, feed: RecordLog, task: SnapshotTask): Promise<void> {
+  const start = await prepareStore(store, undefined, feed, task.scope.signal)
+  const [sharedStatus, metrics] = [
+    createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
+    createApplierMetrics(createMeterRegistry()),
+  ]
+  const applier = new Applier(
+    { horizon: { kind: 'all' }, verify: 'digest' },
+    { ...task, store, sharedStatus, metrics, log: silent, moved() {} },
+    start,
+  )
+  for await (const record of recordsBetween(feed, start.position, start.position + TEST_RECORDS)) {
+    await task.step('applying the feed', (record.position - start.position) / TEST_RECORDS)
+    applier.apply([record])
+  }
+  const reason = applier.halted()
+  if (reason !== undefined)
+    throw new Fault('snapshot/unproven', `the restored store cannot follow the feed: ${reason}`)
+}
+
+/**
+ * Lists what limits trimming: the kept snapshots, `--retention-time`, and the client backups.
+ *
+ * @returns pairs of a description and the first feed position that it needs
+ */
+export async function retentionConstraints(
+  kept: readonly Manifest[],
+  { retainAgeMs }: Pick<Values, 'retainAgeMs'>,
+  { repository, feed, retry }: Pick<SnapshotTask, 'repository' | 'retry'> & { readonly feed: RecordLog },
+): Promise<[string, number][]> {
+  const { found } = await retry(async () => {
+    const listed = await repository.list('clients')
+    if (listed.faults[0] !== undefined) throw listed.faults[0]
+    return listed
+  })
+  const constraints = kept.map((one): [string, number] => [`snapshot ${shortId(one)}`, one.position])
+  constraints.push(['--retention-time', await positionAt(feed, Date.now() - retainAgeMs)])
+  const exists = await repository.inventory()
+  for (const [name, backups] of Map.groupBy(found, (backup) => backup.name)) {
+    // Use the newest complete backup, because a restore falls back to an older one in the same way.
+    const backup = backups.find((one) => blobsOfClient(one).every(exists)) ?? (backups.at(-1) as ClientBackup)
+    const atMs = Math.min(backup.takenAtMs, backup.head?.atMs ?? backup.takenAtMs)
+    constraints.push([`the newest client backup "${name}"`, await positionAt(feed, atMs - CLIENT_MARGIN_MS)])
+  }
+  return constraints
+}
