@@ -17,9 +17,9 @@ export const DIST = join(ROOT, 'dist')
 
 const ENTRIES = [
   'src/cli/main.ts',
-  'src/cli/*/workers/*.ts',
-  'src/cli/dev/watchdog.ts',
-  'src/cli/snapshot/scheduled-run.ts',
+  'src/service/*/workers/*.ts',
+  'src/dev/watchdog.ts',
+  'src/service/snapshot/scheduled-run.ts',
   'src/io/node/disk/liveness-probe.ts',
 ]
 /**

@@ -3,22 +3,23 @@
  * do beside an execution client. It works before anything is started.
  */
 import { resolve } from 'node:path'
-import type { ClusterContext } from '#cli/cluster-file/machine.ts'
-import { type DefinedCommand, defineCommand } from '#cli/shared/command.ts'
-import { readExpectedChain } from '#cli/shared/expected-chain.ts'
-import { readGenesisBlock } from '#cli/shared/genesis-file.ts'
-import { parseCommandLine } from '#cli/shared/options/flags.ts'
-import { installCommittedWasm } from '#cli/shared/wasm.ts'
+import type { ClusterContext } from '#cluster-file/machine.ts'
+import { type DefinedCommand, defineCommand } from '#cli/command.ts'
+import { readExpectedChain } from '#runtime/expected-chain.ts'
+import { readGenesisBlock } from '#runtime/genesis-file.ts'
+import { parseCommandLine } from '#options/flags.ts'
 import { Fault } from '#lib/fault.ts'
 import { floorOptions } from '#io/storage/disk-floor.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { redactUrl } from '#lib/url-format.ts'
 import { masterOptions } from '#master/options.ts'
 import type { Finding } from '#master/profile/findings.ts'
-import { defaultFloorBeside, type DiskPlan } from './disk-space.ts'
-import { type Examination, examineClient } from './examine.ts'
-import { attempt, renderFindings } from './report.ts'
-import { checkBlockHistory } from './block-history.ts'
+import { defaultFloorBeside, type DiskPlan } from '#doctor/disk-space.ts'
+import { type Examination, examineClient } from '#doctor/examine.ts'
+import { checkNativeModules } from '#doctor/native-modules.ts'
+import { attempt } from '#doctor/report.ts'
+import { renderFindings } from './findings.ts'
+import { checkBlockHistory } from '#doctor/block-history.ts'
 
 const { clientTimeoutMs, chain, genesisPath } = masterOptions
 const { required: _, ...clientUrl } = masterOptions.clientUrl
@@ -81,13 +82,13 @@ const command = defineCommand({
   featured: ['client', 'chain', 'genesis', 'json'],
   options,
   async run({ values, origins, cluster }) {
-    installCommittedWasm()
-    if (cluster !== undefined && origins.clientUrl !== 'flag') return reportCluster(cluster, values)
+    const native = checkNativeModules()
+    if (cluster !== undefined && origins.clientUrl !== 'flag') return reportCluster(cluster, values, native)
     if (values.clientUrl !== undefined) {
       const { clientUrl: url, dataPath, freeDiskBytesMin: given } = values
       const isDevDefault = cluster === undefined && origins.freeDiskBytesMin === 'default'
       const freeDiskBytesMin = isDevDefault ? defaultFloorBeside(url, dataPath, given) : given
-      return reportClient(url, { ...values, freeDiskBytesMin })
+      return reportClient(url, { ...values, freeDiskBytesMin }, native)
     }
     throw new Fault(
       'options/missing',
@@ -108,18 +109,22 @@ export const doctorCommand: DefinedCommand = {
     }),
 }
 
-async function reportClient(url: string, values: Values): Promise<void> {
+async function reportClient(url: string, values: Values, native: readonly Finding[]): Promise<void> {
   const copies = values.genesisPath === undefined ? 1 : 0
   const examining = examine(url, values, { disk: { ...values, path: resolve(values.dataPath), copies } })
   const { profile, findings } = await (values.json ? examining.catch(toFailedFinding) : examining)
   const client = redactUrl(url)
   const title = `${profile?.version ?? 'Unnamed client'} at ${client}, block ${profile?.head}`
-  print('client', { title, findings, json: values.json }, { client, profile })
+  print('client', { title, findings: [...findings, ...native], json: values.json }, { client, profile })
 }
 
-async function reportCluster(cluster: ClusterContext, values: Values): Promise<void> {
+async function reportCluster(
+  cluster: ClusterContext,
+  values: Values,
+  native: readonly Finding[],
+): Promise<void> {
   const { file, machine } = cluster
-  const { checkCluster } = await import('./cluster.ts')
+  const { checkCluster } = await import('#doctor/cluster.ts')
   const checkNode = async (url: string): Promise<readonly Finding[]> => {
     const { profile, findings } = await examine(url, values, { cluster })
     const text = `${profile.version ?? 'Unnamed client'} at ${redactUrl(url)}, block ${profile.head}`
@@ -129,7 +134,11 @@ async function reportCluster(cluster: ClusterContext, values: Values): Promise<v
   const url = machine === undefined && values.clientUrl?.startsWith('ipc:') ? undefined : values.clientUrl
   const findings = await checkCluster(cluster, async () => (url ? attempt('node', () => checkNode(url)) : []))
   const title = `Cluster ${file.cluster}${machine ? `, from ${machine.name}` : ''}`
-  print('cluster', { title, findings, json: values.json }, { cluster: file.cluster, machine: machine?.name })
+  print(
+    'cluster',
+    { title, findings: [...findings, ...native], json: values.json },
+    { cluster: file.cluster, machine: machine?.name },
+  )
 }
 
 async function examine(

@@ -1,0 +1,76 @@
+/** Options of a master process, including its local store and the backups of its node. */
+import type { OptionTable } from '#lib/options.ts'
+import { floorOptions } from '#io/storage/disk-floor.ts'
+import { stateSyncOptions } from '#replica/state-sync/options.ts'
+import { repositoryOptions } from '#snapshot/options.ts'
+import { feedOptions } from '#runtime/feed.ts'
+import { logOptions } from '#runtime/logging.ts'
+import { listenOptionsOf } from '#net/options.ts'
+import { masterOptions } from '#master/options.ts'
+import { gossipOptions } from '#gossip/options.ts'
+
+export const localStoreOptions = {
+  localProving: {
+    flag: 'local-proving',
+    type: 'choice',
+    choices: ['auto', 'off'],
+    default: 'auto',
+    value: 'mode',
+    group: 'Verification',
+    help: 'With auto, an attached master copies the state into --datadir if it finds a source and the disk has room (about 480 GB on mainnet), and then proves blocks without witnesses. With off, it always uses the state of the execution client',
+  },
+  stateMode: {
+    ...stateSyncOptions.stateMode,
+    help: 'How to fill the local store: from-replicas copies the state from replicas found by gossip, from-node downloads it from the P2P port of a node, sync tries a node and then those replicas, and on-demand uses neither',
+  },
+  stateSyncEnodes: {
+    ...stateSyncOptions.stateSyncEnodes,
+    help: 'enode://KEY@HOST:PORT of any nodes of the chain that serve snap/1, tried in order (default: the execution client)',
+  },
+  syncDutyCyclePercent: {
+    ...stateSyncOptions.syncDutyCyclePercent,
+    help: 'Duty cycle at which the local store is filled, in percent',
+  },
+  freeDiskBytesMin: {
+    ...floorOptions.freeDiskBytesMin,
+    over: 'the local store is deleted, and the master uses witnesses. A store that the master cannot do without pauses at half of it',
+  },
+} as const satisfies OptionTable
+
+export const clientOptions = {
+  clientPath: {
+    flag: 'client-datadir',
+    type: 'text',
+    value: 'dir',
+    group: 'Snapshots',
+    help: 'Data directory of the execution client. If it is empty, the newest backup in --snapshots is restored into it',
+  },
+  clientName: {
+    flag: 'client-backup-name',
+    type: 'text',
+    default: 'client',
+    value: 'name',
+    group: 'Snapshots',
+    help: 'Name of the execution client backup, to distinguish different clients',
+  },
+  clientStart: {
+    flag: 'client-start',
+    type: 'text',
+    value: 'command',
+    group: 'Snapshots',
+    help: 'Shell command that starts the client and returns. Runs after a backup or restore',
+  },
+} as const satisfies OptionTable
+
+export const masterSnapshotOptions = { ...repositoryOptions, ...clientOptions }
+
+/** All options of `drover master`. */
+export const masterCommandOptions = {
+  ...masterOptions,
+  ...localStoreOptions,
+  ...masterSnapshotOptions,
+  ...listenOptionsOf('master'),
+  ...gossipOptions,
+  ...feedOptions,
+  ...logOptions,
+}
