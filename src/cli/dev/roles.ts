@@ -4,10 +4,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Scope } from '#lib/scope.ts'
 import { reservePort } from '#io/node/net/reserve-port.ts'
-import { listenOnFreePort } from './free-port.ts'
-import { startLoadBalancer } from './load-balancer.ts'
+import { listenOnFreePort } from '#dev/free-port.ts'
+import { startLoadBalancer } from '#dev/load-balancer.ts'
 import type { Step } from './start-progress.ts'
-import type { Child } from '#cli/shared/supervisor.ts'
+import type { Child } from '#runtime/supervisor.ts'
 
 /** No load balancer watches a dev cluster, and a service manager may send SIGTERM to all of its processes. */
 const NO_DRAIN = ['--drain-delay=0s', '--drain-timeout=500ms']
@@ -134,9 +134,9 @@ export async function startRoles(
         ? ['--masters', masters.map((master) => master.link).join(',')]
         : []
     if (plan.fetchesMissingState) stateArgs.push(...plan.syncArgs)
-    if (!usesStateSync) stateArgs.push('--skip-state-sync')
+    if (!usesStateSync) stateArgs.push('--state=on-demand')
     else if (i === 1)
-      stateArgs.push('--state-sync', ...plan.stateSyncEnodes.map((enode) => `--state-sync-enode=${enode}`))
+      stateArgs.push('--state=sync', ...plan.stateSyncEnodes.map((enode) => `--state-sync-enode=${enode}`))
     const child = start(
       id,
       'replica',

@@ -8,7 +8,7 @@ import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
-import { devGenesis } from '#cli/dev/genesis.ts'
+import { devGenesis } from '#dev/genesis.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { Anvil } from '#test/support/anvil.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
@@ -77,7 +77,7 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
   ],
   [
     'state sync without an execution client',
-    ['replica', ...replicaArgs({}), '--state-sync'],
+    ['replica', ...replicaArgs({}), '--state=sync'],
     2,
     /add --masters or --state-sync-enode/,
   ],

@@ -6,8 +6,8 @@ import assert from 'node:assert/strict'
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync, symlinkSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import test from 'node:test'
-import { feedOpener } from '#cli/shared/feed.ts'
-import { transportFor } from '#cli/shared/tls.ts'
+import { feedOpener } from '#runtime/feed.ts'
+import { transportFor } from '#runtime/tls.ts'
 import { openExchange } from '#net/exchange.ts'
 import { fromHex } from '#lib/bytes.ts'
 import { createClock } from '#io/node/clock/clock.ts'
@@ -41,7 +41,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
   const pool = await startPool(rig.socket, () => [], 'gossip')
   const added: DroverProcess[] = []
   t.after(() => Promise.all(added.map((one) => one.kill('SIGKILL'))).then(pool.stop))
-  const r1 = await pool.replica('r1', '--state-sync', '--sync-duty-cycle', '100')
+  const r1 = await pool.replica('r1', '--state=sync', '--sync-duty-cycle', '100')
   const path = (...names: string[]): string => join(dirname(r1.dataPath), ...names)
   const snapshotFlags = ['--snapshots', path('snapshots'), '--feed', pool.feed]
   const create = async (id: string): Promise<void> => {

@@ -6,8 +6,8 @@ import assert from 'node:assert/strict'
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { fetchMasterPositions } from '#cli/feed/master-positions.ts'
-import { fetchStatus } from '#cli/dashboard/status.ts'
+import { fetchMasterPositions } from '#service/feed/master-positions.ts'
+import { fetchStatus } from '#service/dashboard/gateway-status.ts'
 import { createPrng } from '#lib/prng.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
@@ -76,7 +76,7 @@ export async function runStateSyncSteps(
   const pool = await startPool(rig.socket, fromFirst, discovery)
   stack.defer(pool.stop)
   const gateway = await pool.gateway(['r1', 'r2'])
-  const r1 = await pool.replica('r1', '--state-sync', '--sync-duty-cycle', '30', '--block-history', 'all')
+  const r1 = await pool.replica('r1', '--state=sync', '--sync-duty-cycle', '30', '--block-history', 'all')
   const context: Context = {
     rig,
     pool,

@@ -20,7 +20,7 @@ import { needs } from '#test/support/prerequisites.ts'
 import { sized } from '#test/support/size.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 import { startPool, TRIM_SECRET, untilStateSynced } from './pool.ts'
-import { localStorePath } from '#cli/master/local-store-path.ts'
+import { localStorePath } from '#service/master/local-store-path.ts'
 import { reading } from '#io/storage/key-value.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { prunedBelow, readStatus } from '#store/meta.ts'
@@ -85,7 +85,7 @@ test('disk use levels off, and reads across the boundary equal geth', {
   const gateway = `http://127.0.0.1:${port}`
   const [r1, r2] = await Promise.all([
     // One keeps its synced state, and the other rebases onto each snapshot. Blocks are 12 s apart.
-    replica('r1', '--block-history', `${WINDOW}`, '--state-sync'),
+    replica('r1', '--block-history', `${WINDOW}`, '--state=sync'),
     replica('r2', '--block-history', `${12 * WINDOW}s`, ...snapshots),
     start(
       'control',
