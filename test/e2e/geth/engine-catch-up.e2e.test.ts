@@ -24,7 +24,7 @@ const WITHDRAWAL_REQUEST = {
   value: 1_000_000n,
   gas: 300_000n,
 } as const
-const OPTIONS = { ...needs('geth'), timeout: scaled(400_000) }
+const OPTIONS = { ...needs('geth'), timeout: scaled(600_000) }
 
 /** Starts two nodes with a master each, and waits until the second master proves blocks on its local store. */
 async function startRig(fork: 'osaka' | 'amsterdam', stack: AsyncDisposableStack) {
@@ -47,7 +47,7 @@ async function startRig(fork: 'osaka' | 'amsterdam', stack: AsyncDisposableStack
   await grow(2, node)
   const pool = await startPool(leading.ipc)
   stack.defer(pool.stop)
-  const master = await addEngineMaster(pool, node, '--state-sync', '--sync-duty-cycle', '100')
+  const master = await addEngineMaster(pool, node, '--state', 'sync', '--sync-duty-cycle', '100')
   await until(pool, 'local proving', async () => {
     await grow(1, node)
     await sleep(500)

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
-import { IDLE_MS, PROBE_MS } from '#master/client-care/catch-up-policy.ts'
+import { IDLE_MS } from '#master/client-care/catch-up-policy.ts'
 import { addEngineMaster, headOf, SENT_METRIC, until } from '#test/e2e/geth/attached/engine-catch-up.ts'
 import { startPool } from '#test/e2e/geth/attached/pool.ts'
 import { Devnet } from '#test/e2e/geth/devnet.ts'
@@ -29,7 +29,7 @@ test('a cluster beside Lodestar', { ...needs('geth', 'lodestar'), timeout: scale
     pool.replica('r1'),
   ])
   const lodestar = new Lodestar(net.dir, leading)
-  stack.defer(() => lodestar.stop())
+  stack.defer(() => lodestar.stop('SIGKILL'))
   lodestar.followers.add(node)
   await lodestar.start()
   const step = (name: string, run: () => Promise<void>) =>
@@ -63,16 +63,18 @@ test('a cluster beside Lodestar', { ...needs('geth', 'lodestar'), timeout: scale
 
   await step('a restarted consensus client moves the head back, and the master leaves it there', async () => {
     const [sent, head] = [await master.metric(SENT_METRIC), await served()]
-    await lodestar.stop()
+    const [first, ...others] = await lodestar.unfinalizedBlocks()
+    assert.ok(first)
+    await lodestar.stop('SIGINT')
     await lodestar.start()
+    await until(pool, 'the restart', () => lodestar.isUp())
+    await lodestar.importBlock(first)
     await until(pool, 'the head to move back', async () => (await headOf(node)) < head - 3)
-    const { updates } = lodestar
-    await sleep(IDLE_MS + PROBE_MS)
-    t.diagnostic(
-      `from ${head} back to ${await headOf(node)}, and ${lodestar.updates - updates} updates since`,
-    )
-    assert.equal(await master.metric(SENT_METRIC), sent)
+    await sleep(IDLE_MS + 5_000)
     assert.match(master.process.log, /another program has moved the node's head back/)
     assert.ok((await served()) >= head, 'the served head does not move back')
+    for (const block of others) await lodestar.importBlock(block)
+    await until(pool, 'the replay', async () => (await headOf(node)) >= head)
+    assert.equal(await master.metric(SENT_METRIC), sent)
   })
 })
