@@ -45,4 +45,3 @@ function findingLines(finding: Finding): string[] {
       : [`  at       ${finding.path}`, `  client   ${finding.client}`, `  gateway  ${finding.gateway}`]
   return [title, ...details, `  request  ${finding.request}`, '']
 }
-
