@@ -8,8 +8,6 @@ import { openScope } from '#lib/scope.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { createRpcThreadMux } from '#replica/rpc/server/rpc-thread-mux.ts'
 import {
-  type RpcThreadRequest,
-  type ApplierNotification,
   SHARED_STATUS_BYTES,
   createSharedStatus,
   describeReplica,
@@ -28,6 +26,7 @@ import type { Program } from '#sim/world/incarnation.ts'
 import { openStore } from '#store/open-store.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
 import { threadAddress } from '#io/net/transport.ts'
+import type { ChannelMessage } from '#io/channel.ts'
 import { FEED, linkAddress, SECRET } from './addresses.ts'
 import { startStateFetch } from './state-fetch.ts'
 import { aborted } from '#lib/abort.ts'
@@ -105,7 +104,7 @@ export function replicaProgram(deps: ReplicaDeps): Program {
       ),
     )
     const serve = (thread: number): Promise<unknown> => {
-      const [applierEnd, rpcEnd] = mailboxPair<ApplierNotification, RpcThreadRequest>(incarnation)
+      const [applierEnd, rpcEnd] = mailboxPair<ChannelMessage>(incarnation)
       rpcThreads.add(applierEnd)
       return startRpcService(
         {

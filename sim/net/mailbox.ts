@@ -7,7 +7,7 @@ import type { Incarnation } from '#sim/world/incarnation.ts'
 
 const HOP_MS_MAX = 0.2
 
-export function mailboxPair<A, B>(incarnation: Incarnation): [Mailbox<A, B>, Mailbox<B, A>] {
+export function mailboxPair<A, B = A>(incarnation: Incarnation): [Mailbox<A, B>, Mailbox<B, A>] {
   const first = createBox<B>(incarnation)
   const second = createBox<A>(incarnation)
   return [

@@ -8,6 +8,7 @@ import { fileURLToPath } from 'node:url'
 import { Fault } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Scope } from '#lib/scope.ts'
+import { Channel, type NoMethods } from '#io/channel.ts'
 import { findAnvil } from './anvil-binary.ts'
 import { chainFiles } from './chain-files.ts'
 import { DEV_ACCOUNTS, DEV_CHAIN_ID } from './genesis.ts'
@@ -15,6 +16,7 @@ import { call } from './json-rpc.ts'
 import { startProxy } from './proxy.ts'
 import { reservePort } from '#io/node/net/reserve-port.ts'
 import { superviseChild } from '#runtime/supervisor.ts'
+import type { WatchdogMethods } from './watchdog.ts'
 
 /** Time for anvil to respond to its first request. */
 const START_MS = 10_000
@@ -99,15 +101,16 @@ export async function startAnvil(
   const openProxy = () => startProxy(proxyPort, () => [port])
   let closeProxy = await openProxy()
   scope.defer(() => closeProxy())
+  const watchdog = new Channel<NoMethods, WatchdogMethods>(child.mailbox)
   return {
     http: `http://127.0.0.1:${proxyPort}`,
     webSocket: `ws://127.0.0.1:${proxyPort}`,
     stop() {
       closeProxy()
-      child.send({ signal: 'SIGSTOP' })
+      watchdog.notify('signal', 'SIGSTOP')
     },
     async start() {
-      child.send({ signal: 'SIGCONT' })
+      watchdog.notify('signal', 'SIGCONT')
       closeProxy = await openProxy()
     },
     replaceBlocks: blockSeconds % 1 === 0 ? (count) => replaceBlocks(http, count, blockSeconds) : undefined,

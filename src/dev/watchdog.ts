@@ -10,8 +10,15 @@ import { existsSync, openSync, renameSync, rmSync, writeFileSync, writeSync } fr
 import { setProcessTitle } from '#runtime/process-title.ts'
 import { lockFile } from '#io/node/disk/directory-lock.ts'
 import { messageOf } from '#lib/fault.ts'
+import { Channel } from '#io/channel.ts'
+import { createProcessMailbox } from '#io/node/process/mailbox.ts'
 import { chainFiles } from './chain-files.ts'
 import { call } from './json-rpc.ts'
+
+export interface WatchdogMethods {
+  /** Pauses or resumes anvil. */
+  signal(name: 'SIGSTOP' | 'SIGCONT'): void
+}
 
 /** Time for anvil to exit by itself before it is killed. */
 const STOP_TIMEOUT_MS = 5_000
@@ -31,7 +38,9 @@ anvil.on('error', (error) => {
   writeSync(log, `cannot start ${command}: ${error.message}\n`)
   process.exit(1)
 })
-process.on('message', ({ signal }: { signal: 'SIGSTOP' | 'SIGCONT' }) => isStopping || anvil.kill(signal))
+new Channel<WatchdogMethods>(createProcessMailbox(process)).serve({
+  signal: (name) => isStopping || anvil.kill(name),
+})
 if (process.connected) process.send?.({ kind: 'ready' }, undefined, undefined, () => {})
 else void stop() // the parent exited while this process was loading
 

@@ -16,7 +16,7 @@ export interface Mailbox<Out, In> {
  * Creates two connected mailboxes in one thread. Messages are delivered asynchronously and in order, as if
  * they came from another thread.
  */
-export function mailboxPair<A, B>(): [Mailbox<A, B>, Mailbox<B, A>] {
+export function mailboxPair<A, B = A>(): [Mailbox<A, B>, Mailbox<B, A>] {
   let toFirst = (_message: B): void => {}
   let toSecond = (_message: A): void => {}
   return [

@@ -7,11 +7,13 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { createInterface } from 'node:readline'
 import type { Fault } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
+import type { ChannelMailbox, ChannelMessage } from '#io/channel.ts'
+import { createProcessMailbox } from '#io/node/process/mailbox.ts'
+import { RestartPolicy } from '#lib/restart-policy.ts'
 import { YOUNG_GENERATION_FLAG } from './young-generation.ts'
 
 const NODE_FLAGS = ['--disable-warning=ExperimentalWarning', YOUNG_GENERATION_FLAG]
-const BACKOFF_MS_MIN = 200
-const BACKOFF_MS_MAX = 5_000
+const RESTART = { minMs: 200, maxMs: 5_000, stableMs: 10_000 }
 /** The delay for a child that waits for an operator. It still restarts, so that it picks up the fix. */
 const STUCK_BACKOFF_MS = 30_000
 /** A child is stuck after this many failures in a row, or after one with the exit code for invalid options. */
@@ -19,8 +21,8 @@ const STUCK_FAILURES = 8
 const INVALID_OPTIONS = 2
 /** The same error this many times in a row is reported as one that needs an operator. */
 const REPEATS_MAX = 3
-/** After a child has run this long, its restart delay is reset. */
-const HEALTHY_MS = 10_000
+/** Time for the last output of a child that has exited. */
+const LAST_OUTPUT_MS = 200
 /** Time for a child to stop by itself before SIGKILL. */
 const STOP_MS = 8_000
 /** The same for a child that is not ready yet. It has little to finish, and may be busy loading its threads. */
@@ -33,10 +35,8 @@ export interface Child {
   isRunning(): boolean
   /** Resolves with the child's first "ready" message. */
   readonly ready: Promise<unknown>
-  /** Sends to the current process. The message is dropped if no process is running. */
-  send(message: object): void
-  /** Sets the handler for messages from the child. It stays in effect across restarts. */
-  onMessage(handler: (message: object) => void): void
+  /** Reaches the current process, across restarts. A message is dropped if no process is running. */
+  readonly mailbox: ChannelMailbox
   /** Sends SIGKILL, and resolves when the child has exited. It stays down until `revive`. */
   kill(): Promise<void>
   /** Starts the child again after `kill` has resolved. */
@@ -76,12 +76,13 @@ export function superviseChild(
   },
 ): Child {
   const ready = Promise.withResolvers<unknown>()
+  const restarts = new RestartPolicy(RESTART)
   let child: ChildProcess | undefined
-  let messageHandler: (message: object) => void = () => {}
+  let messageHandler: (message: ChannelMessage) => void = () => {}
   let isReady = false
   let isKilled = false
   let stopping: Promise<void> | undefined
-  let [failures, repeats] = [0, 0]
+  let repeats = 0
   let previousError: string | undefined
   let timer: NodeJS.Timeout | undefined
   ready.promise.catch(() => {})
@@ -89,7 +90,7 @@ export function superviseChild(
   const isRunning = (): boolean =>
     child?.pid !== undefined && child.exitCode === null && child.signalCode === null
   const start = (): void => {
-    const startedMs = performance.now()
+    restarts.started(performance.now())
     isReady = false
     const output = options.onLine === undefined ? 'inherit' : 'pipe'
     let lastError: string | undefined
@@ -112,7 +113,7 @@ export function superviseChild(
         isReady = true
         ready.resolve(message)
       }
-      messageHandler(message as object)
+      if (kind === undefined) messageHandler(message as ChannelMessage)
     })
     const started = child
     let hasEnded = false
@@ -120,11 +121,9 @@ export function superviseChild(
       if (stopping !== undefined || hasEnded || isKilled || started !== child) return
       hasEnded = true
       if (options.onExit && !options.restart?.()) return ready.reject(options.onExit(reason, failedWith))
-      if (performance.now() - startedMs > HEALTHY_MS) failures = 0
-      const isStuck = ++failures >= STUCK_FAILURES || isInvalid
-      const pauseMs = isStuck
-        ? STUCK_BACKOFF_MS
-        : Math.min(BACKOFF_MS_MAX, BACKOFF_MS_MIN * 2 ** (failures - 1))
+      const { failures, pauseMs: backoffMs } = restarts.failed(performance.now())
+      const isStuck = failures >= STUCK_FAILURES || isInvalid
+      const pauseMs = isStuck ? STUCK_BACKOFF_MS : backoffMs
       const fields = { process: name, reason, error: lastError, pauseMs }
       repeats = failures > 1 && lastError !== undefined && lastError === previousError ? repeats + 1 : 1
       previousError = lastError
@@ -139,7 +138,7 @@ export function superviseChild(
       if (options.onLine === undefined && !started.connected) return end()
       // Its last lines or messages may still be in a pipe, which a process that it started can keep open.
       started.once('close', end)
-      setTimeout(end, BACKOFF_MS_MIN).unref()
+      setTimeout(end, LAST_OUTPUT_MS).unref()
     })
   }
   const stop: Child['stop'] = async (ask) => {
@@ -171,9 +170,10 @@ export function superviseChild(
     ready: ready.promise,
     pid: () => child?.pid,
     isRunning,
-    // Send errors are ignored: the `exit` handler reports a child that has exited.
-    send: (message) => void (child?.connected === true && child.send(message, () => {})),
-    onMessage: (handler) => void (messageHandler = handler),
+    mailbox: {
+      post: (message) => child && createProcessMailbox(child).post(message),
+      onMessage: (handler) => void (messageHandler = handler),
+    },
     async kill() {
       isKilled = true
       clearTimeout(timer)

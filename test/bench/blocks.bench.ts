@@ -13,7 +13,7 @@ import '#test/support/wasm.ts'
 import { addressKey, wordKey } from '#chain/codec/map-key.ts'
 import { Lookup, type StateView } from '#chain/state-view.ts'
 import { NO_ROWS } from '#chain/trie/state-trie.ts'
-import { startSenderPool } from '#service/master/sender-pool.ts'
+import { createSenderPool } from '#service/master/sender-pool.ts'
 import { executeBlock } from '#evm/block/execute-block.ts'
 import { bigintTo, toHex } from '#lib/bytes.ts'
 import { openScope } from '#lib/scope.ts'
@@ -211,7 +211,7 @@ async function measurePrecompiles(geth: Geth, rounds: number): Promise<Row[]> {
  */
 async function measureSenderRecovery(blocks: readonly RecordedBlock[]): Promise<BenchRow> {
   await using scope = openScope('senders')
-  const pool = await startSenderPool(1, scope)
+  const pool = createSenderPool(1, scope)
   const recoverAll = async (): Promise<void> => {
     for (const { block, rules } of blocks) {
       const found = await pool.recover(block.transactions, rules.fork)

@@ -69,5 +69,5 @@ export function offerFaults(
     replaceBlocks: anvil?.replaceBlocks === undefined || stopped.has('client') ? 0 : REORG_DEPTH,
     request,
   })
-  serveDevCommands(dashboard, capabilities, execute)
+  serveDevCommands(dashboard.mailbox, capabilities, execute)
 }

@@ -11,7 +11,7 @@ import { configText } from '#chain/fork/later-forks.ts'
 import { resolveCluster, feedOpener, feedOptions, resolveGeneration } from '#runtime/feed.ts'
 import { loggerFor, logOptions } from '#runtime/logging.ts'
 import { progressBar, startProgress, timeLeft } from '#runtime/progress.ts'
-import { startSenderPool } from '#service/master/sender-pool.ts'
+import { createSenderPool } from '#service/master/sender-pool.ts'
 import { runTask } from '#runtime/task.ts'
 import { startThread } from '#runtime/worker.ts'
 import { Fault } from '#lib/fault.ts'
@@ -112,7 +112,7 @@ export const importCommand = defineCommand({
       const executor = createExecutorClient(createMailbox<ExecutorRequest, ExecutorReply>(channel.port1))
       scope.defer(() => channel.port1.close())
       scope.defer(() => executor.close())
-      const pool = await startSenderPool(Math.min(availableParallelism(), SENDER_THREADS_MAX), scope)
+      const pool = createSenderPool(Math.min(availableParallelism(), SENDER_THREADS_MAX), scope)
       const { feed } = values
       const { sink, start } =
         feed === undefined

@@ -1,13 +1,14 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { DevCommand } from '#dashboard/page/dev-commands.ts'
-import { serveDevCommands, type Peer, connectDevControl } from './dashboard-channel.ts'
+import type { ChannelMailbox, ChannelMessage } from '#io/channel.ts'
+import { serveDevCommands, connectDevControl } from './dashboard-channel.ts'
 
 /** Returns both ends of an in-memory channel. */
-function channel(): readonly [Peer, Peer] {
-  const handlers: ((message: object) => void)[] = []
-  const end = (own: number): Peer => ({
-    send: (message) => handlers[1 - own]?.(structuredClone(message)),
+function channel(): readonly [ChannelMailbox, ChannelMailbox] {
+  const handlers: ((message: ChannelMessage) => void)[] = []
+  const end = (own: number): ChannelMailbox => ({
+    post: (message) => handlers[1 - own]?.(structuredClone(message)),
     onMessage: (handler) => void (handlers[own] = handler),
   })
   return [end(0), end(1)]
@@ -59,6 +60,5 @@ test('serveDevCommands sends the capabilities again to a restarted dashboard', (
     async () => {},
   )
   const control = connectDevControl(dev)
-  dev.send({ kind: 'ready' })
   assert.deepEqual(control()?.capabilities, CAPABILITIES)
 })

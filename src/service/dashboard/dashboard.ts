@@ -1,4 +1,5 @@
 /** Wires up the dashboard's process, which joins the cluster and serves its status over HTTP. */
+import { createProcessMailbox } from '#io/node/process/mailbox.ts'
 import { connectDevControl } from './dashboard-channel.ts'
 import { createRuntime } from '#runtime/runtime.ts'
 import { runService } from '#runtime/service.ts'
@@ -26,10 +27,7 @@ export async function runDashboard({
   const settings = { seeds: values.join, expected: expectedMembers(context) }
   const join = prepareJoin(values, runtime)
   const openPort = preparePort({ kind: 'gossip', name: 'the dashboard', services: [] }, values, runtime)
-  const dev =
-    process.send === undefined
-      ? () => undefined
-      : connectDevControl(supervisorChannel(process.send.bind(process)))
+  const dev = process.send === undefined ? () => undefined : connectDevControl(createProcessMailbox(process))
   await runService(runtime, async () => {
     const internal = await openPort()
     await serveReports(internal, { name: 'dashboard', role: 'dashboard', cluster: context }, runtime)
@@ -56,12 +54,4 @@ export async function runDashboard({
     runtime.log.info('dashboard server started', { url })
     return { url }
   })
-}
-
-/** Wraps the IPC channel to the parent process, which is `drover dev` in a dev cluster. */
-function supervisorChannel(send: (message: object) => boolean) {
-  return {
-    send: (message: object) => void send(message),
-    onMessage: (handler: (message: object) => void) => void process.on('message', handler),
-  }
 }

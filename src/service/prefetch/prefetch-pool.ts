@@ -4,16 +4,19 @@
  * pool only saves time, so a thread that fails is logged and not replaced.
  */
 import { availableParallelism } from 'node:os'
-import { MessageChannel, type MessagePort } from 'node:worker_threads'
 import { encodeBlock } from '#chain/block/block-rlp.ts'
 import type { Delta } from '#chain/delta/delta.ts'
 import { configText } from '#chain/fork/later-forks.ts'
-import type { PrefetchRequest, PrefetchThreadData } from '#service/prefetch/workers/prefetch.ts'
+import type {
+  PrefetchRequest,
+  PrefetchThreadData,
+  PrefetchMethods,
+} from '#service/prefetch/workers/prefetch.ts'
 import { messageOf } from '#lib/fault.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { Logger } from '#io/logger.ts'
 import type { BlockPrefetch } from '#master/execute/prefetch.ts'
-import { openThread } from '#runtime/worker.ts'
+import { ThreadPool } from '#runtime/thread-pool.ts'
 
 /** They mostly wait for the disk, so they may outnumber the cores. */
 const THREADS_MAX = 8
@@ -33,19 +36,31 @@ const NEWEST_WEIGHT = 1 / 8
 const QUEUED_MAX = 2
 
 export class PrefetchPool {
-  readonly #store: PrefetchThreadData['store']
   readonly #log: Logger
   readonly #scope: Scope
-  readonly #threads: { readonly port: MessagePort; queued: number }[] = []
+  readonly #threads: ThreadPool<PrefetchMethods>
+  readonly #failed = new Set<number>()
   readonly #size = Math.min(THREADS_MAX, THREADS_PER_CORE * availableParallelism())
   #faults: number | undefined
   #faultsPerBlock = 0
+  #wasCold = false
 
   /** @param scope stops the threads, which have the store open until then */
   constructor({ dataPath, snapshots }: PrefetchThreadData['store'], log: Logger, scope: Scope) {
-    this.#store = { dataPath, snapshots }
     this.#log = log
     this.#scope = scope
+    this.#threads = new ThreadPool({
+      name: 'prefetch',
+      entry: new URL('./workers/prefetch.ts', import.meta.url),
+      size: this.#size,
+      data: (): Omit<PrefetchThreadData, 'port'> => ({ store: { dataPath, snapshots } }),
+      resourceLimits: { maxYoungGenerationSizeMb: YOUNG_MB },
+      onFailure: (index, error) => {
+        this.#failed.add(index)
+        log.warn('prefetch thread failed; blocks may take longer', { reason: messageOf(error) })
+      },
+    })
+    scope.defer(() => this.#threads.stop())
   }
 
   /** Prefetches for a block that is about to be executed. */
@@ -82,38 +97,16 @@ export class PrefetchPool {
     this.#faultsPerBlock += NEWEST_WEIGHT * (faults - (this.#faults ?? faults) - this.#faultsPerBlock)
     this.#faults = faults
     const isCold = this.#faultsPerBlock >= FAULTS_MIN
-    if (isCold && this.#threads.length < this.#size)
+    if (isCold && !this.#wasCold)
       this.#log.info('store is read from disk; prefetching its pages', { threads: this.#size })
+    this.#wasCold ||= isCold
     return isCold
   }
 
   #send(index: number, request: PrefetchRequest): void {
-    if (this.#scope.signal.aborted) return
-    const thread = (this.#threads[index] ??= this.#start(index))
-    if (thread.queued >= QUEUED_MAX) return
-    thread.queued++
-    thread.port.postMessage(request)
-  }
-
-  #start(index: number) {
-    const { port1: port, port2 } = new MessageChannel()
-    const started = { port, queued: 0 }
-    port.on('message', () => started.queued--)
-    const thread = openThread({
-      name: `prefetch ${index + 1}`,
-      entry: new URL('./workers/prefetch.ts', import.meta.url),
-      data: { port: port2, store: this.#store } satisfies PrefetchThreadData,
-      transfer: [port2],
-      resourceLimits: { maxYoungGenerationSizeMb: YOUNG_MB },
-    })
-    thread.stopped.catch((error: unknown) =>
-      this.#log.warn('prefetch thread failed; blocks may take longer', { reason: messageOf(error) }),
-    )
-    this.#scope.defer(() => {
-      port.close()
-      thread.stop()
-      return thread.exited
-    })
-    return started
+    if (this.#scope.signal.aborted || this.#failed.has(index)) return
+    const thread = this.#threads.at(index)
+    // The thread that does the real work meets the same malformed block or unreadable store, and reports it.
+    if (thread.openCalls < QUEUED_MAX) thread.call('prefetch', request).catch(() => {})
   }
 }

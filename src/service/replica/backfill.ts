@@ -13,7 +13,7 @@ import { blockWindowOf, wantsBackfill, type BackfillOptions } from '#replica/syn
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
 import type { Store } from '#store/store.ts'
-import { BackfillThreads } from './backfill-threads.ts'
+import { createBackfillThreads } from './backfill-threads.ts'
 
 /**
  * Backfills older blocks from other replicas and from masters, in the background. Does nothing if
@@ -29,7 +29,7 @@ export function startBackfill(
 ): void {
   if (!wantsBackfill(options)) return
   const window = blockWindowOf(options, deps.store)
-  const workers = new BackfillThreads(options, deps, scope)
+  const workers = createBackfillThreads(options, deps, scope)
   const masters = (): readonly string[] => deps.found?.().masters ?? options.masters
   const hasFreeSpace = (): boolean => freeDiskBytes(options.dataPath) > floorOf('backfill', options)
   const commit: BackfillDeps['commit'] = (change) => hasFreeSpace() && deps.commit(change)

@@ -16,10 +16,8 @@ import { createMailbox } from '#io/node/thread/mailbox.ts'
 import type { Scope } from '#lib/scope.ts'
 import {
   CANCELLED_BYTES,
-  type ComputeRequest,
   type ComputeJobResult,
   type ComputeJob,
-  type ComputeReply,
   createCancelFlag,
 } from '#replica/rpc/compute/compute-messages.ts'
 import { type ComputeQueue, createComputeQueue } from '#replica/rpc/compute/compute-queue.ts'
@@ -27,9 +25,11 @@ import { createThreadChannel, type ThreadChannel } from '#io/node/net/thread-cha
 import { PORT_OF, type ServiceName } from '#net/handshake-machine.ts'
 import type { ProcessPort } from '#runtime/port.ts'
 import { loadAddon } from '#runtime/wasm.ts'
+import { RestartPolicy } from '#lib/restart-policy.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { MissingStateFetcher } from './missing-state.ts'
 import { clearSpools } from '#runtime/spools.ts'
-import { createRestartCounter, openThreadSlot, type ThreadSlot } from './thread-slot.ts'
+import { THREAD_RESTART, openThreadSlot, type ThreadSlot } from './thread-slot.ts'
 import { portTo, spawnWriterThreads } from './writer-threads.ts'
 import { openThread, type Thread, type ThreadSpec } from '#runtime/worker.ts'
 import { YOUNG_GENERATION_MB } from '#runtime/young-generation.ts'
@@ -67,15 +67,21 @@ export async function startReplicaThreads(
   options: ReplicaThreadsOptions,
   { log, clock, meter, scope }: Pick<Runtime, 'log' | 'clock' | 'meter' | 'scope'>,
 ): Promise<ReplicaThreads> {
-  const deps = { clock, log, restarts: createRestartCounter(clock) }
+  const slotDeps = (restartsMax: number) => ({
+    clock,
+    log,
+    restarts: new RestartPolicy(THREAD_RESTART),
+    restartsMax,
+  })
+  const deps = slotDeps(replicaRpcLimits.threadRestartsMax.value)
   // Compute threads are restarted indefinitely. They run callers' heavy calls, and a call that runs out of
   // memory must not bring down the process, however often it is repeated.
-  const computeDeps = { clock, log, restarts: createRestartCounter(clock, Number.POSITIVE_INFINITY) }
+  const computeDeps = slotDeps(Number.POSITIVE_INFINITY)
   const { replica, sharedStatus } = options
   const streams = options.port.canShare ? rpcThreads(replica) : 1
-  const pool = createPool(scope)
+  const threads = trackThreads(scope)
   const startComputeThread = (kind: ComputeThreadKind): Promise<Thread> =>
-    pool.start(() => computeThreadSpec(options, { queue, kind }, meter.connectThread()))
+    threads.start(() => computeThreadSpec(options, { queue, kind }, meter.connectThread()))
   const queue: ComputeQueue = createComputeQueue(replica, {
     clock,
     log,
@@ -105,7 +111,7 @@ export async function startReplicaThreads(
   const { address, localAddress } = options.internalPort
   const channels = new WeakMap<Thread, ThreadChannel>()
   const startRpcThread = (slot: number): Promise<Thread> =>
-    pool.start(() => {
+    threads.start(() => {
       const channel = createThreadChannel(loadAddon())
       const spec = rpcThreadSpec({
         options,
@@ -140,7 +146,7 @@ export async function startReplicaThreads(
   }
 }
 
-interface PooledThreadSpec extends ThreadSpec {
+interface TrackedThreadSpec extends ThreadSpec {
   /** Called when the thread has started. */
   readonly onStart?: (thread: Thread) => void
   /** Called when the thread has exited. */
@@ -148,14 +154,14 @@ interface PooledThreadSpec extends ThreadSpec {
 }
 
 /** Tracks the running threads and stops them with the scope. */
-function createPool(scope: Scope) {
+function trackThreads(scope: Scope) {
   const alive = new Set<Thread>()
   scope.defer(async () => {
     for (const thread of alive) thread.stop()
     await Promise.all([...alive].map(({ exited }) => exited))
   })
   return {
-    async start(createSpec: () => PooledThreadSpec): Promise<Thread> {
+    async start(createSpec: () => TrackedThreadSpec): Promise<Thread> {
       scope.signal.throwIfAborted() // a scope that is already closing would not stop a new thread
       const spec = createSpec()
       const thread = openThread(spec)
@@ -187,11 +193,11 @@ function rpcThreadSpec({
   readonly channel: ThreadChannel
   readonly applier: MessagePort
   readonly stateSyncPort: MessagePort | undefined
-}): PooledThreadSpec {
+}): TrackedThreadSpec {
   const { replica, clientVersion, sharedStatus, memory, port } = options
   const heavy = computeThreads(replica) > 0 ? new MessageChannel() : undefined
   const missingKeysPort = options.missingState?.connect()
-  const remove = heavy && queue.addRpcThread(createMailbox<ComputeReply, ComputeRequest>(heavy.port1))
+  const remove = heavy && queue.addRpcThread(createMailbox(heavy.port1))
   const data = {
     options: { ...replica, port: port.port },
     clientVersion,
@@ -230,7 +236,7 @@ function computeThreadSpec(
   { replica, clientVersion, sharedStatus, missingState: state }: ReplicaThreadsOptions,
   { queue, kind }: { readonly queue: ComputeQueue; readonly kind: ComputeThreadKind },
   meterPort: MessagePort,
-): PooledThreadSpec {
+): TrackedThreadSpec {
   const { port1, port2 } = new MessageChannel()
   const cancelled = new SharedArrayBuffer(CANCELLED_BYTES)
   const missingKeysPort = state?.connect()

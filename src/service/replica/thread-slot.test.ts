@@ -5,7 +5,8 @@ import { silent } from '#io/logger.ts'
 import { openScope } from '#lib/scope.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import { createRestartCounter, openThreadSlot } from './thread-slot.ts'
+import { RestartPolicy } from '#lib/restart-policy.ts'
+import { THREAD_RESTART, openThreadSlot } from './thread-slot.ts'
 import type { Thread } from '#runtime/worker.ts'
 
 const FIRST_PAUSE_MS = 50
@@ -37,7 +38,7 @@ function thread() {
   }
 }
 
-async function setup() {
+async function setup(restartsMax: number = MAX) {
   const clock = createVirtualClock()
   const scope = openScope('test')
   const threads: ReturnType<typeof thread>[] = []
@@ -48,8 +49,8 @@ async function setup() {
     threads.push(next)
     return next.one
   }
-  const restarts = createRestartCounter(clock)
-  const slot = await openThreadSlot('rpc', start, { clock, log: silent, restarts }, scope)
+  const restarts = new RestartPolicy(THREAD_RESTART)
+  const slot = await openThreadSlot('rpc', start, { clock, log: silent, restarts, restartsMax }, scope)
   const last = () => threads.at(-1) as ReturnType<typeof thread>
   return {
     clock,
@@ -79,7 +80,7 @@ test('a thread slot restarts a failed thread with exponential backoff', async ()
   await close()
 })
 
-test('a thread slot fails its scope after too many failures within a minute, ignoring older ones', async () => {
+test('a thread slot fails its scope after too many failures in a row, ignoring older ones', async () => {
   const { clock, close, scope, last } = await setup()
   for (let times = 0; times < MAX; times++) {
     last().fail('early')
@@ -93,7 +94,7 @@ test('a thread slot fails its scope after too many failures within a minute, ign
   assert.ok(!scope.signal.aborted)
   last().fail('the last')
   await clock.advance(0)
-  await assert.rejects(scope.failed, /6 threads failed within a minute; last error: the last/)
+  await assert.rejects(scope.failed, /6 threads failed in a row; last error: the last/)
   await assert.rejects(close())
 })
 
@@ -129,9 +130,12 @@ test('a thread slot does not restart a thread that was stopped, or that fails wh
   }
 })
 
-test('createRestartCounter without a limit allows any number of restarts and caps the delay', () => {
-  const restarts = createRestartCounter(createVirtualClock(), Number.POSITIVE_INFINITY)
-  const pauses = Array.from({ length: 3 * MAX }, () => restarts.next('out of memory'))
-  assert.equal(pauses[0], FIRST_PAUSE_MS)
-  assert.equal(pauses.at(-1), FIRST_PAUSE_MS * 2 ** MAX)
+test('a thread slot without a limit allows any number of restarts and caps the delay', async () => {
+  const { clock, close, threads, last } = await setup(Number.POSITIVE_INFINITY)
+  for (let times = 0; times < 3 * MAX; times++) {
+    last().fail('out of memory')
+    await clock.advance(FIRST_PAUSE_MS * 2 ** MAX)
+  }
+  assert.equal(threads.length, 3 * MAX + 1)
+  await close()
 })

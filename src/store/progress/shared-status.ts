@@ -292,8 +292,20 @@ export type ApplierNotification =
       readonly decided?: readonly HeadContext[]
       readonly moves?: readonly HeadMove[]
     }
-  /** The response to `requestFeedEnd`. `next` is undefined if the feed could not be queried. */
-  | { readonly kind: 'feedEnd'; readonly nonce: number; readonly next: number | undefined }
 
-/** Messages from the RPC threads to the applier. */
-export type RpcThreadRequest = { readonly kind: 'requestFeedEnd'; readonly nonce: number }
+/** The methods that the applier serves to the RPC threads. */
+export interface ApplierMethods {
+  /** Returns the position after the feed's last record, or undefined if the feed is not open. */
+  feedEnd(): Promise<number | undefined>
+}
+
+/** The methods that an RPC thread serves to the applier. */
+export interface RpcThreadMethods {
+  update(notification: ApplierNotification): void
+}
+
+/** All RPC threads of a replica, as the applier sees them. */
+export interface RpcThreads {
+  post(notification: ApplierNotification): void
+  serve(methods: ApplierMethods): void
+}

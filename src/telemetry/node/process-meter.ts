@@ -12,6 +12,8 @@ import type { Logger } from '#io/logger.ts'
 import type { Collect, CollectingMeter, Meter, ScrapableMeter } from '#io/meter.ts'
 import { createMeterRegistry, type MetricsSnapshot, sampleLine } from '#telemetry/metrics/meter-registry.ts'
 import { type CollectedThread, ThreadCollector } from '#telemetry/metrics/thread-collector.ts'
+import { Channel } from '#io/channel.ts'
+import { createMailbox } from '#io/node/thread/mailbox.ts'
 import { loadPrometheusRenderer, type PrometheusRenderer } from './prometheus.ts'
 
 /** Bounds what a thread that is killed can lose, and how stale the values of a busy thread are. */
@@ -32,11 +34,13 @@ export interface ProcessMeter extends ScrapableMeter, CollectingMeter {
   threadTotal(name: string): number | undefined
 }
 
-type ToThread =
-  | { readonly kind: 'requestSnapshot' }
-  | { readonly kind: 'scraped'; readonly text: string }
-  | { readonly kind: 'scrapeFailed'; readonly error: unknown }
-type ToMain = { readonly kind: 'snapshot'; readonly snapshot: MetricsSnapshot } | { readonly kind: 'scrape' }
+interface ThreadMethods {
+  requestSnapshot(): void
+}
+interface MainMethods {
+  snapshot(snapshot: MetricsSnapshot): void
+  scrape(): Promise<string>
+}
 
 /** Creates the main thread's meter, which polls the worker threads until the scope closes. */
 export function createProcessMeter({
@@ -76,15 +80,9 @@ export function createProcessMeter({
     connectProcess: (requestSnapshot) => threads.add(requestSnapshot),
     connectThread() {
       const { port1: port, port2: remote } = new MessageChannel()
-      const post = (message: ToThread): void => port.postMessage(message)
-      const thread = threads.add(() => post({ kind: 'requestSnapshot' }))
-      port.on('message', (message: ToMain) => {
-        if (message.kind === 'snapshot') return thread.receive(message.snapshot)
-        render().then(
-          (text) => post({ kind: 'scraped', text }),
-          (error: unknown) => post({ kind: 'scrapeFailed', error }),
-        )
-      })
+      const channel = new Channel<MainMethods, ThreadMethods>(createMailbox(port))
+      const thread = threads.add(() => channel.notify('requestSnapshot', undefined))
+      channel.serve({ snapshot: (snapshot) => thread.receive(snapshot), scrape: render })
       port.on('close', () => thread.remove())
       port.unref()
       return remote
@@ -122,29 +120,17 @@ export type ThreadKind = 'rpc' | 'compute' | 'applier' | 'state_sync' | 'executo
 export function createThreadMeter(port: MessagePort, kind: ThreadKind, scope: Scope): ScrapableMeter {
   const own = createMeterRegistry()
   const measureThread = declareThreadMetrics(own, kind)
-  const post = (message: ToMain): void => port.postMessage(message)
+  const main = new Channel<ThreadMethods, MainMethods>(createMailbox(port))
   const postSnapshot = (): void => {
     measureThread()
-    post({ kind: 'snapshot', snapshot: own.snapshot() })
+    main.notify('snapshot', own.snapshot())
   }
-  let scrape: PromiseWithResolvers<string> | undefined
-  port.on('message', (message: ToThread) => {
-    if (message.kind === 'requestSnapshot') postSnapshot()
-    else if (message.kind === 'scraped') scrape?.resolve(message.text)
-    else scrape?.reject(message.error)
-  })
+  main.serve({ requestSnapshot: postSnapshot })
   scope.defer(() => {
     postSnapshot()
     port.close()
   })
-  return {
-    ...own,
-    render: coalesce(() => {
-      scrape = Promise.withResolvers()
-      post({ kind: 'scrape' })
-      return scrape.promise
-    }),
-  }
+  return { ...own, render: coalesce(() => main.call('scrape', undefined)) }
 }
 
 /** Declares the load and heap metrics of a worker thread, because the `nodejs_*` series cover only the main thread. */

@@ -24,8 +24,6 @@ import {
 } from '#link/codec/state-sync.ts'
 import type { Exchange } from '#net/exchange.ts'
 import {
-  type BlockSourceRequest,
-  type BlockSourceResponse,
   connectBlockSource,
   createBlockSource,
   serveBlockSource,
@@ -44,6 +42,7 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { keccak256 } from '#wasm/keccak.ts'
+import type { ChannelMessage } from '#io/channel.ts'
 
 /** The feed's start block. */
 const START = 100
@@ -109,7 +108,7 @@ function createCluster(seed: number) {
           name,
           createStateResponder({ blocks: async (wanted) => self.lie(await serve(wanted), wanted) }),
         )
-        const [near, far] = mailboxPair<BlockSourceRequest, BlockSourceResponse>()
+        const [near, far] = mailboxPair<ChannelMessage>()
         serveBlockSource(createBlockSource([peers]), far)
         const callNode: CallClient = async (method, [id]) => {
           await clock.sleep(50)
@@ -318,7 +317,7 @@ scenario('after a gap in the feed, the cluster fetches only the gap', async (clu
 })
 
 test('a replica that is stopping does not wait for the thread that serves its source', async () => {
-  const [[near], stop] = [mailboxPair<BlockSourceRequest, BlockSourceResponse>(), new AbortController()]
+  const [[near], stop] = [mailboxPair<ChannelMessage>(), new AbortController()]
   const source = connectBlockSource(near, stop.signal)
   const fetch = () => source.fetch({ newest: START, count: 1 })
   const before = fetch()

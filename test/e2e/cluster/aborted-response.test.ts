@@ -12,13 +12,13 @@ import { createPrng } from '#lib/prng.ts'
 import { createOwnHttpServer } from '#io/node/http/own-server.ts'
 import { createDirectory } from '#link/directory.ts'
 import { silent } from '#io/logger.ts'
-import type { Mailbox } from '#io/mailbox.ts'
+import { mailboxPair } from '#io/mailbox.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { openScope } from '#lib/scope.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { connectRaw } from '#io/testing/raw-http.ts'
 import { createVirtualClock, type VirtualClock } from '#io/testing/virtual-clock.ts'
-import type { ComputeRequest, ComputeReply } from '#replica/rpc/compute/compute-messages.ts'
+import type { QueueMethods } from '#replica/rpc/compute/compute-messages.ts'
 import { type RpcService, startRpcService } from '#replica/rpc/server/rpc-service.ts'
 import { startGateway } from '#gateway/gateway.ts'
 import { echoHead, headAt, SECRET, startStubReplica } from '#gateway/testing/stub-replica.ts'
@@ -27,6 +27,7 @@ import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
+import { Channel, type ChannelMessage, type ChannelMailbox } from '#io/channel.ts'
 
 const BODY_BYTES_MAX = 1_000
 const BODY = '{"jsonrpc":"2.0","id":1,"method":"trace_filter","params":[{}]}'
@@ -129,7 +130,10 @@ test('a replica closes the connection and counts it when the next page of a resp
       random: createPrng(1),
       log: silent,
       openStore: () => store,
-      applier: { post: () => {}, onMessage: (take) => take({ kind: 'opened' }) },
+      applier: {
+        post: () => {},
+        onMessage: (take) => take({ method: 'update', argument: { kind: 'opened' } }),
+      },
       transport: createMemoryTransport(clock),
       clock,
       renderMetrics: () => meter.render(),
@@ -143,16 +147,13 @@ test('a replica closes the connection and counts it when the next page of a resp
   await scope.close()
 })
 
-function failingAfterOnePage(): Mailbox<ComputeRequest, ComputeReply> {
-  let onReply: (reply: ComputeReply) => void = () => {}
-  return {
-    onMessage: (take) => void (onReply = take),
-    post(request) {
-      if (request.kind === 'cancel') return
-      const isFirst = request.call.paging?.from === undefined
-      const item = { kind: 'encoded', parts: [utf8(FIRST_PAGE)] } as const
-      const page = { kind: 'responded', item, next: { number: 1 } } as const
-      queueMicrotask(() => onReply({ id: request.id, outcome: isFirst ? page : { kind: 'failed' } }))
-    },
-  }
+function failingAfterOnePage(): ChannelMailbox {
+  const [ours, theirs] = mailboxPair<ChannelMessage>()
+  const item = { kind: 'encoded', parts: [utf8(FIRST_PAGE)] } as const
+  new Channel<QueueMethods>(ours).serve({
+    run: async ({ call }) =>
+      call.paging?.from === undefined ? { kind: 'responded', item, next: { number: 1 } } : { kind: 'failed' },
+    cancel() {},
+  })
+  return theirs
 }

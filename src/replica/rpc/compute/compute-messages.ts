@@ -69,25 +69,29 @@ export function buffersOf(outcome: OffloadOutcome): readonly ArrayBuffer[] {
   return [...new Set(arrays.map(({ buffer }) => buffer as ArrayBuffer))]
 }
 
-/** From an RPC thread to the queue. Ids are local to that thread. */
-export type ComputeRequest =
-  | {
-      readonly kind: 'run'
-      readonly id: number
-      readonly call: HeavyCall
-      readonly head: HeadContext
-      readonly client: CallerKey
-      /** The time until the request's deadline. Each thread has its own clock. */
-      readonly timeoutMs: number
-      /** The call continues a request that has done work already, so it is queued even if the queue is full. */
-      readonly isAdmitted: boolean
-    }
-  /** The caller has aborted the request. */
-  | { readonly kind: 'cancel'; readonly id: number }
-export interface ComputeReply {
+export interface ComputeRequest {
+  /** Names the request in `cancel` and `fetching`. Ids are local to an RPC thread. */
   readonly id: number
-  /** `fetching` reports the cost of a state fetch, and the outcome follows later. */
-  readonly outcome: OffloadOutcome | { readonly kind: 'fetching'; readonly units: number }
+  readonly call: HeavyCall
+  readonly head: HeadContext
+  readonly client: CallerKey
+  /** The time until the request's deadline. Each thread has its own clock. */
+  readonly timeoutMs: number
+  /** The call continues a request that has done work already, so it is queued even if the queue is full. */
+  readonly isAdmitted: boolean
+}
+
+/** The methods that the queue serves to an RPC thread. */
+export interface QueueMethods {
+  run(request: ComputeRequest): Promise<OffloadOutcome>
+  /** The caller has aborted the request. Its `run` still returns, possibly with a spool to drop. */
+  cancel(id: number): void
+}
+
+/** The methods that an RPC thread serves to the queue. */
+export interface OffloaderMethods {
+  /** Reports the cost of a state fetch, while the request is still running. */
+  fetching(cost: { readonly id: number; readonly units: number }): void
 }
 
 /** From the queue to a compute worker, one at a time. The queue assigns the job numbers. */

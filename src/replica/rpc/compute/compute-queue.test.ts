@@ -7,13 +7,12 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Call } from '#rpc/envelope.ts'
+import type { ChannelMessage } from '#io/channel.ts'
 import { createOffload } from './offload.ts'
 import {
   CANCELLED_BYTES,
-  type ComputeRequest,
   type ComputeJobResult,
   type ComputeJob,
-  type ComputeReply,
   createCancelFlag,
 } from './compute-messages.ts'
 import {
@@ -35,7 +34,7 @@ function call(id: number, method = 'eth_call'): Call {
 }
 
 /** The two ends of a mailbox that delivers synchronously. */
-function pair<A, B>(): [Mailbox<A, B>, Mailbox<B, A>] {
+function pair<A, B = A>(): [Mailbox<A, B>, Mailbox<B, A>] {
   let left: (message: B) => void = () => {}
   let right: (message: A) => void = () => {}
   return [
@@ -55,7 +54,7 @@ function world(extraMax = 0) {
     { clock, log: silent, meter, extraWorkers: { max: extraMax, run } },
   )
   const rpcThread = () => {
-    const [ours, theirs] = pair<ComputeReply, ComputeRequest>()
+    const [ours, theirs] = pair<ChannelMessage>()
     return { remove: queue.addRpcThread(ours), offload: createOffload(theirs) }
   }
   const worker = (stop?: () => void) => {

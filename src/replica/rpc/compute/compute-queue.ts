@@ -20,6 +20,7 @@ import type { Logger } from '#io/logger.ts'
 import type { Mailbox } from '#io/mailbox.ts'
 import type { Meter } from '#io/meter.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
+import { Channel, type ChannelMailbox } from '#io/channel.ts'
 import {
   type OffloadOutcome,
   buffersOf,
@@ -27,8 +28,9 @@ import {
   type ComputeRequest,
   type ComputeJobResult,
   type ComputeJob,
-  type ComputeReply,
   type HeavyCall,
+  type QueueMethods,
+  type OffloaderMethods,
 } from './compute-messages.ts'
 import type {
   FetchAccount,
@@ -61,7 +63,7 @@ export const IDLE_MS_MAX = 60_000
 
 export interface ComputeQueue {
   /** Registers an RPC thread. Returns a function that removes it and cancels its pending calls. */
-  addRpcThread(rpcThread: Mailbox<ComputeReply, ComputeRequest>): () => void
+  addRpcThread(rpcThread: ChannelMailbox): () => void
   /** Registers a compute worker. Returns a function to call after the worker has exited. */
   addWorker(worker: ComputeWorkerHandle): () => void
 }
@@ -152,20 +154,11 @@ class Scheduler implements ComputeQueue {
     this.#metrics = declareMetrics(deps.meter)
   }
 
-  addRpcThread(rpcThread: Mailbox<ComputeReply, ComputeRequest>): () => void {
+  addRpcThread(rpcThread: ChannelMailbox): () => void {
     const jobs = new Map<number, Job>()
-    rpcThread.onMessage((request) => {
-      const { id } = request
-      if (request.kind === 'cancel') {
-        const job = jobs.get(id)
-        jobs.delete(id)
-        return job && this.#cancel(job)
-      }
-      const settle = (outcome: OffloadOutcome): void => {
-        jobs.delete(id)
-        rpcThread.post({ id, outcome }, buffersOf(outcome))
-      }
-      const { call, head, client } = request
+    const channel = new Channel<QueueMethods, OffloaderMethods>(rpcThread, { run: buffersOf })
+    const submit = (request: ComputeRequest, settle: Job['settle']): void => {
+      const { id, call, head, client } = request
       const bytes = Math.max(JOB_BYTES_MIN, call.requestText.length)
       if (!request.isAdmitted && !this.#quota.isAvailable(client, bytes)) {
         this.#metrics.calls.add(1, OUTCOME_LABELS.full)
@@ -179,7 +172,7 @@ class Scheduler implements ComputeQueue {
         head,
         client,
         settle,
-        onFetch: (units: number) => rpcThread.post({ id, outcome: { kind: 'fetching', units } }),
+        onFetch: (units: number) => channel.notify('fetching', { id, units }),
         bytes,
         untilMs,
         runs: 0,
@@ -188,6 +181,16 @@ class Scheduler implements ComputeQueue {
       }
       jobs.set(id, job)
       this.#enqueue(job)
+    }
+    channel.serve({
+      run: (request) =>
+        new Promise<OffloadOutcome>((settle) => submit(request, settle)).finally(() =>
+          jobs.delete(request.id),
+        ),
+      cancel: (id) => {
+        const job = jobs.get(id)
+        if (job !== undefined) this.#cancel(job)
+      },
     })
     return () => {
       for (const job of jobs.values()) this.#cancel(job)
@@ -439,6 +442,7 @@ class Scheduler implements ComputeQueue {
     if (this.#dequeue(job)) {
       this.#closeSupply(job)
       this.#metrics.calls.add(1, { outcome: 'cancelled' })
+      job.settle({ kind: 'failed' })
     }
     // A running job stops by itself once it sees its number in the flag.
     for (const [worker, running] of this.#running) if (running === job) worker.cancelled.set(job.number)

@@ -8,7 +8,7 @@ import '#test/support/wasm.ts'
 import { fromUtf8, joinParts, toHex, utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import { silent } from '#io/logger.ts'
-import { mailboxPair } from '#io/testing/mailbox-pair.ts'
+import { mailboxPair } from '#io/mailbox.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { openStore } from '#store/open-store.ts'
@@ -20,6 +20,7 @@ import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { inSnapshot, type StoreWriter } from '#store/store.ts'
 import { stored } from '#store/testing/stored.ts'
+import type { ChannelMessage } from '#io/channel.ts'
 import { type Offload, createOffload } from './offload.ts'
 import { createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
 import { findNumber, ScanPaused } from '#replica/rpc/view/rpc-context.ts'
@@ -30,10 +31,8 @@ import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-
 import {
   type OffloadOutcome,
   CANCELLED_BYTES,
-  type ComputeRequest,
   type ComputeJobResult,
   type ComputeJob,
-  type ComputeReply,
   createCancelFlag,
 } from './compute-messages.ts'
 import { createComputeQueue } from './compute-queue.ts'
@@ -109,7 +108,7 @@ function replica(
     cancelled,
     queue: computerEnd,
   })
-  const [ours, theirs] = mailboxPair<ComputeReply, ComputeRequest>()
+  const [ours, theirs] = mailboxPair<ChannelMessage>()
   queue.addRpcThread(ours)
   const real = createOffload(theirs)
   const wrapped = wrapOffload?.(real) ?? real

@@ -1,12 +1,19 @@
 /** Offloads heavy calls from an RPC thread to the compute workers, which run them at the same head. */
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
-import type { Mailbox } from '#io/mailbox.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { type ByteStream, concatStreams } from '#lib/byte-stream.ts'
 import type { Spools } from '#io/storage/spools.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import { resultParts } from '#rpc/errors.ts'
-import type { OffloadOutcome, ComputeRequest, ComputeReply, HeavyCall } from './compute-messages.ts'
+import { Channel, type ChannelMailbox } from '#io/channel.ts'
+import { orAborted } from '#lib/abort.ts'
+import type {
+  OffloadOutcome,
+  ComputeRequest,
+  HeavyCall,
+  QueueMethods,
+  OffloaderMethods,
+} from './compute-messages.ts'
 import type { Clock } from '#io/clock.ts'
 
 /** Runs a call on a compute worker. Never rejects: an aborted call resolves to `failed`. */
@@ -23,15 +30,16 @@ export type Offload = (
   },
 ) => Promise<OffloadOutcome>
 
-export function createOffload(queue: Mailbox<ComputeRequest, ComputeReply>, spools?: Spools): Offload {
-  const waiting = new Map<number, (outcome: ComputeReply['outcome']) => void>()
+export function createOffload(mailbox: ChannelMailbox, spools?: Spools): Offload {
+  const queue = new Channel<OffloaderMethods, QueueMethods>(mailbox)
+  const fetchListeners = new Map<number, (units: number) => void>()
   let lastId = 0
-  queue.onMessage(({ id, outcome }) => {
+  queue.serve({ fetching: ({ id, units }) => fetchListeners.get(id)?.(units) })
+  const run = async (request: ComputeRequest): Promise<OffloadOutcome> => {
+    const outcome = await queue.call('run', request)
     if ('unfinishedSpool' in outcome) spools?.drop(outcome.unfinishedSpool)
-    const settle = waiting.get(id)
-    if (settle !== undefined) settle(outcome)
-    else if ('spool' in outcome) spools?.drop(outcome.spool)
-  })
+    return outcome
+  }
   return async (
     call,
     head,
@@ -39,23 +47,18 @@ export function createOffload(queue: Mailbox<ComputeRequest, ComputeReply>, spoo
   ) => {
     if (signal.aborted) return { kind: 'failed' }
     const id = ++lastId
-    const { promise, resolve } = Promise.withResolvers<OffloadOutcome>()
-    const onAbort = (): void => {
-      queue.post({ kind: 'cancel', id })
-      resolve({ kind: 'failed' })
+    if (onFetch !== undefined) fetchListeners.set(id, onFetch)
+    const running = run({ id, call, head, client, timeoutMs, isAdmitted })
+    const outcome = await orAborted(running, signal)
+    fetchListeners.delete(id)
+    if (outcome === undefined) {
+      queue.notify('cancel', id)
+      void running.then((late) => 'spool' in late && spools?.drop(late.spool))
+      return { kind: 'failed' }
     }
-    waiting.set(id, (outcome) => (outcome.kind === 'fetching' ? onFetch?.(outcome.units) : resolve(outcome)))
-    signal.addEventListener('abort', onAbort)
-    queue.post({ kind: 'run', id, call, head, client, timeoutMs, isAdmitted })
-    try {
-      const outcome = await promise
-      return 'spool' in outcome && spools
-        ? { kind: 'responded', item: { ...outcome.item, ...spooledItem(call, spools.read(outcome.spool)) } }
-        : outcome
-    } finally {
-      waiting.delete(id)
-      signal.removeEventListener('abort', onAbort)
-    }
+    return 'spool' in outcome && spools
+      ? { kind: 'responded', item: { ...outcome.item, ...spooledItem(call, spools.read(outcome.spool)) } }
+      : outcome
   }
 }
 

@@ -29,19 +29,18 @@ import { createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { SEEKS_MAX } from '#replica/rpc/view/rpc-context.ts'
 import { SCAN_TURN_MS } from '#replica/rpc/batch/batch-execution.ts'
-import { mailboxPair } from '#io/testing/mailbox-pair.ts'
+import { mailboxPair } from '#io/mailbox.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import {
   CANCELLED_BYTES,
   type ComputeJob,
   type ComputeJobResult,
-  type ComputeReply,
-  type ComputeRequest,
   createCancelFlag,
 } from '#replica/rpc/compute/compute-messages.ts'
 import { createComputeQueue } from '#replica/rpc/compute/compute-queue.ts'
 import { startComputeWorker } from '#replica/rpc/compute/compute-worker.ts'
 import { createOffload } from '#replica/rpc/compute/offload.ts'
+import type { ChannelMessage } from '#io/channel.ts'
 
 const OPTIONS = {
   clientVersion: '',
@@ -204,7 +203,7 @@ async function measure(body: object, threads: 'one' | 'two', store: Store = open
   queue.addWorker({ box: queueEnd, cancelled, kill: assert.fail })
   const workerStore = open()
   startComputeWorker(OPTIONS, { ...deps, openStore: () => workerStore, cancelled, queue: workerEnd })
-  const [ours, theirs] = mailboxPair<ComputeReply, ComputeRequest>()
+  const [ours, theirs] = mailboxPair<ChannelMessage>()
   queue.addRpcThread(ours)
   const offload = createOffload(theirs)
   let [heldMs, offloaded] = [0, 0]

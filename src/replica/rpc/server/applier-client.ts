@@ -1,12 +1,12 @@
 /**
- * An RPC thread's side of the mailbox to the applier. It passes each commit on to the thread's listeners,
+ * An RPC thread's side of the channel to the applier. It passes each commit on to the thread's listeners,
  * retains the recent moves of the head for gateways, and queries the end position of the feed.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { type HeadMove, RETAINED_MOVES_MAX } from '#chain/block/head-move.ts'
-import type { Mailbox } from '#io/mailbox.ts'
 import { Fault } from '#lib/fault.ts'
-import type { ApplierNotification, RpcThreadRequest } from '#store/progress/shared-status.ts'
+import type { ApplierMethods, RpcThreadMethods } from '#store/progress/shared-status.ts'
+import { Channel, type ChannelMailbox } from '#io/channel.ts'
 
 export interface ApplierClientOptions {
   /** Called for each commit with its head moves, after the listeners. */
@@ -14,24 +14,22 @@ export interface ApplierClientOptions {
 }
 
 export class ApplierClient {
-  readonly #mailbox: Mailbox<RpcThreadRequest, ApplierNotification>
+  readonly #channel: Channel<RpcThreadMethods, ApplierMethods>
   readonly #options: ApplierClientOptions
   readonly #opened = Promise.withResolvers<void>()
   readonly #onceListeners = new Set<() => void>()
   readonly #listeners = new Set<() => void>()
-  /** Unanswered queries for the end of the feed, by nonce. */
-  readonly #queries = new Map<number, PromiseWithResolvers<number>>()
-  #lastNonce = 0
   #decided: readonly HeadContext[] = []
   #moves: readonly HeadMove[] = []
 
-  constructor(mailbox: Mailbox<RpcThreadRequest, ApplierNotification>, options: ApplierClientOptions) {
-    this.#mailbox = mailbox
+  constructor(mailbox: ChannelMailbox, options: ApplierClientOptions) {
+    this.#channel = new Channel(mailbox)
     this.#options = options
-    mailbox.onMessage((update) => {
-      if (update.kind === 'opened') this.#opened.resolve()
-      else if (update.kind === 'feedEnd') this.#onFeedEnd(update.nonce, update.next)
-      else this.#onCommit(update.decided ?? [], update.moves ?? [])
+    this.#channel.serve({
+      update: (update) => {
+        if (update.kind === 'opened') this.#opened.resolve()
+        else this.#onCommit(update.decided ?? [], update.moves ?? [])
+      },
     })
   }
 
@@ -65,21 +63,12 @@ export class ApplierClient {
   /**
    * Queries the position after the feed's last record.
    *
-   * @throws Fault feed/lost
+   * @throws Fault feed/lost, or the error of the feed
    */
-  feedEnd(): Promise<number> {
-    const query = Promise.withResolvers<number>()
-    const nonce = ++this.#lastNonce
-    this.#queries.set(nonce, query)
-    this.#mailbox.post({ kind: 'requestFeedEnd', nonce })
-    return query.promise
-  }
-
-  #onFeedEnd(nonce: number, next: number | undefined): void {
-    const query = this.#queries.get(nonce)
-    this.#queries.delete(nonce)
-    if (next === undefined) query?.reject(new Fault('feed/lost', 'cannot query the end position of the feed'))
-    else query?.resolve(next)
+  async feedEnd(): Promise<number> {
+    const next = await this.#channel.call('feedEnd', undefined)
+    if (next === undefined) throw new Fault('feed/lost', 'cannot query the end position of the feed')
+    return next
   }
 
   #onCommit(decided: readonly HeadContext[], moves: readonly HeadMove[]): void {

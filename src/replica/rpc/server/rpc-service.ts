@@ -14,7 +14,6 @@ import { orAborted } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
 import type { HttpGate, HttpHandler } from '#io/net/http.ts'
 import type { Logger } from '#io/logger.ts'
-import type { Mailbox } from '#io/mailbox.ts'
 import type { MemoryGuard } from '#io/memory-guard.ts'
 import type { Meter, RenderMetrics } from '#io/meter.ts'
 import type { Random } from '#io/random.ts'
@@ -26,6 +25,7 @@ import { createGate } from '#rpc/gate.ts'
 import type { Store } from '#store/store.ts'
 import { storedConfig } from '#store/stored-config.ts'
 import { createOffload } from '#replica/rpc/compute/offload.ts'
+import type { ChannelMailbox } from '#io/channel.ts'
 import { createReplicaHttpHandler } from './http-handler.ts'
 import { createWebSocketHandler } from './websocket-handler.ts'
 import {
@@ -34,13 +34,7 @@ import {
   type RpcHandlerDeps,
   createRpcHandler,
 } from '#replica/rpc/batch/rpc-handler.ts'
-import {
-  type RpcThreadRequest,
-  type ApplierNotification,
-  type SharedStatus,
-  replicaNotReadyReason,
-} from '#store/progress/shared-status.ts'
-import type { ComputeRequest, ComputeReply } from '#replica/rpc/compute/compute-messages.ts'
+import { type SharedStatus, replicaNotReadyReason } from '#store/progress/shared-status.ts'
 import { type Draining, type LinkServer, startLinkServer } from '#link/server.ts'
 import type { LinkServerOptions, LinkServerDeps } from '#link/server-deps.ts'
 import { ApplierClient } from './applier-client.ts'
@@ -75,7 +69,7 @@ export interface RpcServiceDeps {
   /** The spool files to which compute workers write large traces. */
   readonly spools?: Spools
   readonly sharedStatus: SharedStatus
-  readonly applier: Mailbox<RpcThreadRequest, ApplierNotification>
+  readonly applier: ChannelMailbox
   readonly transport: Transport
   readonly clock: Clock
   readonly random: Random
@@ -87,7 +81,7 @@ export interface RpcServiceDeps {
   readonly tracer?: Tracer | undefined
   readonly renderMetrics: RenderMetrics
   /** The mailbox of the compute queue, if there are compute workers. */
-  readonly compute?: Mailbox<ComputeRequest, ComputeReply> | undefined
+  readonly compute?: ChannelMailbox | undefined
   /** See `SlicedCallsDeps`. */
   readonly nextTurn?: RpcHandlerDeps['nextTurn']
   readonly sliceMs?: RpcHandlerDeps['sliceMs']

@@ -1,20 +1,22 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import type { Mailbox } from '#io/mailbox.ts'
+import { Channel, type ChannelMailbox, type ChannelMessage } from '#io/channel.ts'
+import type { ApplierMethods, RpcThreadMethods, ApplierNotification } from '#store/progress/shared-status.ts'
 import { createRpcThreadMux } from './rpc-thread-mux.ts'
-import type { RpcThreadRequest, ApplierNotification } from '#store/progress/shared-status.ts'
 
 /**
  * A fake RPC thread: the applier's end of its mailbox, the messages it received, and a way to send requests.
  */
 function thread() {
   const received: ApplierNotification[] = []
-  let take: (request: RpcThreadRequest) => void = () => {}
-  const end: Mailbox<ApplierNotification, RpcThreadRequest> = {
-    post: (update) => void received.push(update),
-    onMessage: (handler) => void (take = handler),
-  }
-  return { end, received, request: (nonce: number) => take({ kind: 'requestFeedEnd', nonce }) }
+  const handlers: ((message: ChannelMessage) => void)[] = []
+  const mailbox = (own: number): ChannelMailbox => ({
+    post: (message) => handlers[1 - own]?.(message),
+    onMessage: (handler) => void (handlers[own] = handler),
+  })
+  const channel = new Channel<RpcThreadMethods, ApplierMethods>(mailbox(0))
+  channel.serve({ update: (update) => void received.push(update) })
+  return { end: mailbox(1), received, request: () => channel.call('feedEnd', undefined) }
 }
 
 test('the multiplexer broadcasts each head change to every RPC thread', () => {
@@ -39,20 +41,16 @@ test('a replacement RPC thread is notified that the store is open, but not of ea
   assert.deepEqual(old.received, [{ kind: 'opened' }, { kind: 'moved' }])
 })
 
-test("a feed-end reply goes only to the requesting thread, with that thread's nonce", () => {
+test('a feed-end reply goes only to the requesting thread', async () => {
   const { all, add } = createRpcThreadMux()
   const [first, second] = [thread(), thread()]
-  const requests: RpcThreadRequest[] = []
-  all.onMessage((request) => requests.push(request))
   add(first.end)
   add(second.end)
-  first.request(1)
-  second.request(1)
-  const [one, other] = requests.map(({ nonce }) => nonce)
-  assert.notEqual(one, other)
-  all.post({ kind: 'feedEnd', nonce: other as number, next: 20 })
-  assert.deepEqual(first.received, [])
-  assert.deepEqual(second.received, [{ kind: 'feedEnd', nonce: 1, next: 20 }])
-  all.post({ kind: 'feedEnd', nonce: one as number, next: undefined })
-  assert.deepEqual(first.received, [{ kind: 'feedEnd', nonce: 1, next: undefined }])
+  assert.equal(await first.request(), undefined, 'the applier has not started')
+  const replies: ((next: number) => void)[] = []
+  all.serve({ feedEnd: () => new Promise((resolve) => replies.push(resolve)) })
+  const ends = Promise.all([first.request(), second.request()])
+  replies[1]?.(20)
+  replies[0]?.(10)
+  assert.deepEqual(await ends, [10, 20])
 })

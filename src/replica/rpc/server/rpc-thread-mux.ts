@@ -1,53 +1,35 @@
 /**
- * Multiplexes the mailboxes of all RPC threads into one for the applier. Notifications are broadcast. A reply
- * goes only to the thread that sent the request, because each thread numbers its own requests. A thread that
- * joins late is first notified if the store is already open.
+ * Multiplexes the channels of all RPC threads for the applier. Notifications are broadcast. A thread that joins
+ * late is first notified if the store is already open.
  */
-import type { Mailbox } from '#io/mailbox.ts'
-import type { RpcThreadRequest, ApplierNotification } from '#store/progress/shared-status.ts'
+import type { ApplierMethods, RpcThreadMethods, RpcThreads } from '#store/progress/shared-status.ts'
+import { Channel, type ChannelMailbox } from '#io/channel.ts'
 
 export interface RpcThreadMux {
-  readonly all: Mailbox<ApplierNotification, RpcThreadRequest>
+  readonly all: RpcThreads
   /** Adds an RPC thread. Returns a function that removes it. */
-  add(thread: Mailbox<ApplierNotification, RpcThreadRequest>): () => void
+  add(thread: ChannelMailbox): () => void
 }
 
-/** Creates a multiplexer with no threads. The applier uses `all` as its mailbox. */
+/** Creates a multiplexer with no threads. The applier uses `all`. */
 export function createRpcThreadMux(): RpcThreadMux {
-  const boxes = new Set<Mailbox<ApplierNotification, RpcThreadRequest>>()
-  const pending = new Map<
-    number,
-    { readonly box: Mailbox<ApplierNotification, RpcThreadRequest>; readonly nonce: number }
-  >()
-  let onRequest: (request: RpcThreadRequest) => void = () => {}
+  const channels = new Set<Channel<ApplierMethods, RpcThreadMethods>>()
+  let applier: ApplierMethods | undefined
   let opened = false
-  let lastNonce = 0
-
-  const reply = (update: ApplierNotification & { kind: 'feedEnd' }): void => {
-    const caller = pending.get(update.nonce)
-    pending.delete(update.nonce)
-    if (caller !== undefined && boxes.has(caller.box)) caller.box.post({ ...update, nonce: caller.nonce })
-  }
   return {
     all: {
       post(update) {
-        if (update.kind === 'feedEnd') return reply(update)
         if (update.kind === 'opened') opened = true
-        for (const box of boxes) box.post(update)
+        for (const channel of channels) channel.notify('update', update)
       },
-      onMessage(handler) {
-        onRequest = handler
-      },
+      serve: (methods) => void (applier = methods),
     },
-    add(box) {
-      boxes.add(box)
-      box.onMessage((request) => {
-        const nonce = ++lastNonce
-        pending.set(nonce, { box, nonce: request.nonce })
-        onRequest({ ...request, nonce })
-      })
-      if (opened) box.post({ kind: 'opened' })
-      return () => boxes.delete(box)
+    add(thread) {
+      const channel = new Channel<ApplierMethods, RpcThreadMethods>(thread)
+      channels.add(channel)
+      channel.serve({ feedEnd: async () => applier?.feedEnd() })
+      if (opened) channel.notify('update', { kind: 'opened' })
+      return () => channels.delete(channel)
     },
   }
 }

@@ -2,8 +2,9 @@
  * The source of old blocks that spares the node: first the snapshots, and then the other replicas. It runs in the state
  * sync thread, beside the server that answers those replicas, and backfill reaches it through a mailbox.
  */
-import type { Mailbox } from '#io/mailbox.ts'
 import type { BlockRange, BlockSource } from '#link/codec/state-sync.ts'
+import { Channel, type ChannelMailbox, type NoMethods } from '#io/channel.ts'
+import { orAborted } from '#lib/abort.ts'
 import type { Received } from './peer-blocks.ts'
 
 /** Backfill verifies a range long before this many later ones have been fetched. */
@@ -11,11 +12,6 @@ const REMEMBERED_MAX = 256
 const PENDING: Fetched = { frames: [], isPending: true }
 
 type Fetched = Awaited<ReturnType<BlockSource['fetch']>>
-export type BlockSourceRequest =
-  | ({ readonly kind: 'fetch' } & BlockRange)
-  | { readonly kind: 'reject'; readonly number: number }
-  | { readonly kind: 'release' }
-export type BlockSourceResponse = { readonly fetched: Fetched }
 
 export interface BlockReader {
   read(range: BlockRange): Promise<Received | 'pending' | undefined>
@@ -48,23 +44,15 @@ export function createBlockSource(readers: readonly BlockReader[]): BlockSource 
 }
 
 /** Serves a source to another thread. */
-export function serveBlockSource(
-  source: BlockSource,
-  mailbox: Mailbox<BlockSourceResponse, BlockSourceRequest>,
-): void {
-  const respond = async (range: BlockRange): Promise<void> => {
-    const fetched = await source.fetch(range)
-    // A frame may be a view of a larger buffer.
-    const frames = fetched?.frames.map((frame) => new Uint8Array(frame)) ?? []
-    mailbox.post(
-      { fetched: fetched && { ...fetched, frames } },
-      frames.map(({ buffer }) => buffer),
-    )
-  }
-  mailbox.onMessage((request) => {
-    if (request.kind === 'fetch') void respond(request)
-    else if (request.kind === 'reject') source.reject(request.number)
-    else source.release()
+export function serveBlockSource(source: BlockSource, mailbox: ChannelMailbox): void {
+  const buffersOf = (fetched: Fetched) => fetched?.frames.map(({ buffer }) => buffer as ArrayBuffer) ?? []
+  new Channel<BlockSource>(mailbox, { fetch: buffersOf }).serve({
+    ...source,
+    async fetch(range) {
+      const fetched = await source.fetch(range)
+      // A frame may be a view of a larger buffer.
+      return fetched && { ...fetched, frames: fetched.frames.map((frame) => new Uint8Array(frame)) }
+    },
   })
 }
 
@@ -73,20 +61,14 @@ export function serveBlockSource(
  *
  * @param signal ends the wait for them, because the mailbox is then closed
  */
-export function connectBlockSource(
-  mailbox: Mailbox<BlockSourceRequest, BlockSourceResponse>,
-  signal: AbortSignal,
-): BlockSource {
-  const waiting: ((fetched: Fetched) => void)[] = []
-  mailbox.onMessage(({ fetched }) => waiting.shift()?.(fetched))
-  signal.addEventListener('abort', () => waiting.splice(0).forEach((resolve) => resolve(PENDING)))
+export function connectBlockSource(mailbox: ChannelMailbox, signal: AbortSignal): BlockSource {
+  const channel = new Channel<NoMethods, BlockSource>(mailbox)
   return {
     async fetch({ newest, count }) {
-      if (signal.aborted) return PENDING
-      mailbox.post({ kind: 'fetch', newest, count })
-      return new Promise((resolve) => waiting.push(resolve))
+      const fetched = await orAborted(channel.call('fetch', { newest, count }), signal)
+      return signal.aborted ? PENDING : fetched
     },
-    reject: (number) => mailbox.post({ kind: 'reject', number }),
-    release: () => mailbox.post({ kind: 'release' }),
+    reject: (number) => channel.notify('reject', number),
+    release: () => channel.notify('release', undefined),
   }
 }

@@ -67,7 +67,7 @@ async function forksAtHeads(feed: Feed): Promise<ReadonlyMap<number, string>> {
       metrics: createApplierMetrics(createMeterRegistry()),
       openLog: async () => feed.log,
       rpcThreads: {
-        onMessage() {},
+        serve() {},
         post({ kind }) {
           isOpen ||= kind === 'opened'
           if (sharedStatus.isReady()) stop.abort()

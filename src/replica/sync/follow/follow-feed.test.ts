@@ -12,11 +12,11 @@ import { openStore } from '#store/open-store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import {
-  type RpcThreadRequest,
   type ApplierNotification,
   SHARED_STATUS_BYTES,
   createSharedStatus,
   replicaNotReadyReason,
+  type ApplierMethods,
 } from '#store/progress/shared-status.ts'
 import { followFeed } from './follow-feed.ts'
 import { feedWithGap } from '#replica/sync/testing/gap.ts'
@@ -75,7 +75,7 @@ function follow(feed: Feed, kv: KeyValue = memoryKeyValue()) {
   const notifications: ApplierNotification[] = []
   /** The replica's status at each notification of a change. */
   const statuses: { readonly head: number; readonly ready: boolean }[] = []
-  let request: (message: RpcThreadRequest) => void = () => {}
+  let applier: ApplierMethods | undefined
   const look = () => {
     const snapshot = store.snapshot()
     const { heads, historyFrom, indexed } = snapshot
@@ -98,7 +98,7 @@ function follow(feed: Feed, kv: KeyValue = memoryKeyValue()) {
           notifications.push(message)
           statuses.push({ head: look().head.number, ready: sharedStatus.isReady() })
         },
-        onMessage: (handler) => (request = handler),
+        serve: (methods) => (applier = methods),
       },
     },
     stop.signal,
@@ -125,7 +125,7 @@ function follow(feed: Feed, kv: KeyValue = memoryKeyValue()) {
           .at(-1),
       ),
     ready: () => replicaNotReadyReason(sharedStatus, { draining: false, opened: true }) ?? 'ready',
-    request: (message: RpcThreadRequest) => request(message),
+    feedEnd: () => applier?.feedEnd(),
     async close(): Promise<void> {
       stop.abort()
       await clock.advance(0)
@@ -180,21 +180,17 @@ test('a replica reconnects to a lost feed and resumes at its position', async ()
   await feed.begin()
   const frames = feed.branch(undefined, '', 4)
   await publish(feed, frames.slice(0, 2))
-  const { line, clock, look, request, notifications, close } = follow(feed)
+  const { line, clock, look, feedEnd, close } = follow(feed)
   await clock.advance(10)
   line.cut()
   await clock.advance(10_000)
-  request({ kind: 'requestFeedEnd', nonce: 1 })
-  await clock.advance(0)
-  assert.deepEqual(notifications.at(-1), { kind: 'feedEnd', nonce: 1, next: undefined })
+  assert.equal(await feedEnd(), undefined)
   await publish(feed, frames.slice(2))
   line.repair()
   await clock.advance(10_000)
   assert.deepEqual(look().head, refAt(last(frames)))
   assert.equal(line.opened, 2)
-  request({ kind: 'requestFeedEnd', nonce: 2 })
-  await clock.advance(0)
-  assert.deepEqual(notifications.at(-1), { kind: 'feedEnd', nonce: 2, next: (await feed.log.bounds()).next })
+  assert.equal(await feedEnd(), (await feed.log.bounds()).next)
   await close()
 })
 

@@ -8,14 +8,13 @@ import { faultCode, messageOf } from '#lib/fault.ts'
 import { anySignal, aborted } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
 import { type Conditions, createConditions } from '#telemetry/conditions.ts'
-import type { Mailbox } from '#io/mailbox.ts'
 import type { Memory } from '#io/memory.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import type { FetchJoinPoint } from '#store/base-state/join-point.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
+import type { RpcThreads } from '#store/progress/shared-status.ts'
 import { Applier, type ApplierOptions, type ApplierDeps } from './applier.ts'
 import { REPLICA_CONDITIONS, type ReplicaCondition } from '#replica/sync/metrics.ts'
-import type { RpcThreadRequest, ApplierNotification } from '#store/progress/shared-status.ts'
 import { watchRetentionMargin } from './retention-margin.ts'
 import { createFeedHealth } from './feed-health.ts'
 import { readChainPace } from './chain-watch.ts'
@@ -54,7 +53,7 @@ export interface FollowDeps extends Omit<ApplierDeps, 'moved' | 'conditions'> {
   readonly memory?: Pick<Memory, 'read'>
   /** Called with each new applier, through which other tasks on this thread write to the store. */
   readonly onApplier?: ((applier: Applier) => void) | undefined
-  readonly rpcThreads: Mailbox<ApplierNotification, RpcThreadRequest>
+  readonly rpcThreads: RpcThreads
 }
 
 type FollowContext = FollowDeps & { readonly conditions: Conditions<ReplicaCondition> }
@@ -115,14 +114,7 @@ export async function followFeed(
   const { feedRetentionMinMs } = options
   if (feedRetentionMinMs !== undefined)
     void watchRetentionMargin({ feedRetentionMinMs }, { ...deps, bounds: () => current?.bounds() }, signal)
-  rpcThreads.onMessage(({ nonce }) => void reportFeedEnd(nonce))
-  const reportFeedEnd = async (nonce: number): Promise<void> => {
-    const next = await current?.bounds().then(
-      (bounds) => bounds.next,
-      () => undefined,
-    )
-    rpcThreads.post({ kind: 'feedEnd', nonce, next })
-  }
+  rpcThreads.serve({ feedEnd: async () => (await current?.bounds())?.next })
 
   while (!signal.aborted) {
     try {

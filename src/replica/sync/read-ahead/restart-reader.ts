@@ -6,14 +6,18 @@
  */
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
+import { RestartPolicy } from '#lib/restart-policy.ts'
 import type { StartReader } from './prepared-frame.ts'
 
 /** Restarts of short-lived reader threads, after which catch-up continues without them. */
 export const RESTARTS_MAX = 6
-/** Doubles each time. Six attempts take 6.3 s, enough for a feed host or a broker to come back. */
-const PAUSE_MS_FIRST = 100
-/** A reader that ran this long failed for a new reason. A busy applier notices a failure sooner than this. */
-const STABLE_MS = 30_000
+const RESTART = {
+  /** Six attempts take 6.3 s, enough for a feed host or a broker to come back. */
+  minMs: 100,
+  maxMs: 5_000,
+  /** A busy applier notices a failure sooner than this. */
+  stableMs: 30_000,
+}
 
 export interface RestartDeps {
   readonly clock: Clock
@@ -29,21 +33,19 @@ export interface RestartDeps {
 export function withRestarts(start: StartReader, { clock, log, reason }: RestartDeps): StartReader {
   return async (range, signal) => {
     let reader = await start(range, signal)
-    let startedMs = clock.nowMs()
+    const restarts = new RestartPolicy(RESTART)
     let next = range.from
-    let tries = 0
     let isClosed = false
     /** Restarts the reader. Returns false if it gives up. */
     const restart = async (): Promise<boolean> => {
-      if (clock.nowMs() - startedMs >= STABLE_MS) tries = 0
-      if (tries === RESTARTS_MAX) return false
-      const pauseMs = PAUSE_MS_FIRST * 2 ** tries++
+      const { failures, pauseMs } = restarts.failed(clock.nowMs())
+      if (failures > RESTARTS_MAX) return false
       log.warn('read-ahead stopped early: restarting it', { position: next, reason: reason?.(), pauseMs })
       await reader.close()
       await clock.sleep(pauseMs, signal).catch(() => {}) // aborted: no more records follow
       if (signal.aborted || isClosed) return false
       reader = await start({ ...range, from: next }, signal)
-      startedMs = clock.nowMs()
+      restarts.started(clock.nowMs())
       return true
     }
     return {

@@ -6,9 +6,10 @@ import { type ChildProcess, fork } from 'node:child_process'
 import type { Runtime } from '#runtime/runtime.ts'
 import type { WorkerSummary } from '#gateway/status/status.ts'
 import { compileCacheDir } from '#io/node/disk/private-temp-dir.ts'
-import { Backoff } from '#lib/backoff.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
-import { Channel } from './channel.ts'
+import { Channel } from '#io/channel.ts'
+import { createProcessMailbox } from '#io/node/process/mailbox.ts'
+import { RestartPolicy } from '#lib/restart-policy.ts'
 import { processLimits } from './limits.ts'
 import type { PrimaryMethods, WorkerMethods, WorkerReport } from './protocol.ts'
 import { credentialVariables } from '#runtime/accepted-credentials.ts'
@@ -19,7 +20,8 @@ const HEARTBEAT_MS = 250
 const UNRESPONSIVE_BEATS = 4
 const DEAD_BEATS = processLimits.workerTimeoutMs.value / HEARTBEAT_MS
 const START_BEATS = 120_000 / HEARTBEAT_MS
-const RESTART_BACKOFF = { minMs: 50, maxMs: 5_000 }
+/** Callers wait for a replacement, so only failures to start lengthen the pause. */
+const RESTART = { minMs: 50, maxMs: 5_000, stableMs: 0 }
 /** Time for a worker to leave its group before it is killed. */
 const STOP_MS = 3_000
 
@@ -46,7 +48,7 @@ export class Worker {
       serialization: 'advanced',
       env: { ...process.env, ...variables, ...(cache !== undefined && { NODE_COMPILE_CACHE: cache }) },
     })
-    this.channel = new Channel(this.child)
+    this.channel = new Channel(createProcessMailbox(this.child))
     this.exited = new Promise((resolve) => {
       // Unlike `exit`, `close` comes after the worker's last messages.
       this.child.on('close', (code, signal) => resolve(signal ?? `exit code ${code}`))
@@ -118,13 +120,13 @@ export class Supervisor {
 
   async #keepRunning(index: number, onStarted: () => void, signal: AbortSignal): Promise<void> {
     const { clock, log } = this.#runtime
-    const backoff = new Backoff(RESTART_BACKOFF)
+    const restarts = new RestartPolicy(RESTART)
     while (!signal.aborted) {
       const worker = (this.#workers[index] = new Worker(index, credentialVariables(log)))
       worker.channel.serve({
         started: () => {
           Object.assign(worker, { phase: 'serving', missedBeats: 0 })
-          backoff.reset()
+          restarts.started(clock.nowMs())
           this.#beat(worker)
           onStarted()
         },
@@ -142,7 +144,7 @@ export class Supervisor {
         throw fault ?? new Fault('process/exited', `worker ${index + 1} exited while starting (${reason})`)
       const fields = { worker: index + 1, pid: child.pid, reason, code: fault?.code, error: fault?.message }
       log[phase === 'draining' ? 'info' : fault ? 'error' : 'warn']('worker exited; starting another', fields)
-      await clock.sleep(backoff.nextMs(), signal)
+      await clock.sleep(restarts.failed(clock.nowMs()).pauseMs, signal)
     }
   }
 

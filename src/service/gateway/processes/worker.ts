@@ -28,7 +28,7 @@ import { collectAfterLoading } from '#io/node/memory/memory.ts'
 import { createDirectory, type SettableDirectory } from '#link/directory.ts'
 import { declareThreadMetrics } from '#telemetry/node/process-meter.ts'
 import { standardSnapshot } from '#telemetry/node/prometheus.ts'
-import type { Channel } from './channel.ts'
+import type { Channel } from '#io/channel.ts'
 import type { Choices, PrimaryMethods, WorkerMethods, WorkerSetup } from './protocol.ts'
 
 /** A terminal or systemd signals all processes at once. The primary gets this long to notice its own signal. */

@@ -1,11 +1,12 @@
 /** Entry point of a gateway's worker process (../processes/primary.ts). */
-import { Channel } from '#service/gateway/processes/channel.ts'
+import { Channel } from '#io/channel.ts'
 import { type PrimaryChannel, runWorker } from '#service/gateway/processes/worker.ts'
 import { exitWhenIdle, raiseSignal } from '#runtime/exit.ts'
 import { reportFatal } from '#runtime/fatal.ts'
 import { setProcessTitle } from '#runtime/process-title.ts'
 import { assertRelease } from '#runtime/worker-entry.ts'
 import { Fault } from '#lib/fault.ts'
+import { createProcessMailbox } from '#io/node/process/mailbox.ts'
 
 // Without its primary, a worker could not keep to the head of a gateway that is started in its place.
 process.on('disconnect', () => raiseSignal('SIGKILL'))
@@ -18,7 +19,7 @@ const signalled = Promise.withResolvers<void>()
 for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => signalled.resolve())
 process.on('SIGHUP', () => {}) // the primary decides what it means
 
-const primary: PrimaryChannel = new Channel(process)
+const primary: PrimaryChannel = new Channel(createProcessMailbox(process))
 try {
   const setup = await primary.call('setup', undefined)
   assertRelease(setup.release)

@@ -6,16 +6,11 @@ import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 import { installCommittedWasm } from '#runtime/wasm.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import { runThread } from '#runtime/worker-entry.ts'
+import { Channel } from '#io/channel.ts'
 
-export interface SendersRequest {
-  readonly id: number
-  /** Transactions in their canonical encoding. The caller has already checked that they decode. */
-  readonly raw: readonly Uint8Array[]
-  readonly fork: Fork
-}
-export interface SendersResponse {
-  readonly id: number
-  readonly senders: Uint8Array | undefined
+export interface SenderMethods {
+  /** `raw` has transactions in their canonical encoding. The caller has already checked that they decode. */
+  recover(request: { readonly raw: readonly Uint8Array[]; readonly fork: Fork }): Uint8Array | undefined
 }
 
 const { port } = workerData as { readonly port: MessagePort }
@@ -23,8 +18,7 @@ const { port } = workerData as { readonly port: MessagePort }
 await runThread('senders', async ({ scope }) => {
   installCommittedWasm()
   scope.defer(() => port.close())
-  const mailbox = createMailbox<SendersResponse, SendersRequest>(port)
-  mailbox.onMessage(({ id, raw, fork }) => mailbox.post({ id, senders: recoverAll(raw, fork) }))
+  new Channel<SenderMethods>(createMailbox(port)).serve({ recover: ({ raw, fork }) => recoverAll(raw, fork) })
 })
 
 function recoverAll(raw: readonly Uint8Array[], fork: Fork): Uint8Array | undefined {

@@ -13,6 +13,8 @@ import { type PrefetchMemory, runPrefetch } from '#master/execute/prefetch.ts'
 import { createConfigParser } from '#master/execute/shared.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { prefetchTrie } from '#store/trie/prefetch.ts'
+import { Channel } from '#io/channel.ts'
+import { createMailbox } from '#io/node/thread/mailbox.ts'
 
 export interface PrefetchThreadData {
   readonly port: MessagePort
@@ -31,6 +33,10 @@ export type PrefetchRequest =
     }
   | { readonly kind: 'trie'; readonly delta: Delta; readonly part: number; readonly parts: number }
 
+export interface PrefetchMethods {
+  prefetch(request: PrefetchRequest): void
+}
+
 const { port, store: location } = workerData as PrefetchThreadData
 
 await runThread('prefetch', async ({ scope }) => {
@@ -43,19 +49,12 @@ await runThread('prefetch', async ({ scope }) => {
   let opened: Store | undefined
   const store = (): Store => (opened ??= (open ??= storeOpener(location, { hasBase: false }, scope))())
 
-  const serve = (request: PrefetchRequest): void => {
+  const prefetch = (request: PrefetchRequest): void => {
     if (request.kind === 'trie') return inSnapshot(store(), (snapshot) => prefetchTrie(snapshot, request))
     const { number, timestamp } = request.block.header
     const work = { ...request, rules: configOf(request.chainConfig).rulesAt(number, timestamp) }
     if (request.isCold) inSnapshot(store(), (snapshot) => runPrefetch(work, snapshot))
     else runPrefetch(work, undefined)
   }
-  port.on('message', (request: PrefetchRequest) => {
-    try {
-      serve(request)
-    } catch {
-      // The thread that does the real work meets the same malformed block or unreadable store, and reports it.
-    }
-    port.postMessage('done')
-  })
+  new Channel<PrefetchMethods>(createMailbox(port)).serve({ prefetch })
 })

@@ -27,11 +27,7 @@ import { flushDataFile } from '#store/lmdb/data-file.ts'
 import { createThreadMeter } from '#telemetry/node/process-meter.ts'
 import { createRpcThreadMux } from '#replica/rpc/server/rpc-thread-mux.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
-import {
-  type RpcThreadRequest,
-  type ApplierNotification,
-  createSharedStatus,
-} from '#store/progress/shared-status.ts'
+import { createSharedStatus } from '#store/progress/shared-status.ts'
 import { followFeed } from '#replica/sync/follow/follow-feed.ts'
 import { blocksWithHistory, SHORTEST_WINDOW } from '#replica/sync/follow/state-history.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
@@ -101,12 +97,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
   const compress = createZstd()
   const meter = createThreadMeter(meterPort, 'applier', scope)
   const rpcThreads = createRpcThreadMux()
-  onCommand(
-    acceptRpcThreads(
-      (port) => port.on('close', rpcThreads.add(createMailbox<ApplierNotification, RpcThreadRequest>(port))),
-      scope,
-    ),
-  )
+  onCommand(acceptRpcThreads((port) => port.on('close', rpcThreads.add(createMailbox(port))), scope))
 
   const clock = createClock()
   const processMemory = { read: () => readShared(memory) }

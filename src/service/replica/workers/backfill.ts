@@ -24,6 +24,8 @@ import {
 } from '#replica/sync/backfill/prepare-range.ts'
 import type { StoredFork, StoreIdentity } from '#store/identity.ts'
 import { storedConfig } from '#store/stored-config.ts'
+import { Channel } from '#io/channel.ts'
+import { createMailbox } from '#io/node/thread/mailbox.ts'
 
 export interface BackfillThreadData {
   readonly options: FeedSettings & GenesisSettings & { readonly id: string }
@@ -32,14 +34,15 @@ export interface BackfillThreadData {
 }
 
 export interface BackfillRequest {
-  readonly id: number
   readonly job: RangeJob
   /** The store's forks, and the revision of that list. */
   readonly forks: readonly StoredFork[]
   readonly revision: number
 }
 
-export type BackfillResponse = PreparedRange & { readonly id: number }
+export interface BackfillMethods {
+  prepare(request: BackfillRequest): Promise<PreparedRange>
+}
 
 /** Pooled buffers for the responses of masters. */
 const CHUNKS_MAX = 128
@@ -71,13 +74,12 @@ await runThread('backfill', async ({ scope }) => {
     forksRevision: () => latest.revision,
   })
   const prepare = createRangePreparer({ clientOf, config, compress: createZstd(), clock })
-  port.on('message', ({ id, job, ...forks }: BackfillRequest) => {
-    latest = forks
-    if (scope.signal.aborted) return
-    scope.spawn('prepare a range', async () => {
-      const prepared = await prepare(job)
-      const buffers = prepared.blocks.map(({ packed }) => packed.buffer as ArrayBuffer)
-      port.postMessage({ id, ...prepared } satisfies BackfillResponse, buffers)
-    })
+  const buffersOf = ({ blocks }: PreparedRange) => blocks.map(({ packed }) => packed.buffer as ArrayBuffer)
+  new Channel<BackfillMethods>(createMailbox(port), { prepare: buffersOf }).serve({
+    prepare({ job, ...forks }) {
+      latest = forks
+      // An error, such as a trap in WebAssembly, fails the whole thread, so that the next range gets a new one.
+      return new Promise((resolve) => scope.spawn('prepare a range', async () => resolve(await prepare(job))))
+    },
   })
 })

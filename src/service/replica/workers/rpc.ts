@@ -26,12 +26,7 @@ import { createWebSocketServer } from '#io/node/web-socket/server.ts'
 import { startMemoryGuard } from '#io/memory-guard.ts'
 import { createThreadMeter } from '#telemetry/node/process-meter.ts'
 import type { Scope } from '#lib/scope.ts'
-import {
-  type RpcThreadRequest,
-  type ApplierNotification,
-  createSharedStatus,
-} from '#store/progress/shared-status.ts'
-import type { ComputeRequest, ComputeReply } from '#replica/rpc/compute/compute-messages.ts'
+import { createSharedStatus } from '#store/progress/shared-status.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { HttpListener } from '#io/net/http.ts'
 import { type RpcService, startRpcService } from '#replica/rpc/server/rpc-service.ts'
@@ -136,7 +131,7 @@ await runThread('rpc', async ({ scope, onCommand, stop }) => {
       serveState: data.stateSyncPort && relayTo(createMailbox(data.stateSyncPort)),
       config: genesisSource(options)?.config,
       sharedStatus,
-      applier: createMailbox<RpcThreadRequest, ApplierNotification>(applier),
+      applier: createMailbox(applier),
       transport: transportFor(options),
       clock,
       random,
@@ -146,7 +141,7 @@ await runThread('rpc', async ({ scope, onCommand, stop }) => {
       tracer: await tracerFor(options, 'drover-replica', { clock, log, meter, scope }),
       renderMetrics: meter.render,
       nextTurn: setImmediate,
-      compute: data.compute && createMailbox<ComputeRequest, ComputeReply>(data.compute),
+      compute: data.compute && createMailbox(data.compute),
     },
     scope,
   )

@@ -1,0 +1,34 @@
+/**
+ * The restart policy of supervised threads and processes. The pause before a restart doubles with each consecutive
+ * failure, and a run that lasts long enough ends the series. Each supervisor decides what a long series means.
+ */
+
+export interface RestartTimes {
+  readonly minMs: number
+  readonly maxMs: number
+  /** A run that lasts this long has failed for a new reason. */
+  readonly stableMs: number
+}
+
+/** Counts the consecutive failures of one thread or process, or of several that fail for the same reasons. */
+export class RestartPolicy {
+  readonly #times: RestartTimes
+  #stableAtMs = Number.POSITIVE_INFINITY
+  #failures = 0
+
+  constructor(times: RestartTimes) {
+    this.#times = times
+  }
+
+  started(nowMs: number): void {
+    this.#stableAtMs = nowMs + this.#times.stableMs
+  }
+
+  /** Records the failure of a run or of a start. Returns the length of the series, and the pause before the next start. */
+  failed(nowMs: number): { readonly failures: number; readonly pauseMs: number } {
+    const { minMs, maxMs } = this.#times
+    this.#failures = nowMs >= this.#stableAtMs ? 1 : this.#failures + 1
+    this.#stableAtMs = Number.POSITIVE_INFINITY
+    return { failures: this.#failures, pauseMs: Math.min(maxMs, minMs * 2 ** (this.#failures - 1)) }
+  }
+}
