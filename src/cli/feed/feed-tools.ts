@@ -13,7 +13,7 @@ import { readAll } from '#service/feed/read-all.ts'
 import { createVerifier } from '#service/feed/verifier.ts'
 import { findResumePosition, appendCopies } from '#service/feed/copy.ts'
 
-const stateSyncOptions = {
+const copyOptions = {
   from: {
     ...feedAddress,
     flag: 'from',
@@ -55,7 +55,7 @@ export const feedCopyCommand = defineCommand({
   description:
     'Copies records between feed hosts and Kafka, preserving their positions. Run the same command again to resume. No other process may write to the target.',
   examples: ['drover feed copy --from 127.0.0.1:8650 --chain 1 \\\n    --to kafka://127.0.0.1:9092/mainnet'],
-  options: { ...stateSyncOptions, ...feedOptions },
+  options: { ...copyOptions, ...feedOptions },
   async run({ values }) {
     installCommittedWasm() // the handshake needs its hash functions
     // Open the feeds sequentially: loading the Kafka client blocks this thread, so a concurrent handshake

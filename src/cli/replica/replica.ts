@@ -34,7 +34,7 @@ export const replicaCommand = defineCommand({
     'state-history',
     'block-history',
     'snapshots',
-    'state-sync',
+    'state',
     'host',
     'port',
     'rpc-threads',

@@ -27,7 +27,7 @@ import { SHARED_MEMORY_BYTES, shareMemory } from '#io/node/memory/shared.ts'
 import { lowerPriority, V8_HELPERS } from '#io/node/thread/priority.ts'
 import { MEMORY_POLL_INTERVAL_MS } from '#io/memory-guard.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
-import type { StateSyncOptions } from '#replica/state-sync/options.ts'
+import { type StateSyncOptions, syncsFromNode } from '#replica/state-sync/options.ts'
 import { lockLocalChunks, locationKind, usesSnapshots } from '#service/snapshot/locations.ts'
 import { GOSSIP_LOCATION } from '#snapshot/options.ts'
 import { createSharedStatus, describeReplica, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
@@ -120,9 +120,13 @@ export async function runReplica({
 
 /** Rejects options that need data that the `--serve` mode does not store. @throws Fault options/invalid */
 function checkServeMode(values: ReplicaOptions & StateSyncOptions): void {
-  const { serve: holds, trie, stateSync, stateFrom } = values
+  const { serve: holds, trie, stateMode, stateFrom } = values
   if (holds !== 'index') return
-  const conflicts = { trie, 'state-sync': stateSync, 'state-from': stateFrom.length > 0 }
+  const conflicts = {
+    trie,
+    [`state ${stateMode}`]: syncsFromNode(values),
+    'state-from': stateFrom.length > 0,
+  }
   const [flag] = Object.entries(conflicts).find(([, isSet]) => isSet) ?? []
   if (flag !== undefined)
     throw new Fault('options/invalid', `--${flag} cannot be used with --serve ${holds}: remove one of them`)
