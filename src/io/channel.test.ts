@@ -58,6 +58,7 @@ test('a closed Channel rejects open and later calls, and serves nothing', async 
   const { near, far } = connect()
   const served: number[] = []
   near.serve({ echo: (value) => served.push(value) })
+  far.serve({ echo: (value) => value })
   const open = near.call('echo', 1)
   near.close()
   far.notify('echo', 2)

@@ -36,12 +36,12 @@ export class Channel<Own extends Methods<Own>, Remote extends Methods<Remote> = 
   readonly #pending = new Map<number, PromiseWithResolvers<never>>()
   readonly #handlers: Partial<Own> = {}
   #lastId = 0
+  #isListening = false
   #closedBy: unknown
 
   constructor(mailbox: ChannelMailbox, transfers: Transfers<Own> = {}) {
     this.#mailbox = mailbox
     this.#transfers = transfers
-    mailbox.onMessage((message) => ('method' in message ? this.#handle(message) : this.#settle(message)))
   }
 
   /** The number of calls that await their reply. */
@@ -52,6 +52,7 @@ export class Channel<Own extends Methods<Own>, Remote extends Methods<Remote> = 
   /** Adds handlers. Each is called as its message arrives, so those without an `await` run in order. */
   serve(handlers: Partial<Own>): void {
     Object.assign(this.#handlers, handlers)
+    this.#listen()
   }
 
   /**
@@ -66,6 +67,7 @@ export class Channel<Own extends Methods<Own>, Remote extends Methods<Remote> = 
     handle?: Parameters<Remote[Name]>[1],
   ): Promise<ResultOf<Remote[Name]>> {
     if (this.#closedBy !== undefined) return Promise.reject(this.#closedBy)
+    this.#listen()
     const id = ++this.#lastId
     const reply = Promise.withResolvers<never>()
     this.#pending.set(id, reply)
@@ -83,6 +85,15 @@ export class Channel<Own extends Methods<Own>, Remote extends Methods<Remote> = 
     this.#closedBy ??= reason
     for (const { reject } of this.#pending.values()) reject(reason)
     this.#pending.clear()
+  }
+
+  /** A mailbox may deliver its queued messages at once, which in the constructor would find no handlers. */
+  #listen(): void {
+    if (this.#isListening) return
+    this.#isListening = true
+    this.#mailbox.onMessage((message) =>
+      'method' in message ? this.#handle(message) : this.#settle(message),
+    )
   }
 
   #handle({ method, argument, id, handle }: Request): void {

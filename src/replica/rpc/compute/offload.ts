@@ -6,14 +6,7 @@ import type { Spools } from '#io/storage/spools.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import { resultParts } from '#rpc/errors.ts'
 import { Channel, type ChannelMailbox } from '#io/channel.ts'
-import { orAborted } from '#lib/abort.ts'
-import type {
-  OffloadOutcome,
-  ComputeRequest,
-  HeavyCall,
-  QueueMethods,
-  OffloaderMethods,
-} from './compute-messages.ts'
+import type { OffloadOutcome, HeavyCall, QueueMethods, OffloaderMethods } from './compute-messages.ts'
 import type { Clock } from '#io/clock.ts'
 
 /** Runs a call on a compute worker. Never rejects: an aborted call resolves to `failed`. */
@@ -35,11 +28,6 @@ export function createOffload(mailbox: ChannelMailbox, spools?: Spools): Offload
   const fetchListeners = new Map<number, (units: number) => void>()
   let lastId = 0
   queue.serve({ fetching: ({ id, units }) => fetchListeners.get(id)?.(units) })
-  const run = async (request: ComputeRequest): Promise<OffloadOutcome> => {
-    const outcome = await queue.call('run', request)
-    if ('unfinishedSpool' in outcome) spools?.drop(outcome.unfinishedSpool)
-    return outcome
-  }
   return async (
     call,
     head,
@@ -47,15 +35,21 @@ export function createOffload(mailbox: ChannelMailbox, spools?: Spools): Offload
   ) => {
     if (signal.aborted) return { kind: 'failed' }
     const id = ++lastId
-    if (onFetch !== undefined) fetchListeners.set(id, onFetch)
-    const running = run({ id, call, head, client, timeoutMs, isAdmitted })
-    const outcome = await orAborted(running, signal)
-    fetchListeners.delete(id)
-    if (outcome === undefined) {
+    const { promise, resolve } = Promise.withResolvers<OffloadOutcome>()
+    const onAbort = (): void => {
       queue.notify('cancel', id)
-      void running.then((late) => 'spool' in late && spools?.drop(late.spool))
-      return { kind: 'failed' }
+      resolve({ kind: 'failed' })
     }
+    signal.addEventListener('abort', onAbort)
+    if (onFetch !== undefined) fetchListeners.set(id, onFetch)
+    void queue.call('run', { id, call, head, client, timeoutMs, isAdmitted }).then((outcome) => {
+      if ('unfinishedSpool' in outcome) spools?.drop(outcome.unfinishedSpool)
+      if ('spool' in outcome && signal.aborted) spools?.drop(outcome.spool)
+      resolve(outcome)
+    })
+    const outcome = await promise
+    fetchListeners.delete(id)
+    signal.removeEventListener('abort', onAbort)
     return 'spool' in outcome && spools
       ? { kind: 'responded', item: { ...outcome.item, ...spooledItem(call, spools.read(outcome.spool)) } }
       : outcome
