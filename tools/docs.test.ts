@@ -7,7 +7,7 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createGatewayMetrics } from '#gateway/metrics.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
-import { renderMetrics } from './docs.ts'
+import { renderLimits, renderMetrics } from './docs.ts'
 
 test('renderMetrics lists every metric that a process serves', () => {
   const meter = createMeterRegistry()
@@ -18,6 +18,13 @@ test('renderMetrics lists every metric that a process serves', () => {
     served.filter((name) => !page.includes(`| \`${name}\` |`)),
     [],
   )
+})
+
+test('renderLimits lists every fixed limit exactly once', async () => {
+  const page = renderLimits()
+  for (const { limits = {} } of await loadCommands(registry))
+    for (const [name, { what }] of Object.entries(limits))
+      assert.equal(page.split(`\n| ${what.replaceAll('|', '\\|')} |`).length, 2, name)
 })
 
 /**
@@ -66,7 +73,6 @@ const JUSTIFIED = {
     'replicaLagTimeoutMs',
     'linksMax',
     'membersMax',
-    'sizeBytesMax',
     'trackedTransactionsMax',
     'trackedTransactionsBytesMax',
   ],

@@ -22,7 +22,6 @@ export interface ControlStore {
   client(incarnation: Incarnation): Control
 }
 
-const SETTINGS = { ...defaultSettings, snapshotAfterBytes: 2 ** 21, sizeBytesMax: 2 ** 23 }
 const TIMEOUTS = { timeoutMs: 5_000, attemptMs: 500 }
 
 export function createControlStore(count: number, world: World, network: Network): ControlStore {
@@ -35,7 +34,7 @@ export function createControlStore(count: number, world: World, network: Network
     const disk = createSimDisk(world.random.child(`control disk ${i}`))
     return new SimProcess(`control-${i}`, world, async (incarnation) => {
       const running = await startControlMember(
-        { ...SETTINGS, id, listen: address, initialMembers, secret: SECRET },
+        { ...defaultSettings, id, listen: address, initialMembers, secret: SECRET },
         {
           ...incarnation,
           checksum,

@@ -15,11 +15,13 @@ const serve = commandWith('feed serve', 'port')
 /** Returns the names of the commands that were loaded. */
 async function read(args: readonly string[], environment: Record<string, string> = {}): Promise<string[]> {
   const loaded: string[] = []
-  const registry = [commandWith('dev', 'block-time'), commandWith('feed trim', 'before')].map((command) => ({
-    name: command.name,
-    summary: '',
-    load: async () => (loaded.push(command.name), command),
-  }))
+  const registry = [commandWith('dev', 'block-time'), commandWith('feed inspect', 'limit')].map(
+    (command) => ({
+      name: command.name,
+      summary: '',
+      load: async () => (loaded.push(command.name), command),
+    }),
+  )
   await readSources(serve, { args, environment }, registry)
   return loaded
 }
@@ -35,8 +37,8 @@ test('readSources loads other commands only to look up their variables, siblings
     }),
     [],
   )
-  assert.deepEqual(await read([], { DROVER_BEFORE: '1' }), ['feed trim'])
-  assert.deepEqual(await read([], { DROVER_BLOCK_TIME: '1s' }), ['feed trim', 'dev'])
+  assert.deepEqual(await read([], { DROVER_LIMIT: '1' }), ['feed inspect'])
+  assert.deepEqual(await read([], { DROVER_BLOCK_TIME: '1s' }), ['feed inspect', 'dev'])
 })
 
 test('readSources suggests a name for a mistyped variable', async () => {

@@ -1,5 +1,5 @@
 /** The registry of commands, in the order of the help. A command's code is loaded only when it is needed. */
-import { type Command, type DefinedCommand, loadCommands, type Registry } from './command.ts'
+import type { Command, DefinedCommand, Registry } from './command.ts'
 
 export const registry: Registry = [
   {
@@ -118,11 +118,6 @@ export const registry: Registry = [
     load: async () => (await import('./feed/feed.ts')).feedInspectCommand,
   },
   {
-    name: 'feed trim',
-    summary: 'Delete the oldest records of a feed',
-    load: async () => (await import('./feed/feed-trim.ts')).feedTrimCommand,
-  },
-  {
     name: 'feed upgrade',
     summary: 'Upgrade a feed to the newest record schema',
     load: async () => (await import('./feed/feed-upgrade.ts')).feedUpgradeCommand,
@@ -183,11 +178,6 @@ export const registry: Registry = [
     load: async () => (await import('./control/membership.ts')).moveLeaderCommand,
   },
   {
-    name: 'control setting',
-    summary: 'Manage options that all processes of a role share',
-    load: async () => (await import('./control/cluster-config.ts')).settingCommand(loadRoles),
-  },
-  {
     name: 'control generation',
     summary: "Manage the cluster's generations and their feeds",
     load: async () => (await import('./control/cluster-config.ts')).generationCommand,
@@ -213,11 +203,6 @@ export const registry: Registry = [
     load: async () => (await import('./master/import.ts')).importCommand,
   },
   {
-    name: 'export',
-    summary: "Export a store's blocks to an RLP file",
-    load: async () => (await import('./replica/export.ts')).exportCommand,
-  },
-  {
     name: 'check',
     summary: "Recompute a store's state root from its flat state",
     load: async () => (await import('./replica/check.ts')).checkCommand,
@@ -229,7 +214,7 @@ export const registry: Registry = [
   },
   {
     name: 'plan',
-    summary: 'Estimate availability, machines, disk space and cost',
+    summary: 'Estimate the availability of independent clusters',
     load: async () => (await import('./snapshot/plan.ts')).planCommand,
   },
   {
@@ -239,12 +224,6 @@ export const registry: Registry = [
   },
 ]
 
-const ROLES = ['master', 'replica', 'gateway', 'feed serve']
-
 async function asRole(role: DefinedCommand, options?: { embedsMember: boolean }): Promise<Command> {
   return (await import('./control/with-control.ts')).withControl(role, options)
-}
-
-function loadRoles(): Promise<Command[]> {
-  return loadCommands(registry.filter(({ name }) => ROLES.includes(name)))
 }

@@ -118,7 +118,7 @@ test('operator commands get the addresses and credentials of the cluster, on its
   assert.equal(optionsOf('drain', 'c')['datadir'], '/var/lib/drover/replica')
   assert.equal(optionsOf('drain', undefined)['datadir'], undefined)
   assert.equal(optionsOf('status', 'b')['gateway'], 'http://127.0.0.1:8611')
-  assert.equal(optionsOf('feed trim', 'b')['master'], 'http://127.0.0.1:8640,http://10.0.0.1:8640')
+  assert.equal(optionsOf('fence', 'b')['master'], 'http://127.0.0.1:8640')
   assert.equal(optionsOf('maintain', 'c')['master'], 'http://10.0.0.1:8640')
   assert.equal(optionsOf('switch', 'a')['cluster'], undefined)
   assert.throws(() => optionsOf('master', 'c'), /drover.yaml:8: c runs no master/)
@@ -481,8 +481,8 @@ test('a command reads the default file unless one of its addresses is in another
     'maintain --master=http://[::1]:8640': true,
     'fence --master=b:8640': true,
     'fence --master=http://10.9.0.2:8640': false,
-    'feed trim --master=http://10.0.0.1:8640,http://10.0.0.2:8640': true,
-    'feed trim --gateway=https://balancer.example': true,
+    'status --master=http://10.0.0.1:8640,http://10.0.0.2:8640': true,
+    'feed upgrade --gateway=https://balancer.example': true,
     'compare --gateway=http://localhost:8545': true,
   })) {
     assert.equal((await fileOptionsOf(line, path)) !== undefined, isRead, line)

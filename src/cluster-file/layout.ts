@@ -37,7 +37,7 @@ export const DEFAULT_DATADIR = '/var/lib/drover'
 
 /** The flags that are the same for all processes, and therefore have no key in a role's section. */
 const CLUSTER_WIDE =
-  /^(cluster|chain|feed|join|control|control-timeout|generation|log-format|secret(-file)?|(tls|kafka|etcd)-.*)$/
+  /^(cluster|chain|feed|join|control|generation|log-format|secret(-file)?|(tls|kafka|etcd)-.*)$/
 
 const internalPort = listenOptions('0.0.0.0:PORT')
 
@@ -126,7 +126,7 @@ export const SECTIONS = {
   },
   control: {
     etcd: { flag: 'etcd', type: 'list', help: 'Client URLs of the etcd members' },
-    ...keysOf(controlOptions, /^(etcd-|control-timeout)/),
+    ...keysOf(controlOptions, /^etcd-/),
     members: {
       flag: 'members',
       type: 'list',

@@ -25,7 +25,7 @@ import { type Host, optionsIn } from './topology.ts'
 
 const LOOKUP_TIMEOUT_MS = 3_000
 /** The commands that work on the data directory of this machine's replica. */
-const ON_REPLICA = ['drain', 'check', 'export', 'state import', 'snapshot restore']
+const ON_REPLICA = ['drain', 'check', 'state import', 'snapshot restore']
 
 /** The cluster that a command runs in. `machine` is undefined if this machine is not in the file. */
 export interface ClusterContext {
@@ -130,7 +130,6 @@ export function optionsFor(command: string, cluster: ClusterContext): FileOption
     ...clusterOptions(file),
     ...repositoryOptions(file),
     ...pick(file.document.options, /^chain$/),
-    ...pick(optionsIn(file.document, 'feed'), /^trim-secret/),
     ...pick(optionsIn(file.document, 'gateway'), /^group$/),
     ...local('gateway', /^group$/),
     ...local('master', /^(client(-.*)?|genesis)$/),
@@ -156,12 +155,7 @@ function endpointsFor(command: string, file: ClusterFile, from: Host | undefined
       .map((host) => ({ isOwn: host.name === from?.name, ...urlOf(file, { host, role, from }) }))
       .sort((a, b) => Number(b.isOwn) - Number(a.isOwn) || Number(b.isReachable) - Number(a.isReachable))
       .map(({ url }) => url)
-  const masters = urlsOf('master')
-  const master = {
-    fence: masters[0],
-    maintain: masters[0],
-    'feed trim': file.machines.length > 0 ? masters.join() : undefined,
-  }[command]
+  const master = ['fence', 'maintain'].includes(command) ? urlsOf('master')[0] : undefined
   return derived(file, { gateway: urlsOf('gateway')[0], master })
 }
 

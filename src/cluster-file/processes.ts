@@ -104,7 +104,7 @@ export function clusterOptions(topology: Topology): FileOptions {
     ...pick(document.options, /^(secret|secret-file|join|min-free-disk|log-.*)$/),
     ...optionsIn(document, 'tls'),
     ...pick(optionsIn(document, 'feed'), /^(kafka-|accept-history-loss$)/),
-    ...pick(optionsIn(document, 'control'), /^(etcd-|control-)/),
+    ...pick(optionsIn(document, 'control'), /^etcd-/),
   }
 }
 

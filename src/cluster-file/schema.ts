@@ -55,8 +55,6 @@ function formsOf({ type, min, max, choices }: OptionSpec): object[] {
       return [SCALAR]
     case 'integer':
       return [integer]
-    case 'ratio':
-      return [{ type: 'number', minimum: 0, maximum: 1 }]
     case 'duration':
       return [text(DURATION)]
     case 'bytes':

@@ -134,8 +134,8 @@ export interface GatewayDeps {
   readonly transport: Transport
   readonly peers?: PeerTable
   readonly directory: Directory
-  /** See GatewayStatus. */
-  readonly unlisted?: (() => readonly string[]) | undefined
+  /** True if gossip fills the directory. */
+  readonly usesGossip?: boolean
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
@@ -199,6 +199,8 @@ export interface GatewaySettings
     ForwardLists,
     SendOptions {
   readonly id: string
+  /** This process's share of `gatewayLimits.requestsQueuedMax`. */
+  readonly requestsQueuedMax: number
   /** Size of the response cache. Undefined disables it. */
   readonly cacheBytes?: number
   /** The lag beyond which `/ready` fails. */
@@ -290,7 +292,7 @@ function createCluster({ options, deps, monitoring: { metrics, conditions }, sco
   const silentLoad = new SilentLoad(clock)
   const [newHeads, feedMoves] = [new Listeners<DecidedHead>(), new Listeners<HeadMove>()]
   const nonce = random.bytes(NONCE_BYTES).reduce((sum, byte) => sum * 256 + byte, 0)
-  const usesGossip = deps.unlisted !== undefined
+  const { usesGossip = false } = deps
   const load = new NodeLoad()
   const headDeps: HeadDeps = {
     followNode: (options.followNode ?? 'auto') as HeadDeps['followNode'],
@@ -701,7 +703,7 @@ function logErrors(handle: HttpHandler, log: Logger): HttpHandler {
 }
 
 function statusOf({ options: { id }, deps, monitoring }: Context, layers: Layers): GatewayStatus {
-  const { clock, unlisted } = deps
+  const { clock } = deps
   const { times, conditions, isShort } = monitoring
   const { head, group, links } = layers.cluster
   const { health, transactions, selfCheck } = layers.services
@@ -716,7 +718,6 @@ function statusOf({ options: { id }, deps, monitoring }: Context, layers: Layers
     syncing: health.syncStatus(),
     times,
     holders: head.holders(),
-    unlisted: unlisted?.(),
     conditions: [...(isShort() ? ['memory/low'] : []), ...conditions.all()],
     traffic: {
       requests: rate.total(),

@@ -7,6 +7,12 @@ import { GATEWAYS_MAX } from '#gateway/head/leases/coordinator.ts'
 import { STATUS_TIMEOUT_MS } from '#gateway/head/machine/liveness.ts'
 
 export const gatewayLimits = {
+  requestsQueuedMax: {
+    value: 16_384,
+    unit: 'requests',
+    what: 'requests that wait for --max-in-flight, counting one for each 16 KiB of a small body. One caller may use 80% of the queue',
+    over: 'rejected with -32005 and 503',
+  },
   headWaitMaxMs: {
     value: 500,
     unit: 'ms',

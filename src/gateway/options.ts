@@ -82,16 +82,6 @@ export const gatewayOptions = {
     help: 'Maximum number of concurrent requests. One caller may use 80% of them',
     over: 'further requests wait',
   },
-  requestsQueuedMax: {
-    flag: 'max-queued',
-    type: 'integer',
-    default: '16384',
-    min: 0,
-    max: 100_000,
-    group: 'Limits',
-    help: 'Maximum number of requests that wait for --max-in-flight, counting one for each 16 KiB of a small body. One caller may use 80% of the queue',
-    over: 'requests are rejected with -32005 and HTTP 503',
-  },
   ...gateOptions,
   ...memoryOptions,
 } as const satisfies OptionTable

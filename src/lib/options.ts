@@ -33,16 +33,7 @@ export interface OptionSpec {
    * flag in upper snake case.
    */
   readonly flag: string
-  readonly type:
-    | 'text'
-    | 'integer'
-    | 'ratio'
-    | 'duration'
-    | 'bytes'
-    | 'choice'
-    | 'list'
-    | 'switch'
-    | 'horizon'
+  readonly type: 'text' | 'integer' | 'duration' | 'bytes' | 'choice' | 'list' | 'switch' | 'horizon'
   /**
    * The default, written as a user would write it. An option without one is either `required` or optional.
    */
@@ -96,7 +87,7 @@ export type OptionValues<T extends OptionTable> = {
     | Value<T[K]>
     | (T[K] extends { default: string } | { required: true } | { type: 'switch' } ? never : undefined)
 }
-type Value<S extends OptionSpec> = S['type'] extends 'integer' | 'ratio' | 'duration' | 'bytes'
+type Value<S extends OptionSpec> = S['type'] extends 'integer' | 'duration' | 'bytes'
   ? number
   : S['type'] extends 'list'
     ? readonly string[]

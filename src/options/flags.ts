@@ -6,7 +6,6 @@ import type { OptionSpec, OptionTable } from '#lib/options.ts'
 const PLACEHOLDERS: Record<OptionSpec['type'], string> = {
   text: 'text',
   integer: 'n',
-  ratio: 'ratio',
   duration: 'duration',
   bytes: 'size',
   horizon: 'limit',
@@ -63,7 +62,8 @@ export function parseCommandLine(table: OptionTable, args: readonly string[]): C
     }
     if (specs.some(({ flag }) => name === `--${flag}`))
       throw new Fault('options/invalid', `${name} takes no value: use ${name} or --no-${name.slice(2)}`)
-    if (Object.hasOwn(REMOVED_FLAGS, name.slice(2))) throw removedFlag(name, name.slice(2))
+    const positive = name.replace(/^--(no-)?/, '')
+    if (Object.hasOwn(REMOVED_FLAGS, positive)) throw removedFlag(name, positive)
     if (/^--control-(id|initial-cluster)$/.test(name) && specs.some(({ flag }) => flag === 'control-datadir'))
       throw new Fault(
         'options/unknown',
@@ -89,6 +89,8 @@ export function readsDefaultFile(command: string): boolean {
 }
 
 const ONE_PORT = 'a process has one internal port, which --listen sets (docs/reference/ports.md)'
+const NO_SIZES = 'drover plan estimates only availability; for sizes, see docs/production/requirements.md'
+const FIXED_LIMIT = 'leave it out, because the limit is fixed (docs/reference/limits.md)'
 
 /** Flags that no longer exist, with what replaces each. */
 export const REMOVED_FLAGS: Readonly<Record<string, string>> = {
@@ -109,6 +111,18 @@ export const REMOVED_FLAGS: Readonly<Record<string, string>> = {
     'leave it out, because a replica serves blocks of every level (docs/concepts/verification.md#levels)',
   'state-sync': 'use --state sync, or the key state (docs/operations/full-state.md)',
   'skip-state-sync': 'use --state on-demand or from-node, or the key state (docs/operations/full-state.md)',
+  'segment-size': 'leave it out, because the size of a segment follows that of the feed',
+  'control-max-size': FIXED_LIMIT,
+  'control-timeout': FIXED_LIMIT,
+  'max-queued': FIXED_LIMIT,
+  'otlp-sample-ratio': 'set the variable OTEL_TRACES_SAMPLER_ARG',
+  metrics: "leave it out, because the status is made from the members' reports",
+  'replicas-per-cluster': NO_SIZES,
+  'client-size': NO_SIZES,
+  'snapshot-size': NO_SIZES,
+  'feed-size': NO_SIZES,
+  'machine-cost': NO_SIZES,
+  'terabyte-cost': NO_SIZES,
   'members-file':
     'a gateway discovers its members with --join, which the cluster file sets (docs/reference/cluster-file.md)',
 }

@@ -74,14 +74,6 @@ test('parseOptions suggests a name for an unknown flag, without quoting its valu
   }
 })
 
-test('parseOptions accepts a ratio only from 0 to 1', () => {
-  const ratios = { share: { flag: 'share', type: 'ratio', help: '' } } as const
-  const read = (text: string) =>
-    parseOptions(ratios, { args: ['--share', text], environment: {} }).values.share
-  assert.deepEqual(['0', '0.25', '1'].map(read), [0, 0.25, 1])
-  for (const text of ['100', '-0.5', '1%', '']) assert.throws(() => read(text), /from 0 to 1/)
-})
-
 test('parseOptions names the valid values when it rejects one', () => {
   const cases: [string[], RegExp][] = [
     [['--port', 'x'], /whole number/],

@@ -136,9 +136,6 @@ export function parseValue(
       return spec.value === 'host' ? text.replace(/^\[(.+)\]$/, '$1') : checked(text)
     case 'integer':
       return bounded(/^\d{1,15}$/.test(text) ? Number(text) : undefined, 'a whole number')
-    case 'ratio':
-      if (!/^\d*\.?\d+$/.test(text) || Number(text) > 1) throw invalid('a number from 0 to 1')
-      return Number(text)
     case 'duration':
       return bounded(parseDuration(text), 'a duration such as 250ms, 2s or 5m')
     case 'bytes':

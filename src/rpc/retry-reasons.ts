@@ -152,7 +152,7 @@ export const RETRY_REASONS = {
   },
   gateway_busy: {
     message: 'too many requests',
-    cause: 'The queue of the gateway, `--max-queued`, is full.',
+    cause: 'The queue of requests that wait for `--max-in-flight` is full.',
     remedy: 'Add replicas or gateways.',
   },
   request_buffers: {

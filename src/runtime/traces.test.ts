@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { isTracingEnabled } from './traces.ts'
+import { isTracingEnabled, readSampleRatio } from './traces.ts'
 
 const ENDPOINT = 'http://127.0.0.1:4318'
 
@@ -25,4 +25,10 @@ test('isTracingEnabled rejects an endpoint that is not an HTTP URL, and names it
     () => isTracingEnabled(undefined, { OTEL_EXPORTER_OTLP_ENDPOINT: '127.0.0.1:4318' }),
     /OTEL_EXPORTER_OTLP_ENDPOINT must be an http/,
   )
+})
+
+test('readSampleRatio accepts a number from 0 to 1, and traces everything by default', () => {
+  const read = (text: string | undefined) => readSampleRatio({ OTEL_TRACES_SAMPLER_ARG: text })
+  assert.deepEqual(['0', '0.25', '1', '', undefined].map(read), [0, 0.25, 1, 1, 1])
+  for (const text of ['100', '-0.5', '1%']) assert.throws(() => read(text), /from 0 to 1/)
 })

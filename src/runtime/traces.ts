@@ -15,13 +15,6 @@ export const traceOptions = {
     group: 'Telemetry',
     help: 'Export request traces to this OTLP/HTTP endpoint, such as http://127.0.0.1:4318/v1/traces',
   },
-  otlpSampleRatio: {
-    flag: 'otlp-sample-ratio',
-    type: 'ratio',
-    default: '1',
-    group: 'Telemetry',
-    help: 'Fraction of requests to trace. Requests with a traceparent header follow its sampling decision',
-  },
 } as const satisfies OptionTable
 
 export type TraceSettings = OptionValues<typeof traceOptions>
@@ -34,14 +27,14 @@ export type TraceSettings = OptionValues<typeof traceOptions>
  * @throws Fault options/invalid
  */
 export async function tracerFor(
-  { id, otlpEndpoint, otlpSampleRatio }: TraceSettings & { readonly id: string },
+  { id, otlpEndpoint }: TraceSettings & { readonly id: string },
   service: string,
   deps: OtlpTracerDeps,
 ): Promise<Tracer | undefined> {
   if (!isTracingEnabled(otlpEndpoint, process.env)) return undefined
   const { startOtlpTracer } = await import('#telemetry/node/otlp-tracer.ts')
   const resource = { 'service.name': service, 'service.instance.id': id, 'service.version': ownRelease() }
-  return startOtlpTracer({ url: otlpEndpoint, sampleRatio: otlpSampleRatio, resource }, deps)
+  return startOtlpTracer({ url: otlpEndpoint, sampleRatio: readSampleRatio(process.env), resource }, deps)
 }
 
 /** In the SDK's order of precedence. */
@@ -62,6 +55,13 @@ export function isTracingEnabled(otlpEndpoint: string | undefined, environment: 
   const variable = ENDPOINT_VARIABLES.find((name) => read(name) !== '')
   if (variable !== undefined) checkEndpoint(read(variable), variable)
   return variable !== undefined
+}
+
+/** Reads the fraction of requests to trace, which is 1 by default. @throws Fault options/invalid */
+export function readSampleRatio(environment: NodeJS.ProcessEnv): number {
+  const ratio = Number(environment['OTEL_TRACES_SAMPLER_ARG']?.trim() || 1)
+  if (ratio >= 0 && ratio <= 1) return ratio
+  throw new Fault('options/invalid', 'OTEL_TRACES_SAMPLER_ARG must be a number from 0 to 1')
 }
 
 function checkEndpoint(url: string, source: string): void {

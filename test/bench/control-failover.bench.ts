@@ -10,7 +10,7 @@ import { needs } from '#test/support/prerequisites.ts'
 import { integerFlag, choiceFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 
-/** The default of `--control-timeout`. */
+/** How long commands and gateways retry a request. */
 const TIMEOUT_MS = 5_000
 
 export const bench: Bench = {

@@ -1,6 +1,6 @@
 /**
  * Benchmark: growth of a control store member's journal, snapshot and memory over 300,000 writes, and the
- * time that they take. One run writes a single key, another a new key each time. `--plot FILE` saves the
+ * time that they take. One run writes a single key, another 30,000 keys in turn. `--plot FILE` saves the
  * curves as SVG.
  */
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -10,7 +10,10 @@ import type { Bench, BenchRow } from './bench.ts'
 
 const SAMPLES = 60
 const CONCURRENT_WRITES = 50
-const CASES = { 'one key': () => 'key', 'a new key each time': (i: number) => `key-${i}` }
+/** They nearly fill the store. */
+const KEYS = 30_000
+const CASES = { 'one key': () => 'key', '30,000 keys': (i: number) => `key-${i % KEYS}` }
+const valueOf = (count: number): string => `${count}`.padEnd(VALUE.length, 'v')
 const PANELS = {
   journalMb: 'journal on disk, MB',
   snapshotMb: 'snapshot on disk, MB',
@@ -49,7 +52,7 @@ async function grow(
   writes: number,
   keyOf: (i: number) => string,
 ): Promise<{ samples: Sample[]; restartMs: number }> {
-  await using rig = await startControlRig('drover', { count: 1, flags: ['--control-max-size=128MiB'] })
+  await using rig = await startControlRig('drover', { count: 1 })
   const [member, control] = [await rig.leader(), rig.client()]
   const samples: Sample[] = []
   await control.write([])
@@ -58,7 +61,9 @@ async function grow(
     while (i < (samples.length * writes) / SAMPLES) {
       const sentMs = performance.now()
       await Promise.all(
-        Array.from({ length: CONCURRENT_WRITES }, () => control.write([{ key: keyOf(i++), value: VALUE }])),
+        Array.from({ length: CONCURRENT_WRITES }, () =>
+          control.write([{ key: keyOf(i++), value: valueOf(i) }]),
+        ),
       )
       slowestMs = Math.max(slowestMs, performance.now() - sentMs)
     }
@@ -67,7 +72,7 @@ async function grow(
   await member.process.kill('SIGKILL')
   const killedMs = performance.now()
   await member.process.start()
-  if ((await control.get(keyOf(writes - 1))) === undefined)
+  if ((await control.get(keyOf(writes - 1)))?.value !== valueOf(writes))
     throw new Error('the last write was lost in the restart')
   control.close()
   return { samples, restartMs: performance.now() - killedMs }

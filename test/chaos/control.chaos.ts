@@ -10,6 +10,7 @@ import { type ControlRig, ENGINES, startControlRig } from '#test/e2e/control/rig
 import { needs } from '#test/support/prerequisites.ts'
 import { scaled } from '#test/support/wait.ts'
 import { exitWithError, integerFlag, choiceFlag } from '#tools/flags.ts'
+import { faultCode } from '#lib/fault.ts'
 import type { ChaosScenario } from './chaos.ts'
 
 const TIMEOUT_MS = 5_000
@@ -24,10 +25,8 @@ export const scenario: ChaosScenario = {
     const { skip } = needs('etcd')
     if (engine === 'etcd' && skip !== undefined) exitWithError('test:chaos control', skip)
     const [clock, random] = [createClock(), createPrng(integerFlag(flags, 'seed', 1))]
-    // A small store compacts its log early, so that a member that was down needs a snapshot.
-    await using rig = await startControlRig(engine, {
-      flags: engine === 'drover' ? ['--control-max-size=32KiB'] : [],
-    })
+    await using rig = await startControlRig(engine)
+    const padding = new AbortController()
     const workload = new Workload({
       keys: 8,
       pauseMs: integerFlag(flags, 'pause-ms', 250),
@@ -43,9 +42,11 @@ export const scenario: ChaosScenario = {
     const observers = [userOf('d'), userOf('e')]
     const watching = Promise.all(users.map((user) => workload.watch(user)))
     const [faults] = await Promise.all([
-      injectFaults(rig, random, 1_000 * integerFlag(flags, 'seconds', quick ? 30 : 600)).finally(() =>
-        workload.stop(),
-      ),
+      injectFaults(rig, random, 1_000 * integerFlag(flags, 'seconds', quick ? 30 : 600)).finally(() => {
+        workload.stop()
+        padding.abort()
+      }),
+      engine === 'drover' && padLog(rig, padding.signal),
       ...observers.map((user) => workload.observe(user)),
       ...users.flatMap((user) => [workload.runOperations(user), workload.lock(user)]),
     ])
@@ -65,6 +66,18 @@ export const scenario: ChaosScenario = {
       counts: { ...workload.counts, ...faults },
     }
   },
+}
+
+/** Writes about 1 MB a second. The members then compact their logs so often that one that was down needs a snapshot. */
+async function padLog(rig: ControlRig, signal: AbortSignal): Promise<void> {
+  const control = rig.client(TIMEOUT_MS)
+  while (!signal.aborted) {
+    await control.write([{ key: 'padding', value: 'p'.repeat(60_000) }]).catch((error: unknown) => {
+      if (faultCode(error) !== 'control/unavailable') throw error
+    })
+    await sleep(50)
+  }
+  control.close()
 }
 
 /**

@@ -48,7 +48,7 @@ export const scenario: ChaosScenario = {
       masters: 2,
       replicas: 1,
       ...(flags['feed'] === 'kafka' && { feed: await startKafka(stack) }),
-      hostOptions: ['--segment-size', '64KiB', '--trim-secret', TRIM_SECRET],
+      hostOptions: ['--trim-secret', TRIM_SECRET],
     })
     stack.defer(cluster.stop)
     const s3 = await startS3(cluster.dir)
@@ -68,8 +68,8 @@ export const scenario: ChaosScenario = {
     }
     const everything = [...context.locationArgs, '--feed', cluster.feedAddress]
     log(await drover('snapshot', 'list', ...everything))
-    for (const command of ['status', 'plan'])
-      log(await drover(command, '--gateway', cluster.gateway.url, ...everything))
+    log(await drover('status', '--gateway', cluster.gateway.url, ...everything))
+    log(await drover('plan', '--gateway', cluster.gateway.url, ...context.locationArgs))
     return {
       verdict: 'a master, its execution client and two replicas were replaced on a trimmed feed',
       violations: [],

@@ -53,7 +53,7 @@ export function withControl(role: DefinedCommand, { embedsMember = false } = {})
       throw controlOptionError('--generation requires --control')
     if (control === undefined) return {}
     const check = (config: readonly Item[]): Record<string, string> => {
-      const stored = storedOptions(role, config, { feed, generation })
+      const stored = storedOptions(config, { feed, generation })
       resolveValues({ ...written, stored })
       return stored
     }

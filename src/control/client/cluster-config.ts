@@ -1,6 +1,5 @@
 /**
  * The cluster configuration in the control store. The key layout is the same on Raft and etcd:
- * - `config/settings/ROLE/FLAG`: an option for all processes of a role
  * - `config/generations/N`: the feed of a generation, and the settings for its first record
  * - `config/generation`: the number of the generation that starting processes join
  * - `keys/NAME`: an API key (api-keys.ts)
@@ -12,7 +11,6 @@ import { boundedString, findProblem, integer } from '#lib/schema.ts'
 
 /** Prefix of the whole configuration, so that one list request reads it at a single revision. */
 export const CONFIG = 'config/'
-export const SETTINGS = `${CONFIG}settings/`
 const GENERATIONS = `${CONFIG}generations/`
 const CURRENT = `${CONFIG}generation`
 
@@ -30,7 +28,7 @@ export interface Generations {
 const planShape = v.strictObject({ feed: boundedString(1, 4_096), agree: v.optional(integer(1)) })
 
 /** Returns the values of all keys under `prefix`, each paired with the rest of its key. */
-export function valuesUnder(prefix: string, items: readonly Item[]): [name: string, value: string][] {
+function valuesUnder(prefix: string, items: readonly Item[]): [name: string, value: string][] {
   return items
     .filter(({ key }) => key.startsWith(prefix))
     .map(({ key, value }) => [key.slice(prefix.length), value])

@@ -2,6 +2,12 @@
 import type { LimitTable } from '#lib/limit.ts'
 
 export const controlLimits = {
+  controlTimeoutMs: {
+    value: 5_000,
+    unit: 'ms',
+    what: 'time for which a request to the control store is retried',
+    over: 'it fails (`control/unavailable`)',
+  },
   controlKeyMax: {
     value: 512,
     unit: 'characters',

@@ -114,8 +114,5 @@ function batchLength(queue: readonly PendingCommand[], batchMax: number): number
 /** Returns the outcome unless the store was full. @throws Fault control/full */
 export function throwIfFull(outcome: Outcome): Exclude<Outcome, { kind: 'full' }> {
   if (outcome.kind !== 'full') return outcome
-  throw new Fault(
-    'control/full',
-    'the control store is full: delete keys, revoke leases, or raise --control-max-size',
-  )
+  throw new Fault('control/full', 'the control store is full: delete keys or revoke leases')
 }

@@ -2,6 +2,12 @@
 import type { LimitTable } from '#lib/limit.ts'
 
 export const controlMemberLimits = {
+  controlSizeBytesMax: {
+    value: 8 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'total size of the keys and values in the control store, counting 125 bytes of overhead per key',
+    over: 'writes that add data are rejected (`control/full`)',
+  },
   controlClockDriftPercent: {
     value: 5,
     unit: 'percent',

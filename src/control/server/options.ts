@@ -35,14 +35,6 @@ export const embeddedMemberOptions = {
     group: 'Control store member',
     help: 'File with the bearer token of the HTTP API. Required on a non-loopback address, or if the cluster has a secret',
   },
-  sizeBytesMax: {
-    flag: 'control-max-size',
-    type: 'bytes',
-    default: '8MiB',
-    group: 'Control store member',
-    help: 'Maximum total size of keys and values, counting 125 bytes of overhead per key',
-    over: 'writes that add data are rejected (`control/full`)',
-  },
   ...vhostOptions,
 } as const satisfies OptionTable
 

@@ -20,14 +20,15 @@ export interface MemberSettings extends Readonly<typeof defaultSettings> {
   /** Used only on first start. A member that is not listed waits until a leader adds it. */
   readonly initialMembers: readonly MemberAddress[]
   readonly secret: string | undefined
-  readonly snapshotAfterBytes: number
-  readonly sizeBytesMax: number
 }
 
 export const defaultSettings = {
   electionMs: controlMemberLimits.controlElectionTimeoutMs.value as number,
   electionTicks: 15,
   heartbeatTicks: 3,
+  sizeBytesMax: controlMemberLimits.controlSizeBytesMax.value,
+  // A snapshot then writes at most four times as much as the log that it replaces.
+  snapshotAfterBytes: controlMemberLimits.controlSizeBytesMax.value / 4,
   segmentBytesMax: 2 * 1024 * 1024,
   chunkBytes: 64 * 1024,
   entryBytesMax: ENTRY_BYTES_MAX as number,

@@ -9,3 +9,8 @@ export const feedHostLimits = {
     over: 'a new connection is rejected',
   },
 } as const satisfies LimitTable
+
+/** Size of the first segments of a feed that can be trimmed. Later ones grow with the feed. */
+export const SEGMENT_BYTES_MIN = 64 * 1024
+/** Bounds the time to open the log, which reads its last segment. */
+export const SEGMENT_BYTES_MAX = 64 * 1024 * 1024

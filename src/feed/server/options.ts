@@ -2,6 +2,7 @@
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { floorOptions } from '#io/storage/disk-floor.ts'
 import { metricsOptions } from '#telemetry/metrics/options.ts'
+import { SEGMENT_BYTES_MIN } from './limits.ts'
 
 export const feedHostOptions = {
   dataPath: {
@@ -13,17 +14,10 @@ export const feedHostOptions = {
   },
   ...floorOptions,
   ...metricsOptions,
-  segmentBytesMax: {
-    flag: 'segment-size',
-    type: 'bytes',
-    default: '64MiB',
-    min: 65_536,
-    group: 'Retention',
-    help: 'Size at which a new log segment starts',
-  },
   retainBytes: {
     flag: 'retention-size',
     type: 'bytes',
+    min: 2 * SEGMENT_BYTES_MIN, // only finished segments are deleted
     value: 'size',
     group: 'Retention',
     help: 'Delete the oldest segments to keep the log under this size (default: unlimited)',

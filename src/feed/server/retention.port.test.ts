@@ -23,8 +23,8 @@ const WALL_CLOCK_READS = 2
 const SEGMENT_BYTES = 2_000
 const NEITHER = { retainBytes: undefined, retainAgeMs: undefined, segmentBytesMax: SEGMENT_BYTES }
 
-test('checkRetention requires --accept-history-loss and a size of at least two segments', () => {
-  const requested = { ...NEITHER, segmentBytesMax: 1_000, acceptHistoryLoss: false }
+test('checkRetention requires --accept-history-loss', () => {
+  const requested = { ...NEITHER, acceptHistoryLoss: false }
   checkRetention(requested)
   for (const on of [{ retainBytes: 10_000 }, { retainAgeMs: HOUR_MS }]) {
     assert.throws(() => checkRetention({ ...requested, ...on }), {
@@ -33,9 +33,6 @@ test('checkRetention requires --accept-history-loss and a size of at least two s
     })
     checkRetention({ ...requested, ...on, acceptHistoryLoss: true })
   }
-  assert.throws(() => checkRetention({ ...requested, retainBytes: 1_999, acceptHistoryLoss: true }), {
-    code: 'options/retention',
-  })
 })
 
 test('dropReason drops the oldest segment by log size or by age, but never the active one', () => {
@@ -47,6 +44,10 @@ test('dropReason drops the oldest segment by log size or by age, but never the a
   assert.equal(dropReason(log(1, 2), bytes, 1e15), undefined)
   assert.equal(dropReason(log(1, 2, 3), bytes, 4), 'bytes')
   assert.equal(dropReason(log(1), { retainBytes: 1, retainAgeMs: 1, segmentBytesMax: 100 }, 1e15), undefined)
+  // Room is left for the active segment at the size that it will reach, which is an eighth of the others.
+  const growing = { ...NEITHER, segmentBytesMin: 10 }
+  assert.equal(dropReason(log(1, 2, 3), { ...growing, retainBytes: 225 }, 4), undefined)
+  assert.equal(dropReason(log(1, 2, 3), { ...growing, retainBytes: 224 }, 4), 'bytes')
   // Started at 1, but written to until the next segment started at 100.
   assert.equal(dropReason(log(1, 100), age, 150), undefined)
   assert.equal(dropReason(log(1, 100), age, 151), 'age')

@@ -11,40 +11,28 @@ import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Meter } from '#io/meter.ts'
 import type { LogSegment } from '#io/record-log/record-log.ts'
-import type { SegmentedLog } from '#io/record-log/segmented-log.ts'
+import {
+  segmentBytesAfter,
+  type SegmentedLog,
+  type SegmentedLogOptions,
+} from '#io/record-log/segmented-log.ts'
 
 /** Interval of retention checks while no new segment starts. */
 const RETENTION_INTERVAL_MS = 60_000
-/** The size limit is only as precise as the segment size allows. */
-const SEGMENTS_MIN = 2
 
 export interface RetentionOptions {
-  /** Size at which the active segment is closed. */
-  readonly segmentBytesMax: number
   /** Size limit of the log; undefined for no limit. */
   readonly retainBytes: number | undefined
   /** A segment is dropped once its newest record is older than this. */
   readonly retainAgeMs: number | undefined
 }
 
-/**
- * Validates the retention options: a limit requires `--accept-history-loss`, and a size limit must hold two
- * segments.
- *
- * @throws Fault options/retention
- */
+/** Checks that a retention limit comes with `--accept-history-loss`. @throws Fault options/retention */
 export function checkRetention(options: RetentionOptions & { readonly acceptHistoryLoss: boolean }): void {
-  const { retainBytes, segmentBytesMax, acceptHistoryLoss } = options
-  if (!isOn(options)) return
-  if (!acceptHistoryLoss)
+  if (hasRetention(options) && !options.acceptHistoryLoss)
     throw new Fault(
       'options/retention',
       'once a feed drops its oldest records, no new replica and no new master can start from it, and one that was down for longer than the retention cannot resume. Let drover snapshot retain trim it safely, or add --accept-history-loss to accept this',
-    )
-  if (retainBytes !== undefined && retainBytes < SEGMENTS_MIN * segmentBytesMax)
-    throw new Fault(
-      'options/retention',
-      `--retention-size ${retainBytes} is less than two segments of ${segmentBytesMax} bytes, and only complete segments are dropped: raise it, or lower --segment-size`,
     )
 }
 
@@ -54,12 +42,13 @@ export function checkRetention(options: RetentionOptions & { readonly acceptHist
  */
 export function dropReason(
   segments: readonly LogSegment[],
-  { retainBytes, retainAgeMs, segmentBytesMax }: RetentionOptions,
+  { retainBytes, retainAgeMs, ...sizes }: RetentionOptions & SegmentedLogOptions,
   nowMs: number,
 ): 'bytes' | 'age' | undefined {
   const [oldest, second] = segments
   if (oldest === undefined || second === undefined) return undefined
-  const totalBytes = segments.slice(0, -1).reduce((sum, { bytes }) => sum + bytes, segmentBytesMax)
+  const finishedBytes = segments.slice(0, -1).reduce((sum, { bytes }) => sum + bytes, 0)
+  const totalBytes = finishedBytes + segmentBytesAfter(finishedBytes, sizes)
   if (retainBytes !== undefined && totalBytes > retainBytes) return 'bytes'
   // Its newest record is no younger than the segment after it.
   const endedMs = second.startedMs
@@ -72,7 +61,7 @@ export function dropReason(
  * errors are logged, and the next check retries. Returns immediately if no limit is set.
  */
 export async function runRetention(
-  options: RetentionOptions,
+  options: RetentionOptions & SegmentedLogOptions,
   deps: {
     readonly log: SegmentedLog
     readonly clock: Clock
@@ -91,7 +80,7 @@ export async function runRetention(
     wake()
   })
   try {
-    while (isOn(options) && !signal.aborted) {
+    while (hasRetention(options) && !signal.aborted) {
       try {
         await check()
       } catch (error) {
@@ -119,6 +108,7 @@ export async function runRetention(
   }
 }
 
-function isOn({ retainBytes, retainAgeMs }: Pick<RetentionOptions, 'retainBytes' | 'retainAgeMs'>): boolean {
+/** Returns whether a limit on size or age is set. */
+export function hasRetention({ retainBytes, retainAgeMs }: RetentionOptions): boolean {
   return retainBytes !== undefined || retainAgeMs !== undefined
 }

@@ -57,8 +57,6 @@ export interface GatewayStatus {
   readonly verified: number | null
   readonly replicas: readonly ReplicaSummary[]
   readonly masters: readonly MasterSummary[]
-  /** With gossip: the names of other replicas that stopped recently, are being avoided or are unreachable. */
-  readonly unlisted?: readonly string[] | undefined
   /** The master that publishes blocks without delay, as the masters determine it from the feed. */
   readonly leader: string | null
   /** Present while a dispute between two masters stalls the head. */
@@ -130,8 +128,6 @@ export interface ReplicaSummary
   readonly hasPartialState: boolean
   /** Present if it stores only this part of the chain. */
   readonly holds?: Part
-  /** The identity of the feed to which its positions refer (`RecordLog.identity`). Absent while it is not connected. */
-  readonly feed?: string
 }
 
 export interface MasterSummary {
@@ -154,10 +150,7 @@ export interface MasterSummary {
 }
 
 export interface StatusInputs
-  extends Pick<
-    GatewayStatus,
-    'id' | 'service' | 'notReadyReason' | 'isDraining' | 'unlisted' | 'group' | 'syncing'
-  > {
+  extends Pick<GatewayStatus, 'id' | 'service' | 'notReadyReason' | 'isDraining' | 'group' | 'syncing'> {
   readonly links: LinksView
   readonly served: HeadContext | undefined
   readonly times: StatusTimestamps
@@ -214,7 +207,6 @@ export function describeGateway(inputs: StatusInputs): GatewayStatus {
     verified: verified < 0 ? null : verified,
     replicas: links.members('replica').map((address) => describeReplica(address, inputs, highest)),
     masters: links.members('master').map((address) => describeMaster(address, inputs)),
-    ...(inputs.unlisted && { unlisted: inputs.unlisted }),
     leader: masters.find(({ leader }) => leader !== undefined)?.leader ?? null,
     dispute: masters.find(({ dispute }) => dispute !== undefined)?.dispute,
     stopped: masters.find(({ stopped }) => stopped !== undefined)?.stopped,
@@ -248,7 +240,6 @@ function describeReplica(address: string, inputs: StatusInputs, highest: number)
     conditions: status?.conditions ?? [],
     recordVersion: link?.member.recordVersion ?? null,
     ...(link?.member.holds && { holds: link.member.holds }),
-    ...(link?.member.feed !== undefined && { feed: link.member.feed }),
     hasPartialState: status?.hasPartialState === true,
     ...(status?.hasPartialState && {
       chainFrom: status.backfilledFrom ?? status.chainFrom,

@@ -37,14 +37,6 @@ export function directoryOf(membership: MembershipView): Members {
   }
 }
 
-/** Returns the names of known replicas that the directory omits. They may still need the feed. */
-export function unlistedReplicas(membership: MembershipView): string[] {
-  const listed = new Set<string | undefined>(directoryOf(membership).replica)
-  return membership
-    .members()
-    .flatMap(({ record }) => (record.role === 'replica' && !listed.has(record.link) ? record.name : []))
-}
-
 /**
  * Lists the other replicas that can serve state, best first: alive before others, then those without a
  * snapshot, then those with the full state, then by lowest load. Members that have left are included, because

@@ -25,8 +25,12 @@ export const INDEXED_SEGMENTS_MAX = 32
 
 export interface SegmentedLogOptions {
   readonly segmentBytesMax: number
+  /** If set, segments start at this size and grow with the log, so that a small log can be trimmed too. */
+  readonly segmentBytesMin?: number | undefined
 }
 
+/** The size of a growing segment, as a share of the finished ones. It is the precision of a trim. */
+const SEGMENT_SHARE = 1 / 8
 /** The limit on appends that wait for a sync. Further appends are rejected. */
 const PENDING_BYTES_MAX = 256 * 1024 * 1024
 /** The size limit of one group commit. */
@@ -102,6 +106,12 @@ export async function openSegmentedLog(
     segments.push(await makeSegment({ first: 0, identity, startedMs, previous: undefined }, deps))
   }
   return new Log(options, deps, identity, segments)
+}
+
+/** Returns the size at which the active segment is closed, given the total size of the finished ones. */
+export function segmentBytesAfter(finishedBytes: number, options: SegmentedLogOptions): number {
+  const { segmentBytesMax, segmentBytesMin = segmentBytesMax } = options
+  return Math.min(Math.max(finishedBytes * SEGMENT_SHARE, segmentBytesMin), segmentBytesMax)
 }
 
 class Log implements SegmentedLog {
@@ -372,7 +382,8 @@ class Log implements SegmentedLog {
   async #activeSegment(): Promise<Segment> {
     const last = this.#segments.at(-1)
     assert(last !== undefined, 'a log has at least one segment')
-    if (last.end < this.#options.segmentBytesMax || last.next === last.first) return last
+    const finishedBytes = this.#segments.reduce((sum, { end }) => sum + end, 0) - last.end
+    if (last.end < segmentBytesAfter(finishedBytes, this.#options) || last.next === last.first) return last
     const head = {
       first: next(this.#segments),
       identity: this.#identity,

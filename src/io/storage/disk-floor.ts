@@ -16,7 +16,6 @@ const WRITERS = {
   spool: 1,
   snapshot: 1,
   scratch: 1,
-  export: 1,
   // A master deletes its store here, which the writers above must not be able to cause.
   localStore: 0.75,
   // By default these stop at 4 GiB. geth shuts down at 2 GiB.

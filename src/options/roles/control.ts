@@ -22,20 +22,12 @@ export const controlOptions = {
     group: 'Control store',
     help: 'Control store: HOST:PORT of one or more members, or etcd://HOST:PORT,...[/NAME] (etcds:// for TLS)',
   },
-  controlTimeoutMs: {
-    flag: 'control-timeout',
-    type: 'duration',
-    default: '5s',
-    min: 1,
-    group: 'Control store',
-    help: 'How long to retry a request to the control store',
-  },
   controlCachePath: {
     flag: 'control-cache-dir',
     type: 'text',
     value: 'dir',
     group: 'Control store',
-    help: "Cache of the control store's members and settings, and a gateway's state in its group (default: $STATE_DIRECTORY or ~/.local/state/drover)",
+    help: "Cache of the control store's members, generations and API keys, and a gateway's state in its group (default: $STATE_DIRECTORY or ~/.local/state/drover)",
   },
   etcdCaPath: {
     flag: 'etcd-ca',

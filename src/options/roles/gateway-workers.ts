@@ -43,7 +43,6 @@ export function workerOptions(values: GatewayValues, index: number): GatewayValu
     id: `${shortenId(id, ID_CHARACTERS_MAX)}.${index + 1}`,
     cacheBytes: shareOf(values.cacheBytes, processes),
     requestsInFlightMax: shareOf(values.requestsInFlightMax, processes),
-    requestsQueuedMax: shareOf(values.requestsQueuedMax, processes),
     callerRequestsMax: shareOf(values.callerRequestsMax, processes),
     memoryMaxBytes: memoryMaxBytes && Math.floor(memoryMaxBytes / (processes + 1)),
   }

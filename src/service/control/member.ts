@@ -64,10 +64,8 @@ export function prepareMember(values: MemberValues): {
     const { id, initialMembers } = await identify({ ...runtime, disk, checksum })
     const memory = joinMemories(createHeapMemory(), createProcessMemory({ maxBytes: values.memoryMaxBytes }))
     const { isShort: isShortOfMemory } = startMemoryGuard({ ...runtime, memory }, scope)
-    // A snapshot then writes at most four times as much as the log that it replaces.
-    const snapshotAfterBytes = Math.ceil(values.sizeBytesMax / 4)
     const running = await startControlMember(
-      { ...defaultSettings, ...values, snapshotAfterBytes, id, initialMembers, listen, secret },
+      { ...defaultSettings, id, initialMembers, listen, secret },
       { ...runtime, disk, checksum, isShortOfMemory, afterTurn: setImmediate },
     )
     scope.defer(() => running.close())

@@ -26,6 +26,7 @@ import { boundedString, type Schema } from '#lib/schema.ts'
 import { parseAddress, type controlOptions, controlOptionError } from '#options/roles/control.ts'
 import { loadCredentials } from '#runtime/accepted-credentials.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
+import { controlLimits } from '#control/client/limits.ts'
 
 const ATTEMPT_MS = 500
 /** How long a starting process waits for the store if it has a cache. A gateway's group may be waiting for it. */
@@ -33,7 +34,7 @@ export const CACHED_WAIT_MS = 1_000
 
 export type ControlSettings = Partial<OptionValues<typeof controlOptions>> &
   SecretSettings &
-  TlsSettings & { readonly control: string; readonly controlTimeoutMs: number }
+  TlsSettings & { readonly control: string; readonly controlTimeoutMs?: number }
 
 /**
  * Creates a client of the control store: for etcd if the address starts with `etcd://` or `etcds://`, and
@@ -49,7 +50,7 @@ export function openControl(
   const { scheme, addresses, namespace } = parseControl(settings.control)
   const options = {
     addresses,
-    timeoutMs: settings.controlTimeoutMs,
+    timeoutMs: settings.controlTimeoutMs ?? controlLimits.controlTimeoutMs.value,
     attemptMs: ATTEMPT_MS,
   }
   const deps = { clock: createClock(), random: createRandom(), peers }

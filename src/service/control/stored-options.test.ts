@@ -1,25 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { masterOptions } from '#master/options.ts'
 import { storedOptions } from './stored-options.ts'
 
 function optionsOf(rows: Record<string, string>, own = {}): Record<string, string> {
   const config = Object.entries(rows).map(([key, value]) => ({ key: `config/${key}`, value, revision: 1 }))
-  return storedOptions({ name: 'master', options: masterOptions }, config, own)
+  return storedOptions(config, own)
 }
-
-test("storedOptions returns only the role's own shared settings, without paths, the quorum or unknown flags", () => {
-  const keys = [
-    'master/client-timeout',
-    'master/datadir',
-    'master/master-quorum',
-    'master/of-a-later-release',
-    'replica/port',
-  ]
-  assert.deepEqual(optionsOf(Object.fromEntries(keys.map((key) => [`settings/${key}`, '2']))), {
-    'client-timeout': '2',
-  })
-})
 
 test('storedOptions selects the current generation unless --generation or --feed is set', () => {
   const rows = {

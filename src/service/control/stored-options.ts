@@ -4,11 +4,10 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as v from 'valibot'
-import { valuesUnder, CONFIG, parseGenerations, SETTINGS } from '#control/client/cluster-config.ts'
+import { CONFIG, parseGenerations } from '#control/client/cluster-config.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { Item } from '#control/control.ts'
 import type { Logger } from '#io/logger.ts'
-import type { OptionSpec, OptionTable } from '#lib/options.ts'
 import { boundedString, integer } from '#lib/schema.ts'
 import type { ControlSettings } from './open.ts'
 import { controlOptionError } from '#options/roles/control.ts'
@@ -17,28 +16,6 @@ const RETRY_MS = 1_000
 const CONFIG_SHAPE = v.array(
   v.strictObject({ key: boundedString(1, Infinity), value: boundedString(0, Infinity), revision: integer() }),
 )
-
-export interface Role {
-  readonly name: string
-  readonly options: OptionTable
-}
-
-/**
- * Returns the name under which a role's settings are stored: the command's first word, so `feed serve` is
- * `feed`.
- */
-export const roleName = ({ name }: Role): string => name.replace(/ .*/, '')
-
-/**
- * Returns the options of a role that can be set in the control store. Paths, addresses, secrets and switches
- * are specific to each machine, and `--master-quorum` is stored with the generation.
- */
-export function sharedOptions({ options }: Role): OptionSpec[] {
-  return Object.values(options).filter(
-    ({ type, flag }) =>
-      !['text', 'list', 'switch'].includes(type) && !/^(master-quorum$|generation$|control-)/.test(flag),
-  )
-}
 
 /**
  * Reads the cluster configuration from the control store, or from the local cache if the store is
@@ -68,6 +45,11 @@ export async function readConfig(
         const { items } = await control.list(CONFIG)
         check(items) // an invalid entry must not overwrite a valid cache
         cache.write(items)
+        for (const { key } of items.filter((item) => item.key.startsWith(`${CONFIG}settings/`)))
+          log.warn(
+            'stored settings no longer apply: move this one to the cluster file, and run drover control delete KEY',
+            { key },
+          )
         return items
       } catch (error) {
         const cached = cache.read()
@@ -87,13 +69,12 @@ export async function readConfig(
 }
 
 /**
- * Returns the stored options of a role, keyed by flag: its settings, and the feed and quorum of its
- * generation. A process that sets `--feed` itself belongs to the generation of that feed.
+ * Returns the stored options of a process, keyed by flag: the feed and quorum of its generation.
+ * A process that sets `--feed` itself belongs to the generation of that feed.
  *
  * @throws Fault options/control, control/invalid
  */
 export function storedOptions(
-  role: Role,
   config: readonly Item[],
   own: { readonly feed?: unknown; readonly generation?: number | undefined },
 ): Record<string, string> {
@@ -107,13 +88,7 @@ export function storedOptions(
     throw controlOptionError(
       `--feed does not match the feed of generation ${number}: omit either --feed or --generation`,
     )
-  // Ignore unknown flags: they may be meant for a newer release.
-  const flags = sharedOptions(role).map(({ flag }) => flag)
-  const settings = valuesUnder(`${SETTINGS}${roleName(role)}/`, config).filter(([flag]) =>
-    flags.includes(flag),
-  )
   return {
-    ...Object.fromEntries(settings),
     ...(plan && { feed: plan.feed, generation: String(number) }),
     ...(plan?.agree !== undefined && { 'master-quorum': String(plan.agree) }),
   }

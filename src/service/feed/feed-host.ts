@@ -16,10 +16,11 @@ import { lockDirectory } from '#io/node/disk/directory-lock.ts'
 import { reduceGcFrequency, createBufferSweeper, createProcessMemory } from '#io/node/memory/memory.ts'
 import { startFeedHost } from '#feed/server/host.ts'
 import { createFeedHostEndpoints } from '#feed/server/endpoints.ts'
-import { checkRetention, runRetention } from '#feed/server/retention.ts'
+import { checkRetention, hasRetention, runRetention } from '#feed/server/retention.ts'
 import { openSegmentedLog } from '#io/record-log/segmented-log.ts'
 import { feedCommandOptions } from '#options/roles/feed.ts'
 import type { Invocation } from '#cluster-file/machine.ts'
+import { SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN } from '#feed/server/limits.ts'
 
 /** Runs a feed host until the process is stopped. */
 export async function runFeedHost({ values, cluster }: Invocation<typeof feedCommandOptions>): Promise<void> {
@@ -34,10 +35,15 @@ export async function runFeedHost({ values, cluster }: Invocation<typeof feedCom
       'options/secret',
       '--trim-secret must differ from --secret, or every process of the cluster could trim the feed',
     )
+  const canBeTrimmed = hasRetention(values) || trimSecret !== undefined
+  const sizes = {
+    segmentBytesMin: canBeTrimmed ? SEGMENT_BYTES_MIN : undefined,
+    segmentBytesMax: SEGMENT_BYTES_MAX,
+  }
   await runService(runtime, async () => {
     const disk = createDisk(values.dataPath, floorOf('feed', values))
     scope.defer(lockDirectory(values.dataPath, { code: 'feed/locked', what: 'feed' }))
-    const segments = await openSegmentedLog(values, { disk, random, checksum, clock, log })
+    const segments = await openSegmentedLog(sizes, { disk, random, checksum, clock, log })
     scope.defer(() => segments.close())
     scope.spawn('write the log', (signal) => segments.untilBroken(signal))
     const port = await openPort()
@@ -58,7 +64,7 @@ export async function runFeedHost({ values, cluster }: Invocation<typeof feedCom
     reduceGcFrequency(createProcessMemory({ maxBytes: undefined }))
     scope.defer(segments.onAppend(createBufferSweeper()))
     scope.spawn('retention', (signal) =>
-      runRetention(values, { log: segments, clock, logger: log, meter }, signal),
+      runRetention({ ...values, ...sizes }, { log: segments, clock, logger: log, meter }, signal),
     )
     await join(port, { name: 'feed', role: 'feed host', link: host.address })
     const { first, next } = segments.bounds()

@@ -7,7 +7,6 @@ import { openDirectory } from '#runtime/members.ts'
 import { followDirectory, publishTrends, warnOfOtherGateways } from '#service/gossip/gateway.ts'
 import { prepareJoin } from '#service/gossip/join.ts'
 import { checkForwardLists } from '#gateway/forward/policy.ts'
-import { unlistedReplicas } from '#gossip/membership/discovery.ts'
 import { parseCorsOrigins } from '#rpc/cors.ts'
 import { Fault } from '#lib/fault.ts'
 import { type MaxLag, MAX_LAG_FORMS, parseMaxLag } from '#gateway/group/freshness.ts'
@@ -66,7 +65,7 @@ export async function runGateway(
     if ((values as { control?: string }).control === undefined) warnOfOtherGateways(member, values.id, log)
     const discovered = discovers ? followDirectory(member, () => started?.status()) : undefined
     const directory = openDirectory(values, discovered)
-    const members = { directory, unlisted: discovered && (() => unlistedReplicas(member.membership)) }
+    const members = { directory, usesGossip: discovers }
     const serve = values.processes === 1 ? serveAlone : startPrimary
     const serving = (started = await serve(values, { members, port, collectReports }, runtime))
     publishTrends(member, () => serving.takeUsageSamples(), runtime)

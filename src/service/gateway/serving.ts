@@ -17,13 +17,15 @@ import { lowerPriority, POOL } from '#io/node/thread/priority.ts'
 import { openScope } from '#lib/scope.ts'
 import { openExternalEndpoints } from './external-endpoints.ts'
 import type { GatewayValues } from '#options/roles/gateway.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
+import { shareOf } from '#gateway/routing/shared-slots.ts'
 
 /**
  * Nice value of the thread pool, so that compressing large responses does not take CPU time from cheap reads.
  */
 const COMPRESSION_NICE = 10
 
-export type MemberSources = Pick<GatewayDeps, 'directory' | 'unlisted'>
+export type MemberSources = Required<Pick<GatewayDeps, 'directory' | 'usesGossip'>>
 
 /** How a gateway's main process is connected to the cluster. */
 export interface ClusterAccess {
@@ -61,8 +63,9 @@ export async function startGatewayIn(
   const methodLists = values.listSource
     ? await (await import('./method-lists.ts')).followMethodLists(values, values.listSource, runtime)
     : () => values
+  const requestsQueuedMax = shareOf(gatewayLimits.requestsQueuedMax.value, values.processes)
   return startGateway(
-    { ...values, secret },
+    { ...values, secret, requestsQueuedMax },
     { transport, peers, clock, outside, random, log, meter, memory: guard, tracer, methodLists, ...deps },
     gatewayScope,
   )

@@ -265,7 +265,6 @@ export class ProductionCluster {
         stateHistory: '1000,32GB',
         cacheSize: '4MiB',
       },
-      ...(services.length === 0 && { feed: { segmentSize: '64KiB' } }),
     }
     for (const [section, keys] of Object.entries(changes))
       for (const [key, value] of Object.entries(keys)) file.setIn([section, key], value)

@@ -182,7 +182,7 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
   ],
   [
     'trimming a feed without permission',
-    ['feed', 'trim', '--feed', '127.0.0.1:1', '--before', '1'],
+    ['snapshot', 'retain', '--feed', '127.0.0.1:1', '--snapshots', dir, '--datadir', dir],
     2,
     /requires the feed host's trim secret/,
   ],

@@ -62,7 +62,6 @@ test(
     edit('master:\n', 'master:\n  localProving: off\n')
     edit('gateway:\n', 'gateway:\n  drainDelay: 100ms\n')
     edit('every: 24h, keep: 3 }\n', 'every: 5s, keep: 1, retentionTime: 1s }\n')
-    edit('feed:\n', 'feed:\n  segmentSize: 64KiB\n')
 
     const [n1, n2, n3] = [1, 2, 3].map(
       (n) => new DroverProcess('run', '--config', path, '--machine', `n${n}`, '--log-format', 'text'),

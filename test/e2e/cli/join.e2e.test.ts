@@ -84,7 +84,6 @@ test(
     await until('its return', async () => (await atGateway())?.routable === true)
     assert.equal(await replica.kill('SIGTERM'), 0)
     await until('its leave', async () => (await atGateway()) === undefined)
-    assert.deepEqual((await fetchStatus(gateway)).unlisted, ['new'])
     await until('its leave at the contact', async () => (await inGossip())?.health === 'left')
     await until('the trend', async () => (await look()).trending.methods[0]?.name === 'eth_getBalance')
 

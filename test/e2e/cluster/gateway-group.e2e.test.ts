@@ -61,8 +61,7 @@ test('a gateway group that shares one control store', needs('geth'), async (t) =
     pauseMs: 20,
   })
   ends.defer(async () => void (await clients.stop()))
-  const switchTo = (...words: string[]) =>
-    DroverProcess.run('switch', ...words, ...group.control, '--control-timeout=60s')
+  const switchTo = (...words: string[]) => DroverProcess.run('switch', ...words, ...group.control)
 
   await t.test('keeps serving while its coordinator is paused', async () => {
     const coordinator = await group.coordinator()

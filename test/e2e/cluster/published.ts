@@ -20,9 +20,9 @@ export interface PublishedStats {
 const READ_BYTES = 4e6
 
 /** Opens a separate connection to a cluster's feed for the duration of the callback. */
-export async function withFeed<T>(
-  cluster: { openFeed(): Promise<RecordLog> },
-  look: (log: RecordLog) => Promise<T>,
+export async function withFeed<T, Log extends RecordLog>(
+  cluster: { openFeed(): Promise<Log> },
+  look: (log: Log) => Promise<T>,
 ): Promise<T> {
   const log = await cluster.openFeed()
   try {

@@ -1,15 +1,13 @@
 /**
  * A feed host that deletes old records. `drover status` shows the consequence for each store. Killed masters
  * rejoin from their checkpoints. A master without a checkpoint is rejected with a specific error, and can
- * start from a copy of another master's data directory. `drover feed trim` never deletes records that a
- * master needs.
+ * start from a copy of another master's data directory.
  */
 import assert from 'node:assert/strict'
 import { cpSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
-import { fetchMasterPositions } from '#service/feed/master-positions.ts'
 import { fetchStatus } from '#service/dashboard/gateway-status.ts'
 import { DEV_ACCOUNTS, devGenesis } from '#dev/genesis.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
@@ -23,7 +21,6 @@ import { withFeed, publishedSince } from './published.ts'
 
 const WAIT_MS = 60_000
 const KIB = 1_024
-const TRIM_SECRET = 'of operators alone'
 const RETAIN_BYTES = 320 * KIB
 const TRANSFERS = 100
 
@@ -57,10 +54,7 @@ test('a cluster survives feed retention and killed masters', {
     dir,
     masters: 2,
     replicas: 1,
-    hostOptions: [
-      ...['--segment-size', '64KiB', '--retention-size', `${RETAIN_BYTES}`, '--accept-history-loss'],
-      ...['--trim-secret', TRIM_SECRET],
-    ],
+    hostOptions: ['--retention-size', `${RETAIN_BYTES}`, '--accept-history-loss'],
   })
   const { masters, gateway, operators } = cluster
   const [m1, m2] = masters as [DroverProcess, DroverProcess]
@@ -99,26 +93,6 @@ test('a cluster survives feed retention and killed masters', {
     })
 
     const all = operators.join(',')
-    const trim = async (before: number, named: string): Promise<string> => {
-      const feed = ['--feed', cluster.feedAddress, '--before', `${before}`, '--master', named]
-      const trimFlags = ['--ignore-replicas', '--accept-history-loss', '--trim-secret', TRIM_SECRET]
-      return (await DroverProcess.run('feed', 'trim', ...feed, ...trimFlags)).output
-    }
-    await t.test('a manual trim stops at the checkpoints of all masters', async () => {
-      await waitFor('each master to know the other', WAIT_MS, async () => {
-        const checkpoints = await fetchMasterPositions(operators, undefined)
-        return (
-          checkpoints.every((checkpoint) => checkpoint.kind === 'ok' && checkpoint.seen.length === 2) ||
-          undefined
-        )
-      })
-      const { first, next } = await bounds(cluster)
-      const faraway = 1_000 * next // whatever the masters keep meanwhile
-      assert.match(await trim(1, operators[0] as string), /m2 is a master of this feed/)
-      assert.match(await trim(faraway, all), /m[12] needs the feed from position \d+ to restart/)
-      assert.equal((await bounds(cluster)).first, first)
-    })
-
     await t.test('a master writes a checkpoint to its data directory at each start', async () => {
       const { next } = await bounds(cluster)
       for (const [index, master] of masters.entries()) {
@@ -129,7 +103,6 @@ test('a cluster survives feed retention and killed masters', {
         )
       }
       await bothRanked()
-      assert.match(await trim(1, all), /^\d+ records deleted/m)
       const requested = ['--gateway', gateway.url, '--master', `${all},http://127.0.0.1:1`]
       const { output } = await DroverProcess.run('status', ...requested)
       for (const [index, id] of ['m1', 'm2'].entries()) {

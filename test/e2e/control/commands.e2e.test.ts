@@ -7,7 +7,7 @@ import { type RigMember, startControlRig } from './rig.ts'
 test('drover control commands work with the address of one member', async (t) => {
   await using rig = await startControlRig('drover')
   const [seed] = rig.members as [RigMember]
-  const flags = ['--control', seed.address, '--control-cache-dir', rig.dir, '--control-timeout=60s']
+  const flags = ['--control', seed.address, '--control-cache-dir', rig.dir]
   const run = (...words: string[]) => DroverProcess.run('control', ...words, ...flags)
   const runOk = async (...words: string[]): Promise<string> => {
     const { code, output } = await run(...words)

@@ -31,7 +31,7 @@ test('a gateway group on a real etcd', {
   await cluster.gateway.process.stop()
   const { store, tls } = await startSecuredEtcd(cluster.dir, ends)
   const key = async (...words: string[]): Promise<string> => {
-    const flags = ['--control', store, '--control-timeout=60s', ...tls]
+    const flags = ['--control', store, ...tls]
     const { code, output } = await DroverProcess.run('key', ...words, ...flags)
     assert.equal(code, 0, output)
     return output.trim()

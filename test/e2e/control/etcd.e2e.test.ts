@@ -100,13 +100,7 @@ test('the Control interface works on a real etcd', needs('etcd'), async (t) => {
     await useGeneration(control, await addGeneration(control, { feed: 'new:1', agree: 2 }))
     await assert.rejects(useGeneration(control, 3), { code: 'control/invalid' })
     assert.equal(parseGenerations((await control.list(CONFIG)).items).current, 2)
-    const { output } = await DroverProcess.run(
-      'config',
-      'show',
-      'master',
-      ...rig.flags,
-      '--control-timeout=60s',
-    )
+    const { output } = await DroverProcess.run('config', 'show', 'master', ...rig.flags)
     assert.match(output, /--feed +new:1 +control store/)
     assert.match(output, /--master-quorum +2 +control store/)
     const key = { digest: `0x${'00'.repeat(32)}`, rate: 5 }

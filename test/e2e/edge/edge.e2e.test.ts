@@ -219,19 +219,10 @@ test('an edge gateway in front of partial replicas', {
     'API keys in the control store apply immediately, and still apply at a start while the store is down',
     async () => {
       await using control = await startControlRig('drover', { count: 1 })
-      const words = [
-        'gateway',
-        '--replicas',
-        link('r1'),
-        '--keys',
-        'control',
-        ...control.flags,
-        '--control-timeout',
-        '1s',
-      ]
+      const words = ['gateway', '--replicas', link('r1'), '--keys', 'control', ...control.flags]
       const { http } = await start(...words)
       const command = async (...more: string[]) =>
-        (await DroverProcess.run('key', ...more, ...control.flags, '--control-timeout=60s')).output.trim()
+        (await DroverProcess.run('key', ...more, ...control.flags)).output.trim()
       const key = await command('add', 'shop', '--rate', '100')
       await waitFor('the new key', WAIT_MS, () => result(`${http}/${key}`, 'eth_chainId'))
       assert.match(
@@ -255,7 +246,7 @@ test('an edge gateway in front of partial replicas', {
   await t.test('two gateways, of which one has two processes', async (group) => {
     await using control = await startControlRig('drover', { count: 1 })
     const command = async (...more: string[]) =>
-      (await DroverProcess.run('key', ...more, ...control.flags, '--control-timeout=60s')).output.trim()
+      (await DroverProcess.run('key', ...more, ...control.flags)).output.trim()
     const [limited, oneSocket, web] = await Promise.all([
       command('add', 'limited', '--rate', '1', '--burst', '20'),
       command('add', 'single', '--sockets', '1'),

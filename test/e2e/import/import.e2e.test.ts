@@ -137,14 +137,6 @@ test('a killed import resumes, and a file that is truncated within a block is re
     assert.match(rest.output, new RegExp(`"message":"import complete".*"head":54,"hash":"${HEAD}"`))
 
     const data = ['--datadir', join(dir, 'import')]
-    const out = join(dir, 'out.rlp')
-    writeFileSync(out, whole.subarray(0, whole.length >> 1))
-    const exported = await DroverProcess.run('export', out, ...data)
-    assert.equal(exported.code, 0, exported.output)
-    assert.ok(readFileSync(out).equals(whole), 'the exported chain equals the imported file')
-    writeFileSync(out, 'something else')
-    assert.match((await DroverProcess.run('export', out, ...data)).output, /export\/foreign/)
-
     const checked = await DroverProcess.run('check', ...data)
     assert.equal(checked.code, 0, checked.output)
     assert.match(checked.output, /^block 54: \d+ accounts and \d+ slots match the header's state root 0x/m)

@@ -10,12 +10,14 @@ import test from 'node:test'
 import { DEV_CHAIN_ID, devGenesis } from '#dev/genesis.ts'
 import { waitForNewBlocks } from '#test/e2e/cluster/assertions.ts'
 import { Anvil } from '#test/support/anvil.ts'
-import { startCluster } from '#test/support/cluster.ts'
+import { NO_SECURITY, startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { type KafkaBroker, makeBrokers } from '#test/support/kafka-broker.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { scaled } from '#test/support/wait.ts'
+import { feedOpener } from '#runtime/feed.ts'
+import { withFeed } from '#test/e2e/cluster/published.ts'
 
 test('a feed can be copied from an embedded host to Kafka and back', {
   ...needs('kafka', 'anvil'),
@@ -81,16 +83,8 @@ test('a feed can be copied from an embedded host to Kafka and back', {
     assert.match(shown.output, /generation +1 of chain \d+, cluster \S+, base 0/)
     assert.match(shown.output, /newest +block \d+.*, 20\d\d-/)
     assert.match(shown.output, /framePart +\d+ records/)
-    const trim = ['trim', '--feed', to, '--before', '5'] as const
-    const rejected = await run(...trim)
-    assert.match(rejected.output, /can no longer start from the first record/)
-    assert.notEqual(rejected.code, 0)
-    const unknown = await run(...trim, '--accept-history-loss')
-    assert.match(unknown.output, /the positions of the replicas are unknown/)
-    const unnamed = await run(...trim, '--accept-history-loss', '--ignore-replicas')
-    assert.match(unnamed.output, /the positions of the masters are unknown/)
-    const trimmed = await run(...trim, '--accept-history-loss', '--ignore-replicas', '--ignore-masters')
-    assert.match(trimmed.output, /5 records deleted; the feed now holds positions 5 to \d+/)
+    const openFeed = feedOpener(to, NO_SECURITY, { chainId: DEV_CHAIN_ID, mayCreate: false })
+    assert.equal((await withFeed({ openFeed }, (log) => log.trim(5))).first, 5)
     assert.match((await run('inspect', '--summary', '--feed', to)).output, /its record was trimmed/)
     const unproven = await run('verify', '--feed', to)
     assert.match(unproven.output, /starts at position 5/)

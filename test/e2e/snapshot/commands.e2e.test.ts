@@ -47,7 +47,7 @@ function folderFor(t: TestContext) {
   /** Starts a feed host with the records of this feed. */
   const host = async ({ log, chain }: Feed) => {
     const address = `unix:${path('feed.link')}`
-    const own = ['--datadir', path('feed'), '--listen', address, '--segment-size', '64KiB']
+    const own = ['--datadir', path('feed'), '--listen', address]
     await process('feed', 'serve', ...own, '--trim-secret', TRIM_SECRET).start()
     const opener = (more = {}) =>
       feedOpener(address, NO_SECURITY, { ...chain.identity, mayCreate: false, ...more })()

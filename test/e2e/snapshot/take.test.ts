@@ -10,7 +10,7 @@ import { createRandom } from '#io/node/random/random.ts'
 import { silent } from '#io/logger.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { KEYS, type TestBlock, viewOf } from '#replica/state-sync/testing/changing-chain.ts'
-import { planCapacity } from '#snapshot/plan.ts'
+import { estimateAvailability } from '#cli/snapshot/plan.ts'
 import { joinCheckFromRecords } from '#snapshot/repository/feed-coverage.ts'
 import { lockRepository } from '#snapshot/repository/lock.ts'
 import { claimRun } from '#snapshot/repository/schedule.ts'
@@ -420,16 +420,8 @@ test('a peer serves no file outside its repository', () => {
     )
 })
 
-test('planCapacity: two clusters that are each down 10 % of the time are both down 1 % of the time', () => {
-  const sizes = { clientBytes: 1e12, snapshotBytes: 1e11, feedBytes: 0, machineCost: 100, terabyteCost: 10 }
-  const { availability, machines, cost } = planCapacity({
-    mtbfMs: 9,
-    mttrMs: 1,
-    clusters: 2,
-    replicas: 2,
-    ...sizes,
-  })
-  assert.deepEqual([availability, machines, cost], [0.99, 6, 640])
+test('estimateAvailability: two clusters that are each down 10 % of the time are both down 1 % of the time', () => {
+  assert.equal(estimateAvailability({ mtbfMs: 9, mttrMs: 1, clusters: 2 }).availability, 0.99)
 })
 
 test('a prune whose lock has expired deletes nothing', async () => {

@@ -4,7 +4,6 @@ import test from 'node:test'
 import '#test/support/wasm.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import { Lookup } from '#chain/state-view.ts'
-import { blockRange } from '#cli/replica/export.ts'
 import { parseHorizon } from '#options/units.ts'
 import { silent } from '#io/logger.ts'
 import { collectBody } from '#io/net/http.ts'
@@ -161,18 +160,6 @@ test('a dump of a pruned block is rejected as too old', () => {
   const one = replica({ start: 20 })
   one.follow(200, '128')
   assert.throws(() => requireDumpBlock(one.store, 50), /too old.* from block 72 on/)
-})
-
-test('an export starts at the oldest stored block other than the genesis', () => {
-  for (const [start, window, first] of [
-    [0, 'all', 1],
-    [0, '128', 72],
-    [20, 'all', 21],
-  ] as const) {
-    const one = replica({ start })
-    one.follow(200, window)
-    assert.equal(blockRange(one.store).first, first)
-  }
 })
 
 test('no table grows with the chain, even after a gap, and the hashes that are still needed remain', () => {

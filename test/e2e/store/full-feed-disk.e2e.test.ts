@@ -11,6 +11,10 @@ import { openSegmentedLog } from '#io/record-log/segmented-log.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { mountSmallDisk, smallDisksMissing } from '#test/support/small-disk.ts'
+import { feedOpener } from '#runtime/feed.ts'
+import { installCommittedWasm } from '#runtime/wasm.ts'
+import { NO_SECURITY } from '#test/support/cluster.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
 
 test('a segmented log on a full disk can be trimmed, and then accepts appends again', {
   skip: smallDisksMissing() ?? false,
@@ -44,4 +48,45 @@ test('a segmented log on a full disk can be trimmed, and then accepts appends ag
     disk.unmount()
     rmSync(dir, { recursive: true })
   }
+})
+
+test('a feed host on a full disk accepts appends again after a restart with --retention-size', {
+  skip: smallDisksMissing() ?? false,
+}, async () => {
+  installCommittedWasm()
+  await using stack = new AsyncDisposableStack()
+  const dir = mkdtempSync(join(tmpdir(), 'drover-retention-'))
+  stack.defer(() => rmSync(dir, { recursive: true }))
+  const dataPath = mkdtempSync(join(dir, 'feed-'))
+  const disk = mountSmallDisk(dataPath, 2)
+  stack.defer(() => disk.unmount())
+  const deps = {
+    disk: createDisk(dataPath),
+    random: createRandom(),
+    checksum,
+    clock: createVirtualClock(),
+    log: silent,
+  }
+  const log = await openSegmentedLog({ segmentBytesMax: 100_000 }, deps)
+  await assert.rejects(
+    async () => {
+      for (let i = 0; i < 1_000; i++) await log.append([new Uint8Array(10_000)])
+    },
+    { code: 'disk/full' },
+  )
+  await log.close()
+
+  const address = `unix:${join(dir, 'feed.sock')}`
+  const host = new DroverProcess(
+    ...['feed', 'serve', '--datadir', dataPath, '--listen', address, '--min-free-disk=0'],
+    ...['--retention-size=512KiB', '--accept-history-loss'],
+  )
+  stack.defer(() => host.stop())
+  await host.start()
+  await host.waitForLog(/dropped oldest feed segment/)
+  const feed = await feedOpener(address, NO_SECURITY, { chainId: 1, mayCreate: false })()
+  stack.defer(() => feed.close())
+  // More than the disk holds.
+  for (let i = 0; i < 300; i++) await feed.append([new Uint8Array(10_000)])
+  assert.equal((await feed.bounds()).next, log.bounds().next + 300)
 })

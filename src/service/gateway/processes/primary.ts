@@ -191,7 +191,7 @@ class Primary {
         values: workerOptions(this.#values, index),
         release: this.#release,
         groupSecret: this.#groupSecret,
-        usesGossip: this.#members.unlisted !== undefined,
+        usesGossip: this.#members.usesGossip,
         port: { address: this.#port.address, localAddress: this.#port.localAddress },
       }),
       subscribe: () => {
@@ -255,7 +255,6 @@ class Primary {
     const checkConfirmed = this.#acceptor.expectConfirmation(worker)
     const known = {
       totals: this.#totals(),
-      unlisted: this.#members.unlisted?.() ?? [],
       slots: this.#slots.grant(worker.index),
     }
     const report = await unlessExited(worker.channel.call('report', known))

@@ -88,11 +88,7 @@ export interface WorkerMethods {
   filter(received: { readonly from: number; readonly message: FilterMessage }): Promise<FilterReply>
 
   /** Also serves as the heartbeat. */
-  report(known: {
-    readonly totals: Totals | undefined
-    readonly unlisted: readonly string[]
-    readonly slots: SlotGrants
-  }): WorkerReport
+  report(known: { readonly totals: Totals | undefined; readonly slots: SlotGrants }): WorkerReport
   metrics(): MetricsSnapshot
   usageSamples(): UsageCounts
 

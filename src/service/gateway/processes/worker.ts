@@ -62,7 +62,6 @@ export async function runWorker(
   const choices: Writable<Choices> = {}
   const access = followSettings(setup, { primary, directory, choices }, runtime)
   let totals: Totals | undefined
-  let unlisted: readonly string[] = []
   const worker: WorkerDeps = {
     ...shareState(setup, primary, runtime),
     chain: { get: () => choices.chain, propose: (chain) => primary.notify('propose', { chain }) },
@@ -82,7 +81,7 @@ export async function runWorker(
 
   const gateway = await startGatewayIn(runtime, values, {
     directory,
-    unlisted: setup.usesGossip ? () => unlisted : undefined,
+    usesGossip: setup.usesGossip,
     sharing: (await openGroupConfig(values, port, runtime)) ?? groupOfWorkers(setup, port, primary),
     worker,
     meter: { ...meter, render: () => primary.call('metrics', undefined) },
@@ -95,7 +94,7 @@ export async function runWorker(
   const measureLoop = declareThreadMetrics(meter, 'gateway')
   primary.serve({
     report(known) {
-      ;({ totals, unlisted } = known)
+      totals = known.totals
       return {
         status: gateway.ownStatus(),
         isReady: gateway.isReady(),

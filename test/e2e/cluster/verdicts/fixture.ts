@@ -26,7 +26,7 @@ export async function openVerdictFixture(): Promise<VerdictFixture> {
     masters: 2,
     replicas: 3,
     clientFlags: ['--disable-code-size-limit'],
-    hostOptions: ['--segment-size', '64KiB', '--trim-secret', TRIM_SECRET],
+    hostOptions: ['--trim-secret', TRIM_SECRET],
     gatewayOptions: ['--id', 'gateway', '--follow-node', 'never'],
     prepare(dir) {
       if (smallDisksMissing() === undefined) disk = mountSmallDisk(join(dir, 'r1'), DISK_MB)

@@ -15,6 +15,10 @@ import { waitFor } from '#test/support/wait.ts'
 import { summary } from '#test/differential/attached/command.ts'
 import type { Query } from '#test/differential/attached/query.ts'
 import { createAttachedRunner } from '#test/differential/attached/run.ts'
+import { feedOpener } from '#runtime/feed.ts'
+import { withFeed } from '#test/e2e/cluster/published.ts'
+import { DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
+import { NO_SECURITY } from '#test/support/cluster.ts'
 import {
   SYNC_PROGRESS_METRIC,
   type Pool,
@@ -143,14 +147,14 @@ async function pauseUntilStatePruned(rig: AttachedRig, { metric, process }: Pool
 
 async function joinTrimmed(context: Context): Promise<string> {
   const { rig, pool, gateway, replicas } = context
-  const trim = ['feed', 'trim', '--feed', pool.feed, '--trim-secret', TRIM_SECRET, '--accept-history-loss']
+  const rights = { chainId: DEVNET_CHAIN_ID, mayCreate: false, trimSecret: TRIM_SECRET }
+  const openFeed = feedOpener(pool.feed, NO_SECURITY, rights)
   const dropped = await waitFor('the feed to drop its oldest records', WAIT_MS, async () => {
     await sleep(1_000)
     context.trimmedTo = (await fetchStatus(gateway.url)).replicas[0]?.joinFrom ?? 0
     if (context.trimmedTo === 0) return undefined
-    const before = ['--before', `${context.trimmedTo}`, '--ignore-replicas', '--ignore-masters']
-    const { output } = await DroverProcess.run(...trim, ...before)
-    return /^[1-9].*/.exec(output)?.[0]
+    const { first } = await withFeed({ openFeed }, (log) => log.trim(context.trimmedTo))
+    return first > 0 ? `${first} records deleted` : undefined
   })
   const r2 = await pool.replica(
     'r2',

@@ -76,7 +76,7 @@ export async function startPool(
     rmSync(dir, { recursive: true, force: true })
   }
   try {
-    const trimmed = ['--segment-size', '64KiB', '--trim-secret', TRIM_SECRET]
+    const trimmed = ['--trim-secret', TRIM_SECRET]
     await start('feed', 'serve', '--datadir', join(dir, 'feed'), '--listen', feed, ...trimmed)
     const addMaster: Pool['addMaster'] = (id, ...options) => {
       return member('master', id, ['--feed', feed, ...finding(), ...options])

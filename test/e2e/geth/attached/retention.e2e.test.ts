@@ -220,19 +220,6 @@ test('disk use levels off, and reads across the boundary equal geth', {
       ['eth_getBlockReceipts', chain[oldest - 32]?.hash],
     ] as const)
       assert.equal((await rpcCall(url, method, [param])).error?.code, 4444, method)
-
-  const exportBlocks = async () => {
-    await drover('export', `--datadir=${r1.dataPath}`, path('chain.rlp'))
-    return readFileSync(path('chain.rlp'))
-  }
-  const exported = await exportBlocks()
-  for (let i = 0; i < 8; i++) await mine()
-  await untilAtHead(r1.url)
-  const resumed = await exportBlocks()
-  assert.ok(
-    resumed.length > exported.length && resumed.indexOf(exported) === 0,
-    'an export keeps pruned blocks',
-  )
 })
 
 /** Sums the allocated bytes, because a store's file is sparse. */
