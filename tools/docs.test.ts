@@ -7,6 +7,7 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createGatewayMetrics } from '#gateway/metrics.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
+import { formatQuantity } from '#options/format.ts'
 import { renderLimits, renderMetrics } from './docs.ts'
 
 test('renderMetrics lists every metric that a process serves', () => {
@@ -21,10 +22,12 @@ test('renderMetrics lists every metric that a process serves', () => {
 })
 
 test('renderLimits lists every fixed limit exactly once', async () => {
-  const page = renderLimits()
+  const rows = renderLimits().replaceAll('\\|', '|').split('\n')
   for (const { limits = {} } of await loadCommands(registry))
-    for (const [name, { what }] of Object.entries(limits))
-      assert.equal(page.split(`\n| ${what.replaceAll('|', '\\|')} |`).length, 2, name)
+    for (const [name, { what, value, unit, over }] of Object.entries(limits)) {
+      const expected = `| ${what} | ${formatQuantity(value, unit)} | ${over} |`
+      assert.equal(rows.filter((row) => row.startsWith(expected)).length, 1, name)
+    }
 })
 
 /**
