@@ -15,6 +15,8 @@ import { feedOpener } from '#runtime/feed.ts'
 import { installCommittedWasm } from '#runtime/wasm.ts'
 import { NO_SECURITY } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
+import { lockDirectory } from '#io/node/disk/directory-lock.ts'
+import { withFeed } from '#test/e2e/cluster/published.ts'
 
 test('a segmented log on a full disk can be trimmed, and then accepts appends again', {
   skip: smallDisksMissing() ?? false,
@@ -37,6 +39,7 @@ test('a segmented log on a full disk can be trimmed, and then accepts appends ag
       },
       { code: 'disk/full' },
     )
+    assert.throws(() => lockDirectory(dir, { code: 'feed/locked', what: 'feed' }), { code: 'disk/full' })
     const { first } = await log.trim(written - 20)
     assert.ok(first > 0)
     assert.deepEqual(await log.append([utf8('more')]), [written])
@@ -50,43 +53,35 @@ test('a segmented log on a full disk can be trimmed, and then accepts appends ag
   }
 })
 
-test('a feed host on a full disk accepts appends again after a restart with --retention-size', {
-  skip: smallDisksMissing() ?? false,
-}, async () => {
-  installCommittedWasm()
-  await using stack = new AsyncDisposableStack()
-  const dir = mkdtempSync(join(tmpdir(), 'drover-retention-'))
-  stack.defer(() => rmSync(dir, { recursive: true }))
-  const dataPath = mkdtempSync(join(dir, 'feed-'))
-  const disk = mountSmallDisk(dataPath, 2)
-  stack.defer(() => disk.unmount())
-  const deps = {
-    disk: createDisk(dataPath),
-    random: createRandom(),
-    checksum,
-    clock: createVirtualClock(),
-    log: silent,
-  }
-  const log = await openSegmentedLog({ segmentBytesMax: 100_000 }, deps)
-  await assert.rejects(
-    async () => {
-      for (let i = 0; i < 1_000; i++) await log.append([new Uint8Array(10_000)])
-    },
-    { code: 'disk/full' },
-  )
-  await log.close()
+for (const floor of ['0', '1MiB'])
+  test(`--retention-size frees the disk that a feed host has filled, with a floor of ${floor}`, {
+    skip: smallDisksMissing() ?? false,
+  }, async () => {
+    installCommittedWasm()
+    await using stack = new AsyncDisposableStack()
+    const dir = mkdtempSync(join(tmpdir(), 'drover-retention-'))
+    stack.defer(() => rmSync(dir, { recursive: true }))
+    const dataPath = mkdtempSync(join(dir, 'feed-'))
+    const disk = mountSmallDisk(dataPath, 2)
+    stack.defer(() => disk.unmount())
+    const address = `unix:${join(dir, 'feed.sock')}`
+    const start = async (...flags: string[]) => {
+      const common = ['--datadir', dataPath, '--listen', address, '--min-free-disk', floor]
+      const host = new DroverProcess('feed', 'serve', ...common, ...flags)
+      stack.defer(() => host.stop())
+      await host.start()
+      return host
+    }
+    const openFeed = feedOpener(address, NO_SECURITY, { chainId: 1, mayCreate: false })
+    const appendMoreThanFits = () =>
+      withFeed({ openFeed }, async (feed) => {
+        for (let i = 0; i < 300; i++) await feed.append([new Uint8Array(10_000)])
+      })
 
-  const address = `unix:${join(dir, 'feed.sock')}`
-  const host = new DroverProcess(
-    ...['feed', 'serve', '--datadir', dataPath, '--listen', address, '--min-free-disk=0'],
-    ...['--retention-size=512KiB', '--accept-history-loss'],
-  )
-  stack.defer(() => host.stop())
-  await host.start()
-  await host.waitForLog(/dropped oldest feed segment/)
-  const feed = await feedOpener(address, NO_SECURITY, { chainId: 1, mayCreate: false })()
-  stack.defer(() => feed.close())
-  // More than the disk holds.
-  for (let i = 0; i < 300; i++) await feed.append([new Uint8Array(10_000)])
-  assert.equal((await feed.bounds()).next, log.bounds().next + 300)
-})
+    const unlimited = await start('--trim-secret=of operators alone')
+    await assert.rejects(appendMoreThanFits(), { code: 'disk/full' })
+    await unlimited.stop()
+    const limited = await start('--retention-size=512KiB', '--accept-history-loss')
+    await limited.waitForLog(/dropped oldest feed segment/)
+    await appendMoreThanFits()
+  })

@@ -52,13 +52,15 @@ export class LockHeldError extends Error {
  * Locks a data directory for this process.
  *
  * @returns a function that releases the lock
- * @throws Fault store/locked, control/locked, feed/locked or dev/locked if another process holds the lock
+ * @throws Fault store/locked, control/locked, feed/locked or dev/locked if another process holds the lock, and disk/full
  */
 export function lockDirectory(directory: string, { code, what }: LockConflict): () => void {
   const path = join(directory, 'writer.lock')
   try {
     return lockFile(path)
   } catch (cause) {
+    if ((cause as NodeJS.ErrnoException).code === 'ENOSPC')
+      throw new Fault('disk/full', `no space to create ${path}: free a few kilobytes`, { path }, { cause })
     if (!(cause instanceof LockHeldError)) throw cause
     const { pid = 'unknown', where } = cause
     const remedy = {
