@@ -95,6 +95,7 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/cli/cluster-file.e2e.test.ts',
   'test/e2e/cli/routine-work.e2e.test.ts',
   'test/e2e/cli/dashboard.e2e.test.ts',
+  'test/e2e/cli/dev-grows.e2e.test.ts',
   'test/e2e/cli/dev-interrupt.e2e.test.ts',
   'test/e2e/cli/dev-node.e2e.test.ts',
   'test/e2e/cli/early-stop.e2e.test.ts',

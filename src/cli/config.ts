@@ -76,19 +76,21 @@ async function showCommands(args: readonly string[], registry: Registry): Promis
     const { cluster, ...sources } = await readSources({ name: 'config show', options }, { args }, registry)
     const commands = await loadCommands(registry)
     if (cluster === undefined) return commands.map((command) => showConfig(command, sources))
-    const names =
+    const processes =
       cluster.file.machines.length === 0
-        ? ROLES
-        : requireMachine(cluster).processes.map(({ command }) => command)
-    return commands
-      .filter(({ name }) => names.some((one) => one === name))
-      .map((command) => {
-        const variable = (flag: string) => sources.environment[environmentName(flag)]
-        return showConfig(command, {
-          ...sources,
-          file: withoutOverridden(optionsFor(command.name, cluster), variable, command.options),
-        })
-      })
+        ? ROLES.map((command) => ({ command, options: optionsFor(command, cluster) }))
+        : requireMachine(cluster).processes
+    const variable = (flag: string) => sources.environment[environmentName(flag)]
+    return commands.flatMap((command) =>
+      processes
+        .filter((one) => one.command === command.name)
+        .map((one) =>
+          showConfig(command, {
+            ...sources,
+            file: withoutOverridden(one.options, variable, command.options),
+          }),
+        ),
+    )
   }
   const { entry, args: own } = requireCommand(args.slice(nameAt), registry)
   const command = await entry.load()

@@ -24,6 +24,8 @@ interface Claim {
   readonly source: string
   /** For a port: the address that it is bound to. */
   readonly bound?: string
+  /** The port of a node, which several masters may follow. */
+  readonly isNode: boolean
 }
 
 /** The flags of each HTTP listener: its port and its host. */
@@ -55,7 +57,9 @@ export function checkConflicts(topology: Topology, report: Report): void {
     }
   for (const same of Map.groupBy(claims, ({ what }) => what).values())
     for (const [i, claim] of same.entries()) {
-      const rival = same.slice(0, i).find((other) => overlap(other.bound, claim.bound))
+      const rival = same
+        .slice(0, i)
+        .find((other) => overlap(other.bound, claim.bound) && !(other.isNode && claim.isNode))
       if (rival !== undefined)
         report(claim.source, `${rival.owner} and ${claim.owner} both use ${claim.what}`)
     }
@@ -164,6 +168,8 @@ function checkProxies({ trustedProxies }: { readonly trustedProxies: readonly st
 
 function claimsOf(process: Process): Claim[] {
   const { topology, host, role, options } = process
+  // Machines with one address share their ports and directories.
+  const where = topology.hosts.find(({ address }) => address === host.address)?.name
   const specs = Object.values<OptionTable[string]>(PROCESS_OPTIONS[role])
   const textOf = (flag: string): string | undefined => {
     const spec = specs.find((one) => one.flag === flag)
@@ -173,10 +179,11 @@ function claimsOf(process: Process): Claim[] {
     what,
     owner: `${role}.${keyOf(flag)} of ${host.name}`,
     source: sourceOf(process, options[flag]),
+    isNode: flag === 'client',
     ...(bound !== undefined && { bound }),
   })
   const port = (flag: string, { host: bound = '', port: number = 0 } = {}): Claim[] =>
-    number > 0 ? [claim(flag, `port ${number} on ${host.name}`, bound)] : []
+    number > 0 ? [claim(flag, `port ${number} on ${where}`, bound)] : []
   const client =
     role === 'master' ? URL.parse(options['client']?.text.replace(/^(?!\w+:\/\/)/, 'http://') ?? '') : null
   const isClientHere = client && (isLocal(`${client.hostname}:0`) || client.hostname === host.address)
@@ -184,7 +191,7 @@ function claimsOf(process: Process): Claim[] {
     claim('advertise', `the address ${addressOf(topology, host, role)}`),
     ...(textOf('id') ? [claim('id', `the id ${textOf('id')}`)] : []),
     ...['datadir', 'control-datadir'].flatMap((flag) =>
-      textOf(flag) ? claim(flag, `${textOf(flag)} on ${host.name}`) : [],
+      textOf(flag) ? claim(flag, `${textOf(flag)} on ${where}`) : [],
     ),
     ...port('listen', splitAddress(textOf('listen') ?? '')),
     ...HTTP_LISTENERS.flatMap(([flag, hostFlag]) =>

@@ -55,7 +55,8 @@ export const PROCESS_OPTIONS = {
   gateway: { ...gatewayOptions, ...embeddedMemberOptions, controlCachePath: controlOptions.controlCachePath },
   dashboard: { ...dashboardOptions, ...accessOptions, ...internalPort },
   feed: { ...feedHostOptions, ...trimSecretOptions, ...internalPort },
-} as const satisfies Record<Role | 'feed', OptionTable>
+  control: { ...embeddedMemberOptions, ...internalPort },
+} as const satisfies Record<Role | 'feed' | 'control', OptionTable>
 
 export const TOP_KEYS: Keys = {
   cluster: {
@@ -127,6 +128,11 @@ export const SECTIONS = {
   control: {
     etcd: { flag: 'etcd', type: 'list', help: 'Client URLs of the etcd members' },
     ...keysOf(controlOptions, /^(etcd-|control-timeout)/),
+    standalone: {
+      flag: 'standalone',
+      type: 'text',
+      help: "HOST:PORT at which the built-in store runs as one process, instead of inside the gateways. HOST is a machine's address",
+    },
     members: {
       flag: 'members',
       type: 'list',

@@ -8,7 +8,7 @@ import type { Environment, FileOptions } from '#options/parse.ts'
 import { isLocal } from '#io/net/transport.ts'
 import { Fault } from '#lib/fault.ts'
 import { type ClusterFile, type Machine, parseClusterFile, readClusterFile } from './cluster-file.ts'
-import { type Role, ROLES } from './layout.ts'
+import type { Role } from './layout.ts'
 import {
   clusterOptions,
   derived,
@@ -16,11 +16,13 @@ import {
   memberOptions,
   membersOn,
   pick,
+  type Process,
   repositoryOptions,
   snapshotOptions,
+  STOP_ORDER,
   urlOf,
 } from './processes.ts'
-import { type Host, optionsIn } from './topology.ts'
+import { type Host, isOneHost, optionsIn } from './topology.ts'
 
 const LOOKUP_TIMEOUT_MS = 3_000
 /** The commands that work on the data directory of this machine's replica. */
@@ -56,6 +58,7 @@ export async function openCluster(
 
 /**
  * Finds the machine with this name or, without one, the only machine with this host's name or one of its addresses.
+ * Machines that share a loopback address count as the first of them, with the processes of all.
  *
  * @throws Fault options/machine if `name` is not in the file
  */
@@ -70,6 +73,11 @@ export async function findMachine(
     if (named !== undefined) return named
     const advice = machines.length === 0 ? 'omit --machine' : `its machines are ${namesOf(machines)}`
     throw new Fault('options/machine', `${file.path} has no machine "${name}": ${advice}`)
+  }
+  if (machines[0] !== undefined && isOneHost(machines)) {
+    const rank = ({ role }: Process): number => STOP_ORDER.indexOf(role as Member) // snapshot jobs stop first
+    const processes = machines.flatMap((machine) => machine.processes).sort((a, b) => rank(a) - rank(b))
+    return { ...machines[0], processes }
   }
   const own = identity.hostName.toLowerCase()
   const isOwnName = (one: string): boolean => [own, own.replace(/\..*/, '')].includes(one.toLowerCase())
@@ -113,7 +121,7 @@ export function optionsFor(command: string, cluster: ClusterContext): FileOption
       `drover ${command} does not use a cluster file: omit --config, and unset DROVER_CONFIG`,
     )
   const host = file.machines.length === 0 ? file.hosts[0] : machine
-  const role = command === 'feed serve' ? 'feed' : ROLES.find((one) => one === command)
+  const role = STOP_ORDER.find((one) => one === command.replace(' serve', ''))
   if (role !== undefined)
     return memberOptions(file, requireRole(file, host ?? requireMachine(cluster), role), role)
   if (command === 'snapshot create') return snapshotOptions(file, host, 'snapshot')
@@ -161,7 +169,8 @@ function endpointsFor(command: string, file: ClusterFile, from: Host | undefined
 
 function requireRole(file: ClusterFile, host: Host, role: Member): Host {
   if (membersOn(file, host).includes(role)) return host
-  const advice = role === 'feed' ? 'see feed.embedded' : 'add it to its roles'
+  const keys: Partial<Record<Member, string>> = { feed: 'feed.embedded', control: 'control.standalone' }
+  const advice = role in keys ? `see ${keys[role]}` : 'add it to its roles'
   throw new Fault(
     'options/machine',
     `${host.entry.source}: ${host.name ?? 'the cluster'} runs no ${role}; ${advice}`,

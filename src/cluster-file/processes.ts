@@ -7,7 +7,7 @@
  */
 import { join } from 'node:path'
 import { LOW_FLOOR_BYTES } from '#io/storage/disk-floor.ts'
-import type { FileOptions } from '#options/parse.ts'
+import type { FileOption, FileOptions } from '#options/parse.ts'
 import { generationPath } from '#options/datadir.ts'
 import { USUAL_PORTS } from '#net/options.ts'
 import { DEFAULT_DATADIR, PROCESS_OPTIONS, type Role, SECTIONS } from './layout.ts'
@@ -15,10 +15,11 @@ import { parseDuration } from '#options/units.ts'
 import { type Host, isLoopback, optionsIn, splitAddress, type Topology } from './topology.ts'
 
 /** A process with an internal port. */
-export type Member = Role | 'feed'
+export type Member = Role | 'feed' | 'control'
 
 export interface Process {
   readonly role: Member | 'snapshot' | 'retain'
+  readonly machine: string | undefined
   /** The command, such as `feed serve`, and the arguments that it needs besides `--config` and `--machine`. */
   readonly command: string
   readonly args: readonly string[]
@@ -28,7 +29,7 @@ export interface Process {
 }
 
 /** Each one stops before those that it depends on. */
-const STOP_ORDER = ['dashboard', 'gateway', 'replica', 'master', 'feed'] as const
+export const STOP_ORDER = ['dashboard', 'gateway', 'replica', 'master', 'control', 'feed'] as const
 /** A gateway's admin port, unless the file sets another. */
 export const ADMIN_PORT = 8611
 /** Any one seed is enough to join, so a large cluster does not list all its members. */
@@ -42,7 +43,8 @@ export const METRICS_PORT_OFFSETS = { snapshot: 2, retain: 3 }
 export function processesOf(topology: Topology, host: Host): Process[] {
   const members = membersOn(topology, host).map((role) => ({
     role,
-    command: role === 'feed' ? 'feed serve' : role,
+    machine: host.name,
+    command: role === 'feed' || role === 'control' ? `${role} serve` : role,
     args: [],
     address: addressOf(topology, host, role),
     options: memberOptions(topology, host, role),
@@ -50,16 +52,19 @@ export function processesOf(topology: Topology, host: Host): Process[] {
   return [...snapshotProcesses(topology, host), ...members]
 }
 
-export function membersOn({ feed }: Topology, { name, roles }: Host): Member[] {
-  return STOP_ORDER.filter((role) =>
-    role === 'feed' ? feed.kind === 'embedded' && feed.host.name === name : roles.includes(role),
-  )
+export function membersOn({ feed, control }: Topology, { name, roles }: Host): Member[] {
+  return STOP_ORDER.filter((role) => {
+    if (role === 'feed') return feed.kind === 'embedded' && feed.host.name === name
+    return role === 'control'
+      ? control.host !== undefined && control.host.name === name
+      : roles.includes(role)
+  })
 }
 
 /** Returns all options of a role on a machine, by flag. */
 export function memberOptions(topology: Topology, host: Host, role: Member): FileOptions {
   const { control: _, ...withoutControl } = clusterOptions(topology)
-  const options: FileOptions = {
+  const options: Record<string, FileOption> = {
     ...defaultFloor(topology, host),
     // Only gateways use the control store, so that blocks flow whether it is up or not.
     ...(role === 'gateway' ? clusterOptions(topology) : withoutControl),
@@ -72,6 +77,9 @@ export function memberOptions(topology: Topology, host: Host, role: Member): Fil
     ...defaultsOf(topology, host, role),
     ...writtenOptions(topology, host, role),
   }
+  // Without an admin port, a gateway serves the operator's endpoints on its public one.
+  if (Number(options['admin-port']?.text) > 0 && options['admin-port']?.text === options['port']?.text)
+    delete options['admin-port']
   const { datadir } = options
   if (datadir === undefined || role === 'gateway' || role === 'dashboard') return options
   return { ...options, datadir: { ...datadir, text: generationPath(datadir.text, generationOf(topology)) } }
@@ -101,7 +109,7 @@ export function clusterOptions(topology: Topology): FileOptions {
       control: control.address ?? (addressesOf('gateway').join() || undefined),
       join: seeds.join(),
     }),
-    ...pick(document.options, /^(secret|secret-file|join|min-free-disk|log-.*)$/),
+    ...pick(document.options, /^(secret|secret-file|join|min-free-disk|max-response-size|log-.*)$/),
     ...optionsIn(document, 'tls'),
     ...pick(optionsIn(document, 'feed'), /^(kafka-|accept-history-loss$)/),
     ...pick(optionsIn(document, 'control'), /^(etcd-|control-)/),
@@ -199,6 +207,14 @@ function defaultsOf(topology: Topology, host: Host, role: Member): FileOptions {
   switch (role) {
     case 'feed':
       return derived(topology, { 'metrics-host': ownHost })
+    case 'control':
+      return derived(topology, {
+        id: 'control-1',
+        'control-id': 1,
+        'control-initial-cluster': `1=${control.address}`,
+        'control-datadir': join(dataPathOf(topology, host), 'control'),
+        listen: `${publicHost(host)}:${splitAddress(control.address ?? '')?.port}`,
+      })
     case 'master':
       return {
         ...derived(topology, { host: anyHost }),
@@ -286,6 +302,7 @@ function snapshotProcesses(topology: Topology, host: Host): Process[] {
   const trimMs = Math.min(Math.max(everyMs, retainMs), every.max)
   return snapshotJobsOn(topology, host).map(({ role, ...metrics }) => ({
     role,
+    machine: host.name,
     command: role === 'snapshot' ? 'snapshot create' : 'snapshot retain',
     // As arguments, so that the same command can also be run by hand.
     args: [
@@ -301,6 +318,7 @@ function snapshotProcesses(topology: Topology, host: Host): Process[] {
 /** Returns the advertised address of a process. It is undefined without machines. */
 export function addressOf(topology: Topology, host: Host, role: Member): string | undefined {
   if (host.address === undefined) return undefined
+  if (role === 'control') return topology.control.address
   const { advertise, listen } = writtenOptions(topology, host, role)
   if (advertise !== undefined && splitAddress(advertise.text) !== undefined) return advertise.text
   return `${advertise?.text ?? host.address}:${splitAddress(listen?.text ?? '')?.port ?? USUAL_PORTS[role]}`

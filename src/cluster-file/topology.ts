@@ -20,8 +20,13 @@ export interface Topology {
   readonly feed:
     | { readonly kind: 'kafka'; readonly address: string }
     | { readonly kind: 'embedded'; readonly host: Host; readonly address: string | undefined }
-  /** The value of `--control` for etcd or listed members. Undefined if it follows from the machines. */
-  readonly control: { readonly kind: 'etcd' | 'built-in'; readonly address: string | undefined }
+  readonly control: {
+    readonly kind: 'etcd' | 'built-in' | 'standalone'
+    /** The value of `--control`. Undefined if it follows from the machines. */
+    readonly address: string | undefined
+    /** The machine of a standalone store. */
+    readonly host?: Host | undefined
+  }
   readonly document: Section
 }
 
@@ -67,7 +72,7 @@ export function readTopology(
       chainId: checkChain(chain, feed, report),
       hosts,
       feed,
-      control: readControl(document, cluster.text, report),
+      control: readControl(document, { hosts, cluster: cluster.text }, report),
       document,
     }
   )
@@ -81,6 +86,11 @@ export function optionsIn(document: Section, name: SectionName): FileOptions {
 /** Returns true if the host's address is reachable only from the host itself. */
 export function isLoopback({ address }: Host): boolean {
   return address !== undefined && isLocal(`${address}:0`)
+}
+
+/** Returns true if all machines have the same loopback address, as in the file of `drover dev`. */
+export function isOneHost(hosts: readonly Host[]): boolean {
+  return hosts.every((host) => isLoopback(host) && host.address === hosts[0]?.address)
 }
 
 /** Splits `HOST:PORT`. Returns undefined for anything else. */
@@ -104,7 +114,7 @@ export function warningsOf({ hosts, feed, control, document }: Topology): string
     return [
       'Without a control store, each gateway allows an API key its whole rate. If you run several gateways, set control.etcd or control.members.',
     ]
-  if (hosts.length < 2) return []
+  if (hosts.length < 2 || isOneHost(hosts)) return []
   const [masters, replicas, gateways] = ROLES.map((role) => hosts.filter(({ roles }) => roles.includes(role)))
   const only = (all: readonly Host[] = []) => (all.length === 1 ? all[0]?.name : undefined)
   const node = sharedNodeOf(masters ?? [], document)
@@ -121,6 +131,8 @@ export function warningsOf({ hosts, feed, control, document }: Topology): string
     control.kind === 'built-in' &&
       gateways?.length === 2 &&
       'With two gateways, the built-in control store has one member, and does not survive the loss of its machine. Add a third gateway, or use etcd.',
+    control.host &&
+      `The control store is on ${control.host.name} alone. Remove control.standalone, and use three gateways or etcd.`,
     !hasSnapshots && 'Without snapshots, the feed is never trimmed, and grows with the chain.',
   ].filter((warning) => typeof warning === 'string')
 }
@@ -146,7 +158,7 @@ function hasValues(document: Section, report: Report): boolean {
     ...entries.flatMap((entry) => Object.values(entry.sections)),
   ]
   const isStructural =
-    /^(cluster|chain|datadir|address|roles|kafka|generation|embedded|etcd|members|trim|interval|retention-time)$/
+    /^(cluster|chain|datadir|address|roles|kafka|generation|embedded|etcd|members|standalone|trim|interval|retention-time)$/
   const missing = all.flatMap(({ options }) =>
     Object.entries(options).filter(
       ([flag, { unset }]) =>
@@ -177,7 +189,7 @@ function readHosts(document: Section, report: Report): Host[] {
   const hosts = Object.entries(machines.sections).map(([name, entry]) => readHost(name, entry, report))
   for (const host of hosts) {
     const twin = hosts.find(({ address }) => address !== undefined && address === host.address)
-    if (twin !== undefined && twin !== host)
+    if (twin !== undefined && twin !== host && !isOneHost(hosts))
       report(host.entry.source, `${host.name} has the same address as ${twin.name}`)
     if (isLoopback(host) && !hosts.every((other) => other.address === undefined || isLoopback(other)))
       report(host.entry.source, `the other machines cannot reach ${host.name} at a loopback address`)
@@ -257,9 +269,13 @@ function readFeed(
   return undefined
 }
 
-function readControl(document: Section, cluster: string, report: Report): Topology['control'] {
+function readControl(
+  document: Section,
+  { hosts, cluster }: { readonly hosts: readonly Host[]; readonly cluster: string },
+  report: Report,
+): Topology['control'] {
   const options = optionsIn(document, 'control')
-  const { etcd, members } = options
+  const { etcd, members, standalone } = options
   const urls = etcd?.text.split(',') ?? []
   const isTls = urls.some((url) => url.startsWith('https://'))
   for (const [flag, { source }] of Object.entries(options))
@@ -272,6 +288,14 @@ function readControl(document: Section, cluster: string, report: Report): Topolo
         `control.members cannot be combined with ${etcd ? 'control.etcd' : 'machines, whose gateways are the members'}`,
       )
     checkAddresses(members, 'control.members', report)
+  }
+  if (standalone !== undefined) {
+    const { host: address, port } = splitAddress(standalone.text) ?? {}
+    const host = hosts.find((one) => one.address === address)
+    if (!port || !host)
+      report(standalone.source, "control.standalone must be a machine's address with a port")
+    if (etcd) report(standalone.source, 'control.standalone cannot be combined with control.etcd')
+    return { kind: 'standalone', address: standalone.text, host }
   }
   if (etcd === undefined) return { kind: 'built-in', address: members?.text }
   const addresses = urls.map((url) =>

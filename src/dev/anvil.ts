@@ -52,6 +52,8 @@ export async function startAnvil(
   options: {
     readonly dir: string
     readonly genesisFile: string
+    /** The port at which everyone else reaches anvil. */
+    readonly proxyPort: number
     readonly blockTimeMs: number
     readonly log: Logger
     readonly onExit: (reason: string) => Fault
@@ -60,7 +62,7 @@ export async function startAnvil(
 ): Promise<Anvil> {
   const blockSeconds = options.blockTimeMs / 1_000
   const files = chainFiles(options.dir)
-  const [port, proxyPort] = [await reservePort(scope), await reservePort(scope)]
+  const [port, proxyPort] = [await reservePort(scope), options.proxyPort]
   scope.signal.throwIfAborted()
   const http = `http://127.0.0.1:${port}`
   checkChainSaved(options.dir, files.unsaved)

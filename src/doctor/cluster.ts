@@ -4,9 +4,8 @@
  */
 import type { ClusterFile } from '#cluster-file/cluster-file.ts'
 import { type ClusterContext, requireMachine } from '#cluster-file/machine.ts'
-import { PROCESS_OPTIONS } from '#cluster-file/layout.ts'
-import { clusterOptions, type Member, repositoryOptions } from '#cluster-file/processes.ts'
-import { optionsIn } from '#cluster-file/topology.ts'
+import { clusterOptions, repositoryOptions } from '#cluster-file/processes.ts'
+import { isOneHost, optionsIn } from '#cluster-file/topology.ts'
 import { withoutOverridden } from '#cluster-file/overrides.ts'
 import { environmentName, resolveOptions } from '#options/parse.ts'
 import { resolveSecret, secretOptions } from '#runtime/secret.ts'
@@ -60,9 +59,9 @@ function describeFile(file: ClusterFile): Finding[] {
     { topic: 'file', status: 'ok', text: `${path} is valid` },
     ...warnings.map((text) => ({ topic: 'file', status: 'limited', text }) as const),
     feed.kind === 'embedded' &&
-      machines.length < 2 && {
+      (machines.length < 2 || isOneHost(machines)) && {
         topic: 'feed',
-        status: machines.length === 1 ? 'ok' : 'limited',
+        status: machines.length > 0 ? 'ok' : 'limited',
         text: 'The feed is embedded. While its host is down, replicas get no new blocks, and if its disk is lost, every replica must copy the state again. Kafka avoids both.',
       },
     control.kind === 'built-in' &&
@@ -85,10 +84,10 @@ async function checkProcesses({ file, machine }: ClusterContext, valuesOf: Value
       one.processes.flatMap(({ address, ...process }) => {
         if (address === undefined) return []
         const id = process.options['id']?.text ?? ''
-        const name = 'id' in PROCESS_OPTIONS[process.role as Member] ? id : process.role
+        const name = process.role === 'feed' || process.role === 'dashboard' ? process.role : id
         const peer = { address, id, name, machine: one }
         return attempt(peer.id, async () =>
-          one === machine
+          one.address === machine?.address
             ? checkOwnProcess({ address, ...process }, peer, deps)
             : [await checkPeer(peer, deps)],
         )

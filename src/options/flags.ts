@@ -74,9 +74,9 @@ export function parseCommandLine(table: OptionTable, args: readonly string[]): C
   })
 }
 
-/** Returns false for the commands that write the cluster file, or run a cluster or a member of their own. */
+/** Returns false for the commands that write the cluster file. */
 export function readsClusterFile(command: string): boolean {
-  return !['init', 'dev', 'control serve'].includes(command)
+  return !['init', 'dev'].includes(command)
 }
 
 /**
@@ -84,7 +84,15 @@ export function readsClusterFile(command: string): boolean {
  * that operate the cluster. One that starts a role or publishes blocks must not join that cluster unasked.
  */
 export function readsDefaultFile(command: string): boolean {
-  const startsMember = ['master', 'replica', 'gateway', 'dashboard', 'feed serve', 'import'].includes(command)
+  const startsMember = [
+    'master',
+    'replica',
+    'gateway',
+    'dashboard',
+    'feed serve',
+    'control serve',
+    'import',
+  ].includes(command)
   return readsClusterFile(command) && !startsMember && !['config show', 'completion'].includes(command)
 }
 

@@ -5,6 +5,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { ROLES } from '#cluster-file/layout.ts'
 import { freePort } from './free-port.ts'
 import { childrenOf, DroverProcess } from './drover-process.ts'
 import { waitFor } from './wait.ts'
@@ -84,8 +85,9 @@ export async function startAttached(options: {
 }
 const LOG_CHARACTERS = 4_000
 
-/** Returns the PID of the child of `parent` that was started with this `--id`. */
+/** Returns the PID of the member of a dev cluster with this id. `r2` is the replica of the machine `dev2`. */
 export function processOf(parent: number | undefined, id: string): number | undefined {
-  return childrenOf(parent).find(({ argv }) => argv.includes('--id') && argv[argv.indexOf('--id') + 1] === id)
-    ?.pid
+  const role = ROLES.find((one) => one[0] === id[0]) ?? id
+  const machine = `dev${Number(id.slice(1)) || 1}`
+  return childrenOf(parent).find(({ argv }) => argv.includes(role) && argv.includes(machine))?.pid
 }

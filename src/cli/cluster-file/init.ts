@@ -3,7 +3,6 @@ import { randomBytes } from 'node:crypto'
 import { lstatSync, rmSync, writeFileSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { dirname, join, resolve } from 'node:path'
-import { Document } from 'yaml'
 import { fetchChainId } from '#doctor/require-client.ts'
 import { DEFAULT_CLUSTER_FILE, defineCommand } from '#cli/command.ts'
 import { wrap } from '#cli/help.ts'
@@ -14,8 +13,8 @@ import { Fault, messageOf } from '#lib/fault.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { masterOptions } from '#master/options.ts'
 import { createCertificates } from '#cluster-file/certificates.ts'
-import { type ClusterFile, parseClusterFile } from '#cluster-file/cluster-file.ts'
 import { DEFAULT_DATADIR, PROCESS_OPTIONS } from '#cluster-file/layout.ts'
+import { checkRendered, inline } from '#cluster-file/render.ts'
 import { renderSchema, SCHEMA_FILE } from '#cluster-file/schema.ts'
 
 const [PRIVATE, PUBLIC] = [0o600, 0o644]
@@ -89,7 +88,7 @@ export const initCommand = defineCommand({
     const path = resolve(values.directory, 'drover.yaml')
     requireAbsent(path)
     const text = renderClusterFile({ ...values, chain: values.chain ?? (await fetchChain(values.clientUrl)) })
-    const file = checkRendered(text, path)
+    const file = checkRendered(text, { path, environment: {} })
     const hosts = file.machines.flatMap(({ name, address }) => [address.replaceAll(/[[\]]/g, ''), name])
     const { ca, cert, key } = await createCertificates(values.cluster, [...new Set([...hosts, 'localhost'])])
     const secrets = ['secret', 'dashboard-token', ...(file.feed.kind === 'embedded' ? ['trim-secret'] : [])]
@@ -184,24 +183,6 @@ export function renderClusterFile(values: Omit<Values, 'directory'> & { readonly
       : `snapshots: ${inline({ url: snapshots.includes(':') ? snapshots : resolve(snapshots), every: '24h', keep: '3' })}`,
   ]
   return `${lines.join('\n')}\n`
-}
-
-/** Renders a value on one line, in quotes only where YAML needs them. */
-function inline(value: unknown): string {
-  const text = new Document(value, { schema: 'failsafe' }).toString({ collectionStyle: 'flow', lineWidth: 0 })
-  return text.trimEnd().replaceAll(/(?<=\[) | (?=\])/g, '')
-}
-
-/** The file does not exist yet, so its line numbers would not help. */
-function checkRendered(text: string, path: string): ClusterFile {
-  try {
-    return parseClusterFile(text, { path, environment: {} })
-  } catch (error) {
-    if (!(error instanceof Fault)) throw error
-    const mistakes = error.message.split('\n').filter((line) => line.startsWith(path))
-    const reasons = mistakes.map((line) => line.slice(path.length).replace(/^:\d+: /, ''))
-    throw new Fault('options/invalid', `these options do not describe a valid cluster: ${reasons.join('; ')}`)
-  }
 }
 
 /** Returns the name of the client's chain if it is a public network, and otherwise its chain ID. */

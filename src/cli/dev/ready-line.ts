@@ -4,33 +4,25 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { httpRequest } from '#runtime/http-request.ts'
+import type { DevCluster } from '#dev/dev.ts'
 import { call } from '#dev/json-rpc.ts'
 
 const RETRY_MS = 50
 const DASHBOARD_TIMEOUT_MS = 10_000
 
-/** The HTTP URLs of a dev cluster. */
-export interface Endpoints {
-  /** Where callers send requests: the only gateway, or the load balancer in front of several. */
-  readonly rpc: string
-  readonly gateways: readonly string[]
-  readonly replicas: readonly string[]
-  readonly dashboard: string
-}
-
 /**
  * Waits until a request to every endpoint succeeds, and returns the line. Catching up with a long chain can take any
  * amount of time, so only `signal` ends the wait.
  */
-export async function readyLine(endpoints: Endpoints, signal: AbortSignal): Promise<string> {
+export async function readyLine({ endpoints, config }: DevCluster, signal: AbortSignal): Promise<string> {
   const { rpc, gateways, replicas, dashboard } = endpoints
   const probe = (): Promise<unknown>[] => [
     ...[rpc, ...gateways, ...replicas].map((url) => call(url, 'eth_blockNumber', [])),
-    fetchPage(dashboard),
+    ...(dashboard === undefined ? [] : [fetchPage(dashboard)]),
   ]
   while ((await Promise.allSettled(probe())).some(({ status }) => status === 'rejected'))
     await sleep(RETRY_MS, undefined, { signal })
-  return `${JSON.stringify({ rpc, gateways, replicas, dashboard })}\n`
+  return `${JSON.stringify({ ...endpoints, config })}\n`
 }
 
 async function fetchPage(url: string): Promise<void> {

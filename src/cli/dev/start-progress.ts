@@ -1,24 +1,13 @@
 /**
  * Shows the start of `drover dev`, one line for each step. A terminal also shows the step in progress, with a spinner.
  */
+import type { Step } from '#dev/dev.ts'
 import { ERASE_LINE, isStyled } from '#runtime/terminal.ts'
 import { overwriteLine } from './status-line.ts'
 
 const SPINNER = '⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏'
 const FRAME_MS = 100
 const NAME_COLUMNS = 15
-
-/**
- * Shows a step until all its tasks have finished, and returns their results. If one fails, so does the step, and it
- * leaves no line.
- *
- * @param detail describes the results; the default is their count
- */
-export type Step = <T>(
-  name: string,
-  tasks: readonly Promise<T>[],
-  detail?: (results: T[]) => string,
-) => Promise<T[]>
 
 /** Returns the function that shows steps on `out`, or shows nothing if that is undefined. Run one step at a time. */
 export function createSteps(out: NodeJS.WriteStream | undefined): Step {

@@ -13,7 +13,12 @@ export function expectedMembers(cluster: ClusterContext | undefined): ExpectedMe
       const role = REPORTING_ROLES.find((each) => each === given)
       return role === undefined || address === undefined
         ? []
-        : { name: options['id']?.text ?? role, role, address, isLocal: machine === cluster?.machine }
+        : {
+            name: options['id']?.text ?? role,
+            role,
+            address,
+            isLocal: machine.address === cluster?.machine?.address,
+          }
     }),
   )
 }

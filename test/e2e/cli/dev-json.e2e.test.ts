@@ -4,7 +4,8 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
 import test from 'node:test'
-import type { Endpoints } from '#cli/dev/ready-line.ts'
+import { readClusterFile } from '#cluster-file/cluster-file.ts'
+import type { Endpoints } from '#dev/dev.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
@@ -29,8 +30,16 @@ test('dev --json prints exactly one line, once every endpoint responds', {
       120_000,
       () => stdout.includes('\n') || dev.exitCode !== null || undefined,
     )
-    const { rpc, gateways, replicas, dashboard, ...rest } = JSON.parse(stdout) as Endpoints
+    const {
+      rpc,
+      gateways,
+      replicas,
+      dashboard = '',
+      config,
+      ...rest
+    } = JSON.parse(stdout) as Endpoints & { config: string }
     assert.deepEqual([gateways.length, replicas.length, rest], [2, 1, {}])
+    assert.equal(readClusterFile(config).machines.length, 2)
     for (const url of [rpc, ...gateways, ...replicas])
       assert.equal(await result(url, 'eth_chainId'), '0x7a69')
     assert.equal((await fetch(dashboard)).status, 200)

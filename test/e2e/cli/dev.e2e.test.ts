@@ -3,23 +3,15 @@
  * is left behind.
  */
 import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
 import test from 'node:test'
 import { freePort } from '#test/support/free-port.ts'
-import { DroverProcess } from '#test/support/drover-process.ts'
+import { processOf } from '#test/support/attached-cluster.ts'
+import { childrenOf, DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 
 const RETURN_MS = 30_000
-
-/** Child processes of `pid` that have these arguments. */
-function childrenWith(pid: number, ...args: readonly string[]): number[] {
-  const lines = execFileSync('ps', ['--ppid', String(pid), '-o', 'pid=,args='], { encoding: 'utf8' }).split(
-    '\n',
-  )
-  return lines.filter((line) => line.includes(args.join(' '))).map((line) => Number.parseInt(line, 10))
-}
 
 test('drover dev with two masters survives the kill of one, restarts it, and leaves no process behind', {
   ...needs('anvil'),
@@ -41,15 +33,15 @@ test('drover dev with two masters survives the kill of one, restarts it, and lea
     }
     await grows()
     for (const name of ['m1', 'm2', 'r1']) assert.match(dev.log, new RegExp(`^  ${name} +http://`, 'm'))
-    const [first] = childrenWith(pid, '--id', 'm1')
+    const first = processOf(pid, 'm1')
     assert.ok(first)
     process.kill(first, 'SIGKILL')
     await grows()
     await waitFor('m1 to restart', RETURN_MS, () =>
-      childrenWith(pid, '--id', 'm1').some((again) => again !== first) ? true : undefined,
+      (processOf(pid, 'm1') ?? first) !== first ? true : undefined,
     )
     await grows()
-    children = childrenWith(pid)
+    children = childrenOf(pid).map((child) => child.pid)
   } finally {
     // Not `stop`, which would kill a supervisor that is slow to stop its children one after another.
     await dev.kill('SIGTERM')
@@ -72,7 +64,9 @@ test('drover dev moves on to the next port if one is taken just before its proce
   const ports = [await freePort(), await freePort()]
   // Runs first in each process, and takes the port that it was given, as another program might.
   const thief = `import { createServer } from 'node:net'
-    const port = Number(process.argv[process.argv.indexOf('--port') + 1])
+    import { readFileSync } from 'node:fs'
+    const [role, flag, file] = process.argv.slice(2)
+    const port = flag === '--config' && Number(readFileSync(file, 'utf8').match(role + ': .* port: ([0-9]+)')?.[1])
     if (${JSON.stringify(ports)}.includes(port)) createServer().listen(port, '127.0.0.1').unref()`
   t.mock.property(process, 'env', {
     ...process.env,

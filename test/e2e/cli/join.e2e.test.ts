@@ -3,7 +3,7 @@
  * sends requests to the gateway.
  */
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -46,7 +46,10 @@ test(
     const { gateway } = (await dev.start()) as { gateway: string }
     await untilServing(gateway, 1)
     const contact = await waitFor('the address', WAIT_MS, () => /^ {2}gossip +(\S+)/m.exec(dev.log)?.[1])
+    const secretFile = /^ {2}secret +(\S+)/m.exec(dev.log)?.[1] ?? assert.fail(dev.log)
+    const secret = readFileSync(secretFile, 'utf8').trim()
     const replicaArgs = [
+      `--secret-file=${secretFile}`,
       '--id',
       'new',
       '--datadir',
@@ -63,8 +66,7 @@ test(
       waitFor(what, WAIT_MS, async () => (await holds()) || undefined)
     const atGateway = async () => (await fetchStatus(gateway)).replicas.find(({ id }) => id === 'new')
     const deps = { transport: createTransport(), clock: createClock(), random: createRandom() }
-    const look = () =>
-      sleep(200).then(() => inspectGossip({ join: [contact], secret: undefined, timeoutMs: 300 }, deps))
+    const look = () => sleep(200).then(() => inspectGossip({ join: [contact], secret, timeoutMs: 300 }, deps))
     const inGossip = async () => (await look()).members.find(({ name }) => name === 'new')
     const failures: unknown[] = []
     let [requested, isAsking] = [0, true]
@@ -96,7 +98,14 @@ test(
       'top methods.*eth_getBalance',
     ]
     await until('the status of all members', async () => {
-      const { output } = await DroverProcess.run('status', '--members', '--join', contact)
+      const { output } = await DroverProcess.run(
+        'status',
+        '--members',
+        '--join',
+        contact,
+        '--secret-file',
+        secretFile,
+      )
       for (const line of lines) assert.match(output, new RegExp(line))
       t.diagnostic(`${requested} requests\n${output}`)
       return true

@@ -1,0 +1,114 @@
+import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test, { after } from 'node:test'
+import { type ClusterFile, parseClusterFile } from '#cluster-file/cluster-file.ts'
+import { PROCESS_OPTIONS, ROLES } from '#cluster-file/layout.ts'
+import { findMachine, optionsFor } from '#cluster-file/machine.ts'
+import type { OptionSpec } from '#lib/options.ts'
+import { openScope } from '#lib/scope.ts'
+import { parseOptions, resolveOptions } from '#options/parse.ts'
+import { logOptions } from '#runtime/logging.ts'
+import { type DevNode, readEditedFile, reserveLayout, writeClusterFile } from './cluster-file.ts'
+import { completeOptions, devOptions, roleOptions } from './options.ts'
+
+const dir = mkdtempSync(join(tmpdir(), 'drover-dev-file-'))
+const path = join(dir, 'drover.yaml')
+after(() => rmSync(dir, { recursive: true }))
+
+async function write(args: readonly string[], changes: Partial<DevNode> = {}): Promise<ClusterFile> {
+  await using scope = openScope('ports')
+  const node = { url: 'ws://127.0.0.1:8546', chain: '1', genesisPath: undefined, isDev: false, ...changes }
+  const values = completeOptions(
+    parseOptions(devOptions, { args: [`--client=${node.url}`, ...args], environment: {} }),
+  )
+  return writeClusterFile(path, values, { node, layout: await reserveLayout(values, scope) })
+}
+
+/** By flag, or else by type. */
+const EXAMPLES: Readonly<Record<string, string>> = {
+  'cors-origins': '*',
+  'forward-methods': 'custom_one,custom_two',
+  'state-sync-enode':
+    'enode://79be667ef9dcbbac55a06295ce870b07029bfcdb2dce28d959f2815b16f81798483ada7726a3c4655da4fbfc0e1108a8fd17b448a68554199c47d08ffb10d4b8@127.0.0.1:30303',
+  'min-free-disk': '1000000001',
+  integer: '77',
+  duration: '7001ms',
+  bytes: '7000001',
+  horizon: '7000,7GB',
+  list: 'eth_call,eth_getLogs',
+}
+
+for (const spec of Object.values<OptionSpec>(roleOptions))
+  test(`--${spec.flag} of drover dev reaches every role that has it`, async () => {
+    const text =
+      EXAMPLES[spec.flag] ?? spec.choices?.findLast((one) => one !== spec.default) ?? EXAMPLES[spec.type]
+    const args = [spec.type === 'switch' ? `--${spec.flag}` : `--${spec.flag}=${text}`]
+    const file = await write(args, { genesisPath: 'genesis.json' })
+    const roles = ROLES.filter((role) =>
+      Object.values({ ...PROCESS_OPTIONS[role], ...logOptions }).some(({ flag }) => flag === spec.flag),
+    )
+
+    assert.notDeepEqual(roles, [])
+    assert.equal(spec.secret, undefined, 'a secret needs a variable in the file')
+    for (const role of roles)
+      assert.deepEqual(
+        resolveOptions(
+          { spec },
+          { args: [], environment: {}, file: optionsFor(role, { file, machine: file.machines[0] }) },
+        ).values,
+        resolveOptions({ spec }, { args, environment: {} }).values,
+      )
+  })
+
+test('one supervisor gets all processes of a dev cluster of any size, in the order in which they stop', async () => {
+  for (const masters of [1, 8])
+    for (const replicas of [1, 16])
+      for (const gateways of [1, 2, 8]) {
+        const file = await write([`--masters=${masters}`, `--replicas=${replicas}`, `--gateways=${gateways}`])
+        const machine = await findMachine(file, undefined)
+        assert.equal(
+          machine?.processes.map(({ role }) => role[0]).join(''),
+          `d${'g'.repeat(gateways)}${'r'.repeat(replicas)}${'m'.repeat(masters)}${gateways > 1 ? 'c' : ''}f`,
+        )
+      }
+})
+
+test("the file never contains the credentials in the node's URL", async () => {
+  for (const url of [
+    'https://me:hunter2@rpc.test',
+    'wss://rpc.test/v2/hunter2',
+    'http://rpc.test?key=hunter2',
+  ]) {
+    const { text } = await write([], { url })
+    assert.doesNotMatch(text, /hunter2/)
+    const file = parseClusterFile(text, { path, environment: { NODE_RPC_URL: url } })
+    assert.equal(optionsFor('master', { file, machine: file.machines[0] })['client']?.text, url)
+  }
+})
+
+test('readEditedFile notices an edit of any line, and refuses a file that is not for one host', async () => {
+  const { text } = await write(['--replicas=1'])
+  assert.equal(readEditedFile(path), undefined)
+  const lines = text.split('\n')
+  for (const [i, line] of lines.entries()) {
+    writeFileSync(path, lines.with(i, `${line} # mine`).join('\n'))
+    assert.match(readEditedFile(path)?.text ?? '', /# mine/)
+  }
+  for (const other of [lines.slice(1).join('\n'), text.replace('address: 127.0.0.1', 'address: 10.0.0.1')]) {
+    writeFileSync(path, other)
+    assert.throws(() => readEditedFile(path), { code: 'options/exists' })
+  }
+})
+
+test('mistakes among machines with one address are reported', async () => {
+  const { text } = await write(['--gateways=2'])
+  for (const [from, to, message] of [
+    [/(?<=id: r\d.*port: )\d+/g, '9000', /replica.port of dev1 and replica.port of dev2 both use port 9000/],
+    ['datadir: r2', 'datadir: r1', /replica.datadir of dev1 and replica.datadir of dev2 both use/],
+    ['standalone: 127.0.0.1', 'standalone: 10.0.0.1', /must be a machine's address/],
+    ['control:', 'control:\n  etcd: http://e1:2379', /cannot be combined/],
+  ] as const)
+    assert.throws(() => parseClusterFile(text.replace(from, to), { path, environment: {} }), { message })
+})

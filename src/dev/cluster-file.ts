@@ -1,0 +1,170 @@
+/**
+ * The cluster file of `drover dev`. The nth machine runs the nth master, replica and gateway. All have the same
+ * loopback address, so each port is written out.
+ *
+ * The first line has a checksum of the rest, and only a file that matches it is ever replaced.
+ */
+import { hash } from 'node:crypto'
+import { existsSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { resolve } from 'node:path'
+import { type ClusterFile, parseClusterFile } from '#cluster-file/cluster-file.ts'
+import { keyOf, type Keys, type Role, ROLES, SECTIONS, TOP_KEYS } from '#cluster-file/layout.ts'
+import { checkRendered, inline } from '#cluster-file/render.ts'
+import { isOneHost } from '#cluster-file/topology.ts'
+import { reservePort } from '#io/node/net/reserve-port.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Scope } from '#lib/scope.ts'
+import { redactUrl } from '#lib/url-format.ts'
+import { formatValue } from '#options/format.ts'
+import { type DevOptions, roleOptions } from './options.ts'
+
+/** Stands in the file for a URL that may contain an API key. */
+export const NODE_URL_VARIABLE = 'NODE_RPC_URL'
+export const SECRET_FILE = 'secret'
+const ADDRESS = '127.0.0.1'
+const MARK = '# Written by drover dev, checksum'
+const HEADER = `# Each start rewrites this file, until you edit it. From then on, drover dev runs it as it is.
+# See docs/get-started/attach.md#from-trial-to-deployment.`
+
+type Section = Readonly<Record<string, string | number | undefined>>
+
+/** Each process's internal address and HTTP port. */
+export type Layout = Record<Role | 'feed' | 'control', { readonly listen: string; port: number }[]>
+
+/** The node that the cluster follows. */
+export interface DevNode {
+  readonly url: string
+  readonly chain: string
+  readonly genesisPath: string | undefined
+  /** True for a node that can change its state without a block, which a copy of that state would miss. */
+  readonly isDev: boolean
+}
+
+/** Reserves the ports of all processes until `scope` closes. */
+export async function reserveLayout(
+  { masters, replicas, gateways }: DevOptions,
+  scope: Scope,
+): Promise<Layout> {
+  const one = async () => ({
+    listen: `${ADDRESS}:${await reservePort(scope)}`,
+    port: await reservePort(scope),
+  })
+  const reserve = (length: number) => Promise.all(Array.from({ length }, one))
+  return {
+    feed: await reserve(1),
+    // A store inside the gateways would not let the last one of them serve alone.
+    control: await reserve(gateways > 1 ? 1 : 0),
+    master: await reserve(masters),
+    replica: await reserve(replicas),
+    gateway: await reserve(gateways),
+    dashboard: await reserve(1),
+  }
+}
+
+/** Returns the file at `path` if the user has edited it. @throws Fault options/exists, options/config-file */
+export function readEditedFile(path: string): ClusterFile | undefined {
+  if (!existsSync(path)) return undefined
+  const text = readFileSync(path, 'utf8')
+  if (text === withChecksum(text.slice(text.indexOf('\n') + 1))) return undefined
+  const file = text.includes(MARK) && parseClusterFile(text, { path, environment: process.env })
+  if (file && isOneHost(file.hosts)) return file
+  throw new Fault(
+    'options/exists',
+    `${path} does not describe a dev cluster: start it with drover run --config, or choose another --datadir`,
+  )
+}
+
+/** Writes the file, and returns it as every command reads it. @throws Fault options/invalid */
+export function writeClusterFile(
+  path: string,
+  values: DevOptions,
+  { node, layout }: { readonly node: DevNode; readonly layout: Layout },
+): ClusterFile {
+  const machines = Array.from({ length: Math.max(...ROLES.map((role) => layout[role].length)) }, (_, i) =>
+    renderMachine(layout, i),
+  )
+  const sections = Object.entries(sectionsOf(values, node, layout)).flatMap(([name, section]) => {
+    const lines = renderKeys(section).map((line) => `  ${line}`)
+    return lines.length > 0 ? [`${name}:`, ...lines] : []
+  })
+  const top = renderKeys({
+    cluster: 'dev',
+    chain: node.chain,
+    secretFile: SECRET_FILE,
+    ...givenKeys(values, TOP_KEYS),
+  })
+  const text = withChecksum(
+    [HEADER, ...top, '', 'machines:', ...machines.flat(), '', ...sections, ''].join('\n'),
+  )
+  const file = checkRendered(text, { path, environment: process.env })
+  // A partial file would count as edited.
+  writeFileSync(`${path}.new`, text, { flush: true })
+  renameSync(`${path}.new`, path)
+  return file
+}
+
+function renderMachine(layout: Layout, i: number): string[] {
+  const roles = ROLES.filter((role) => i < layout[role].length)
+  const entryOf = (role: Role): Section => {
+    const [id, ports] = [`${role.charAt(0)}${i + 1}`, layout[role][i]]
+    if (role === 'dashboard') return { ...ports }
+    if (role !== 'gateway') return { id, datadir: id, ...ports }
+    return { id: layout.gateway.length > 1 ? id : role, ...ports, adminPort: ports?.port }
+  }
+  return [
+    `  dev${i + 1}:`,
+    `    address: ${ADDRESS}`,
+    `    datadir: dev${i + 1}`,
+    `    roles: ${inline(roles)}`,
+    ...roles.map((role) => `    ${role}: ${inline(entryOf(role))}`),
+  ]
+}
+
+function sectionsOf(
+  values: DevOptions,
+  { url, genesisPath, isDev }: DevNode,
+  layout: Layout,
+): Record<string, Section> {
+  const given = (role: Role): Section => givenKeys(values, SECTIONS[role], TOP_KEYS)
+  const isOnDemand = genesisPath === undefined && (isDev || values.state === 'on-demand')
+  const client = url.replace(/(?<=^ipc:).*/, (path) => resolve(path))
+  const [feed] = layout.feed
+  return {
+    feed: { embedded: 'dev1', datadir: 'feed', listen: feed?.listen, metricsPort: feed?.port },
+    control: { standalone: layout.control[0]?.listen },
+    master: {
+      client: redactUrl(url) === url ? client : `\${${NODE_URL_VARIABLE}}`,
+      genesis: genesisPath,
+      ...given('master'),
+      ...(genesisPath === undefined && { trie: undefined }),
+      ...(isOnDemand && { localProving: 'off' }),
+    },
+    replica: { rpcThreads: 1, ...given('replica'), ...(isOnDemand && { skipStateSync: 'true' }) },
+    // No load balancer needs notice, and a service manager may send SIGTERM to all processes at once.
+    gateway: { drainDelay: '0s', drainTimeout: '500ms', ...given('gateway') },
+    dashboard: given('dashboard'),
+  }
+}
+
+/** Returns the given options that a section has among its `keys`, unless it inherits them. */
+function givenKeys(values: DevOptions, keys: Keys, inherited: Keys = {}): Section {
+  const entries = Object.entries(roleOptions).flatMap(([name, spec]) => {
+    const key = keyOf(spec.flag)
+    // These two have other defaults than in the roles.
+    const isSet = [...values.given, 'logLevel', 'freeDiskBytesMin'].includes(name)
+    if (!isSet || !(key in keys) || key in inherited) return []
+    const text = formatValue(spec, values[name as keyof typeof roleOptions])
+    return text === '' ? [] : [[key, spec.type === 'bytes' ? text.replaceAll(/[ ,]/g, '') : text]]
+  })
+  return Object.fromEntries(entries)
+}
+
+function renderKeys(section: Section): string[] {
+  return Object.entries(section).flatMap(([key, value]) =>
+    value === undefined ? [] : `${key}: ${inline(value)}`,
+  )
+}
+
+function withChecksum(text: string): string {
+  return `${MARK} ${hash('sha256', text).slice(0, 16)}.\n${text}`
+}

@@ -1,0 +1,87 @@
+/** The data directory of `drover dev`. */
+import { randomBytes } from 'node:crypto'
+import { existsSync, globSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { chainFiles } from './chain-files.ts'
+import { devGenesis } from './genesis.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import { lockHolderPid, lockDirectory } from '#io/node/disk/directory-lock.ts'
+import { type Scope } from '#lib/scope.ts'
+import { makeDirectory } from '#io/node/disk/make-directory.ts'
+import { SECRET_FILE } from './cluster-file.ts'
+import type { DevOptions } from './options.ts'
+
+/** Name of the generated genesis file in the data directory of a cluster that runs its own anvil. */
+export const DEV_GENESIS_FILE = 'genesis.json'
+/** Longest wait for a previous cluster to release its locks. */
+const PREVIOUS_CLUSTER_MS_MAX = 30_000
+const PROBE_EVERY_MS = 25
+
+/**
+ * Opens the directory, and writes the cluster's secret and anvil's genesis unless it has them. Returns its path.
+ *
+ * @throws Fault dev/locked, dev/datadir, options/invalid
+ */
+export async function prepareDataDirectory(values: DevOptions, scope: Scope): Promise<string> {
+  const dir = openDataDirectory(values.dataPath, scope)
+  await waitForPreviousCluster(dir, scope.signal)
+  const [genesis, secret] = [join(dir, DEV_GENESIS_FILE), join(dir, SECRET_FILE)]
+  if (values.clientUrl === undefined && !existsSync(genesis)) {
+    if (existsSync(join(dir, 'feed')))
+      throw new Fault(
+        'options/invalid',
+        `${dir} was created for an external execution client: pass --client again, or choose another --datadir`,
+      )
+    writeFileSync(genesis, JSON.stringify(devGenesis(Math.floor(Date.now() / 1_000)), null, 2))
+  }
+  // Every user of this machine can reach the internal ports.
+  if (!existsSync(secret))
+    writeFileSync(secret, `${randomBytes(32).toString('hex')}\n`, { mode: 0o600, flush: true })
+  return dir
+}
+
+/** Deletes the control store, whose members and gateways are known by the ports of the previous start. */
+export function resetControlStore(dir: string): void {
+  for (const path of globSync('dev[1-9]/{control,control-cache}', { cwd: dir }))
+    rmSync(join(dir, path), { recursive: true })
+}
+
+/**
+ * Creates and locks the data directory. Without `path`, creates a temporary one that is removed after
+ * shutdown.
+ */
+function openDataDirectory(path: string | undefined, scope: Scope): string {
+  if (path === undefined) {
+    const dir = mkdtempSync(join(tmpdir(), 'drover-dev-'))
+    scope.defer(() => rmSync(dir, { recursive: true, force: true }))
+    return dir
+  }
+  const dir = resolve(path)
+  try {
+    makeDirectory(dir)
+    scope.defer(lockDirectory(dir, { code: 'dev/locked', what: 'dev cluster' }))
+  } catch (cause) {
+    if (cause instanceof Fault) throw cause
+    throw new Fault(
+      'dev/datadir',
+      `cannot write to data directory ${dir}: ${messageOf(cause)}`,
+      {},
+      { cause },
+    )
+  }
+  return dir
+}
+
+/** Waits for the children of a killed `drover dev`, which stop by themselves and hold their locks until then. */
+async function waitForPreviousCluster(dir: string, signal: AbortSignal): Promise<void> {
+  const stores = globSync('{feed,[mr][1-9]*,dev[1-9]*}/**/writer.lock', { cwd: dir })
+  const locks = [chainFiles(dir).lock, ...stores.map((lock) => join(dir, lock))]
+  const deadlineMs = performance.now() + PREVIOUS_CLUSTER_MS_MAX
+  while (locks.some((lock) => lockHolderPid(lock) !== undefined)) {
+    if (performance.now() > deadlineMs)
+      throw new Fault('dev/locked', `a cluster is running in ${dir}: stop it, or choose another --datadir`)
+    await sleep(PROBE_EVERY_MS, undefined, { signal })
+  }
+}

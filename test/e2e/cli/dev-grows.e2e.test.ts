@@ -1,0 +1,125 @@
+/** A trial of `drover dev` grows into a deployment, as docs/get-started/attach.md#from-trial-to-deployment describes. */
+import assert from 'node:assert/strict'
+import { randomInt } from 'node:crypto'
+import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test, { type TestContext } from 'node:test'
+import { startAnvil } from '#dev/anvil.ts'
+import { devGenesis } from '#dev/genesis.ts'
+import { silent } from '#io/logger.ts'
+import { Fault } from '#lib/fault.ts'
+import { openScope } from '#lib/scope.ts'
+import { childrenOf, DroverProcess } from '#test/support/drover-process.ts'
+import { freePort } from '#test/support/free-port.ts'
+import { result } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/prerequisites.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
+
+const WAIT_MS = 90_000
+const options = { ...needs('anvil'), timeout: scaled(400_000) }
+
+async function setUp(t: TestContext) {
+  const scope = openScope('trial')
+  t.after(() => scope.close())
+  const dir = mkdtempSync(join(tmpdir(), 'drover-trial-'))
+  scope.defer(() => rmSync(dir, { recursive: true }))
+  t.mock.property(process, 'env', { ...process.env, HOME: dir })
+  const config = join(dir, 'trial', 'drover.yaml')
+  const text = () => readFileSync(config, 'utf8')
+  const command = (...args: string[]) => DroverProcess.run(...args, `--config=${config}`)
+  const port = await freePort()
+  return {
+    scope,
+    dir,
+    config,
+    text,
+    command,
+    url: `http://127.0.0.1:${port}`,
+    devArgs: [
+      'dev',
+      `--datadir=${join(dir, 'trial')}`,
+      `--port=${port}`,
+      `--dashboard-port=${await freePort()}`,
+    ],
+    edit: (from: string | RegExp, to: string) => writeFileSync(config, text().replace(from, to)),
+    start: async (...args: string[]) => {
+      const started = new DroverProcess(...args)
+      scope.defer(async () => void (await started.kill('SIGINT')))
+      await started.start(scaled(WAIT_MS))
+      return started
+    },
+    untilHealthy: (replicas: number) =>
+      waitFor(`${replicas} replicas`, WAIT_MS, async () => {
+        const { output } = await command('status')
+        assert.match(output, /^Healthy/)
+        assert.equal(output.match(/^\S+ +ready +\d/gm)?.length, replicas, output)
+        return true
+      }),
+  }
+}
+
+test('drover run continues a trial, adds a replica, and spreads it over machines', options, async (t) => {
+  const { scope, dir, config, url, devArgs, text, edit, start, command, untilHealthy } = await setUp(t)
+  const genesisFile = join(dir, 'genesis.json')
+  writeFileSync(genesisFile, JSON.stringify(devGenesis(Math.floor(Date.now() / 1_000))))
+  const onExit = (reason: string) => new Fault('dev/client-failed', reason)
+  const anvil = await startAnvil(
+    { dir, genesisFile, proxyPort: await freePort(), blockTimeMs: 1_000, log: silent, onExit },
+    scope,
+  )
+  const nodeUrl = `${anvil.webSocket}/?key=hunter2`
+
+  const dev = await start(...devArgs, `--client=${nodeUrl}`, '--replicas=1', '--state-history=777')
+  await dev.waitForLog(new RegExp(`Cluster file ${config}\n`))
+  await untilHealthy(1)
+  assert.doesNotMatch(text() + JSON.stringify(childrenOf(dev.pid)), /hunter2/)
+  assert.equal(statSync(join(config, '../secret')).mode & 0o777, 0o600)
+  await dev.kill('SIGINT')
+
+  process.env['NODE_RPC_URL'] = nodeUrl
+  const run = await start('run', `--config=${config}`)
+  await untilHealthy(1)
+  assert.equal(await result(url, 'eth_chainId'), '0x7a69')
+  assert.match((await command('config', 'show')).output, /--state-history +777 +\S+drover.yaml:\d+/)
+
+  const ports = `listen: 127.0.0.1:${await freePort()}, port: ${await freePort()}`
+  edit('\nfeed:', `  dev2: { address: 127.0.0.1, roles: [replica], replica: { id: r2, ${ports} } }\nfeed:`)
+  run.signal('SIGHUP')
+  await untilHealthy(2)
+  const doctor = await command('doctor')
+  assert.equal(doctor.code, 0, doctor.output)
+  assert.match(doctor.output, /^ok +r2 +running/m)
+  await run.kill('SIGINT')
+
+  const network = `127.${randomInt(1, 255)}.${randomInt(255)}`
+  for (const i of [1, 2]) edit('address: 127.0.0.1', `address: ${network}.${i}`)
+  edit(/\b(listen|port|adminPort): [\d.:]+,?/g, '')
+  for (const machine of ['dev1', 'dev2']) await start('run', `--config=${config}`, `--machine=${machine}`)
+  await untilHealthy(2)
+  assert.equal(await result(`http://${network}.1:8545`, 'eth_chainId'), '0x7a69')
+})
+
+test(
+  'drover dev applies new options until its file is edited, and then runs the edits',
+  options,
+  async (t) => {
+    const { url, devArgs, text, edit, start, untilHealthy } = await setUp(t)
+    // Neither may reach the roles, where it would override the file.
+    Object.assign(process.env, { DROVER_MASTERS: '1', DROVER_LISTEN: '127.0.0.1:1' })
+    await (await start(...devArgs, '--replicas=1', '--gateways=1')).kill('SIGINT')
+    const larger = await start(...devArgs)
+    await untilHealthy(2)
+    await larger.kill('SIGINT')
+
+    edit('\ngateway:', '\ngateway:\n  denyMethods: eth_gasPrice')
+    const edited = text()
+    const dev = await start(...devArgs, '--replicas=3')
+
+    await dev.waitForLog(/has been edited, so it replaces the options/)
+    await untilHealthy(2)
+    await result(url, 'eth_blockNumber')
+    await assert.rejects(result(url, 'eth_gasPrice'))
+    assert.equal(text(), edited)
+  },
+)
