@@ -33,6 +33,7 @@ const EXAMPLES: Readonly<Record<string, string>> = {
   'state-sync-enode':
     'enode://79be667ef9dcbbac55a06295ce870b07029bfcdb2dce28d959f2815b16f81798483ada7726a3c4655da4fbfc0e1108a8fd17b448a68554199c47d08ffb10d4b8@127.0.0.1:30303',
   'min-free-disk': '1000000001',
+  'max-response-size': '2GiB',
   integer: '77',
   duration: '7001ms',
   bytes: '7000001',
@@ -61,6 +62,18 @@ for (const spec of Object.values<OptionSpec>(roleOptions))
         resolveOptions({ spec }, { args, environment: {} }).values,
       )
   })
+
+test('replicas and masters copy the state, unless it is fetched on demand or the node is a dev node', async () => {
+  for (const [args, isDev, expected] of [
+    [[], false, ['sync', undefined]],
+    [['--state=on-demand'], false, ['on-demand', 'off']],
+    [[], true, ['on-demand', 'off']],
+  ] as const) {
+    const file = await write(args, { isDev })
+    const of = (role: string) => optionsFor(role, { file, machine: file.machines[0] })
+    assert.deepEqual([of('replica')['state']?.text, of('master')['local-proving']?.text], expected)
+  }
+})
 
 test('one supervisor gets all processes of a dev cluster of any size, in the order in which they stop', async () => {
   for (const masters of [1, 8])

@@ -9,7 +9,7 @@ import { existsSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { type ClusterFile, parseClusterFile } from '#cluster-file/cluster-file.ts'
 import { keyOf, type Keys, type Role, ROLES, SECTIONS, TOP_KEYS } from '#cluster-file/layout.ts'
-import { checkRendered, inline } from '#cluster-file/render.ts'
+import { checkRendered, inline } from '#cluster-file/create.ts'
 import { isOneHost } from '#cluster-file/topology.ts'
 import { reservePort } from '#io/node/net/reserve-port.ts'
 import { Fault } from '#lib/fault.ts'
@@ -139,7 +139,7 @@ function sectionsOf(
       ...(genesisPath === undefined && { trie: undefined }),
       ...(isOnDemand && { localProving: 'off' }),
     },
-    replica: { rpcThreads: 1, ...given('replica'), ...(isOnDemand && { skipStateSync: 'true' }) },
+    replica: { rpcThreads: 1, ...given('replica'), ...(isOnDemand && { state: 'on-demand' }) },
     // No load balancer needs notice, and a service manager may send SIGTERM to all processes at once.
     gateway: { drainDelay: '0s', drainTimeout: '500ms', ...given('gateway') },
     dashboard: given('dashboard'),

@@ -124,8 +124,7 @@ export const devOptions = {
     help: "geth-format genesis file, to execute the client's chain from block 0. Without it, the cluster starts at a recent block",
   },
   state: {
-    flag: 'state',
-    type: 'choice',
+    ...stateSyncOptions.stateMode,
     choices: ['sync', 'on-demand'],
     default: 'sync',
     group: 'Execution client',

@@ -1,8 +1,13 @@
-/** Options of a master's local store, and of its execution client's backups. */
+/** Options of a master process, including its local store and the backups of its node. */
 import type { OptionTable } from '#lib/options.ts'
 import { floorOptions } from '#io/storage/disk-floor.ts'
 import { stateSyncOptions } from '#replica/state-sync/options.ts'
 import { repositoryOptions } from '#snapshot/options.ts'
+import { feedOptions } from '#runtime/feed.ts'
+import { logOptions } from '#runtime/logging.ts'
+import { listenOptionsOf } from '#net/options.ts'
+import { masterOptions } from '#master/options.ts'
+import { gossipOptions } from '#gossip/options.ts'
 
 export const localStoreOptions = {
   localProving: {
@@ -14,9 +19,9 @@ export const localStoreOptions = {
     group: 'Verification',
     help: 'With auto, an attached master copies the state into --datadir if it finds a source and the disk has room (about 480 GB on mainnet), and then proves blocks without witnesses. With off, it always uses the state of the execution client',
   },
-  stateSync: {
-    ...stateSyncOptions.stateSync,
-    help: 'Fill the local store from the P2P port of the execution client, or of the nodes in --state-sync-enode',
+  stateMode: {
+    ...stateSyncOptions.stateMode,
+    help: 'How to fill the local store: from-replicas copies the state from replicas found by gossip, from-node downloads it from the P2P port of a node, sync tries a node and then those replicas, and on-demand uses neither',
   },
   stateSyncEnodes: {
     ...stateSyncOptions.stateSyncEnodes,
@@ -58,3 +63,14 @@ export const clientOptions = {
 } as const satisfies OptionTable
 
 export const masterSnapshotOptions = { ...repositoryOptions, ...clientOptions }
+
+/** All options of `drover master`. */
+export const masterCommandOptions = {
+  ...masterOptions,
+  ...localStoreOptions,
+  ...masterSnapshotOptions,
+  ...listenOptionsOf('master'),
+  ...gossipOptions,
+  ...feedOptions,
+  ...logOptions,
+}

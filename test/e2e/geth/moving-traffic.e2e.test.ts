@@ -10,7 +10,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
 import { nameOf } from '#rpc/compare/calls.ts'
-import type { Summary } from '#cli/compare/report.ts'
+import type { Summary } from '#compare/report.ts'
 import { METHODS } from '#rpc/method-table.ts'
 import { REPLICA_TRACERS } from '#rpc/pass-through/table.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
@@ -44,7 +44,7 @@ test('a gateway beside geth can be compared, checked and drained', OPTIONS, asyn
     client: `ipc:${rig.socket}`,
     genesisFile: rig.genesisFile,
     replicas: 1,
-    replicaOptions: ['--rpc-threads', '1', '--skip-state-sync'],
+    replicaOptions: ['--rpc-threads', '1', '--state=on-demand'],
     gatewayOptions: ['--drain-delay', `${scaled(3_000)}ms`, '--drain-timeout', '200ms'],
   })
   t.after(() => cluster.stop())
