@@ -1,4 +1,4 @@
-/** Checks and writes the files of a new cluster. It never replaces a file. */
+/** Renders, checks and writes the files of a new cluster. It never replaces a file. */
 import { lstatSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { Document } from 'yaml'
@@ -8,7 +8,10 @@ import { Fault, messageOf } from '#lib/fault.ts'
 import { type ClusterFile, parseClusterFile } from './cluster-file.ts'
 
 /** Parses a rendered file. It does not exist yet, so errors omit its line numbers. @throws Fault options/invalid */
-export function checkRendered(text: string, { path, environment }: { readonly path: string; readonly environment: Environment }): ClusterFile {
+export function checkRendered(
+  text: string,
+  { path, environment }: { readonly path: string; readonly environment: Environment },
+): ClusterFile {
   try {
     return parseClusterFile(text, { path, environment })
   } catch (error) {
@@ -66,4 +69,3 @@ export function inline(value: unknown): string {
   })
   return text.trimEnd().replaceAll(/(?<=\[) | (?=\])/g, '')
 }
-
