@@ -50,7 +50,7 @@ test('every command shows examples and at most 15 options, and the rest with --h
     assertFits(short + all)
     assert.match(short, /^Examples:\n {2}\S/m, name)
     assert.ok(flagsIn(short).length <= 15, name)
-    const ofFile = /^(init|dev|control serve)$/.test(name) ? [] : ['config', 'machine']
+    const ofFile = /^(init|dev)$/.test(name) ? [] : ['config', 'machine']
     assert.deepEqual(flagsIn(all).toSorted(), [...flags, ...ofFile].toSorted(), name)
     const required = Object.values(options).flatMap((spec) => (spec.required ? [spec.flag] : []))
     for (const flag of [...featured, ...required])

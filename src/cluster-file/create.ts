@@ -1,14 +1,19 @@
-/** Checks and writes the files of a new cluster. It never replaces a file. */
+/** Renders, checks and writes the files of a new cluster. It never replaces a file. */
 import { lstatSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { Document } from 'yaml'
+import type { Environment } from '#options/parse.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { type ClusterFile, parseClusterFile } from './cluster-file.ts'
 
 /** Parses a rendered file. It does not exist yet, so errors omit its line numbers. @throws Fault options/invalid */
-export function checkRendered(text: string, path: string): ClusterFile {
+export function checkRendered(
+  text: string,
+  { path, environment }: { readonly path: string; readonly environment: Environment },
+): ClusterFile {
   try {
-    return parseClusterFile(text, { path, environment: {} })
+    return parseClusterFile(text, { path, environment })
   } catch (error) {
     if (!(error instanceof Fault)) throw error
     const mistakes = error.message.split('\n').filter((line) => line.startsWith(path))
@@ -53,4 +58,14 @@ export function requireAbsent(path: string): void {
     'options/exists',
     `${path} already exists, and drover init replaces nothing: edit the cluster file, or choose another --dir`,
   )
+}
+
+/** Renders a value on one line, in quotes only where YAML needs them. */
+export function inline(value: unknown): string {
+  const asText = (_: unknown, one: unknown) => (typeof one === 'number' ? String(one) : one)
+  const text = new Document(value, asText, { schema: 'failsafe' }).toString({
+    collectionStyle: 'flow',
+    lineWidth: 0,
+  })
+  return text.trimEnd().replaceAll(/(?<=\[) | (?=\])/g, '')
 }

@@ -2,7 +2,6 @@
 import { randomBytes } from 'node:crypto'
 import { hostname } from 'node:os'
 import { dirname, resolve } from 'node:path'
-import { Document } from 'yaml'
 import { fetchChainId } from '#doctor/require-client.ts'
 import { DEFAULT_CLUSTER_FILE, defineCommand } from '#cli/command.ts'
 import { wrap } from '#cli/help.ts'
@@ -14,7 +13,7 @@ import { masterOptions } from '#master/options.ts'
 import { createCertificates } from '#cluster-file/certificates.ts'
 import { DEFAULT_DATADIR, PROCESS_OPTIONS } from '#cluster-file/layout.ts'
 import { renderSchema, SCHEMA_FILE } from '#cluster-file/schema.ts'
-import { checkRendered, writeAll, requireAbsent } from '#cluster-file/create.ts'
+import { checkRendered, inline, writeAll, requireAbsent } from '#cluster-file/create.ts'
 
 const [PRIVATE, PUBLIC] = [0o600, 0o644]
 const [RPC_PORT, SPARE_RPC_PORT] = [8545, 8547]
@@ -87,7 +86,7 @@ export const initCommand = defineCommand({
     const path = resolve(values.directory, 'drover.yaml')
     requireAbsent(path)
     const text = renderClusterFile({ ...values, chain: values.chain ?? (await fetchChain(values.clientUrl)) })
-    const file = checkRendered(text, path)
+    const file = checkRendered(text, { path, environment: {} })
     const hosts = file.machines.flatMap(({ name, address }) => [address.replaceAll(/[[\]]/g, ''), name])
     const { ca, cert, key } = await createCertificates(values.cluster, [...new Set([...hosts, 'localhost'])])
     const secrets = ['secret', 'dashboard-token', ...(file.feed.kind === 'embedded' ? ['trim-secret'] : [])]
@@ -182,12 +181,6 @@ export function renderClusterFile(values: Omit<Values, 'directory'> & { readonly
       : `snapshots: ${inline({ url: snapshots.includes(':') ? snapshots : resolve(snapshots), every: '24h', keep: '3' })}`,
   ]
   return `${lines.join('\n')}\n`
-}
-
-/** Renders a value on one line, in quotes only where YAML needs them. */
-function inline(value: unknown): string {
-  const text = new Document(value, { schema: 'failsafe' }).toString({ collectionStyle: 'flow', lineWidth: 0 })
-  return text.trimEnd().replaceAll(/(?<=\[) | (?=\])/g, '')
 }
 
 /** Returns the name of the client's chain if it is a public network, and otherwise its chain ID. */
