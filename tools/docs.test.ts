@@ -7,7 +7,8 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createGatewayMetrics } from '#gateway/metrics.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
-import { renderMetrics } from './docs.ts'
+import { formatQuantity } from '#options/format.ts'
+import { renderLimits, renderMetrics } from './docs.ts'
 
 test('renderMetrics lists every metric that a process serves', () => {
   const meter = createMeterRegistry()
@@ -18,6 +19,15 @@ test('renderMetrics lists every metric that a process serves', () => {
     served.filter((name) => !page.includes(`| \`${name}\` |`)),
     [],
   )
+})
+
+test('renderLimits lists every fixed limit exactly once', async () => {
+  const rows = renderLimits().replaceAll('\\|', '|').split('\n')
+  for (const { limits = {} } of await loadCommands(registry))
+    for (const [name, { what, value, unit, over }] of Object.entries(limits)) {
+      const expected = `| ${what} | ${formatQuantity(value, unit)} | ${over} |`
+      assert.equal(rows.filter((row) => row.startsWith(expected)).length, 1, name)
+    }
 })
 
 /**
@@ -66,7 +76,6 @@ const JUSTIFIED = {
     'replicaLagTimeoutMs',
     'linksMax',
     'membersMax',
-    'sizeBytesMax',
     'trackedTransactionsMax',
     'trackedTransactionsBytesMax',
   ],

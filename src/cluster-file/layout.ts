@@ -37,7 +37,7 @@ export const DEFAULT_DATADIR = '/var/lib/drover'
 
 /** The flags that are the same for all processes, and therefore have no key in a role's section. */
 const CLUSTER_WIDE =
-  /^(cluster|chain|feed|join|control|control-timeout|generation|log-format|secret(-file)?|(tls|kafka|etcd)-.*)$/
+  /^(cluster|chain|feed|join|control|generation|log-format|secret(-file)?|(tls|kafka|etcd)-.*)$/
 
 const internalPort = listenOptions('0.0.0.0:PORT')
 
@@ -55,7 +55,8 @@ export const PROCESS_OPTIONS = {
   gateway: { ...gatewayOptions, ...embeddedMemberOptions, controlCachePath: controlOptions.controlCachePath },
   dashboard: { ...dashboardOptions, ...accessOptions, ...internalPort },
   feed: { ...feedHostOptions, ...trimSecretOptions, ...internalPort },
-} as const satisfies Record<Role | 'feed', OptionTable>
+  control: { ...embeddedMemberOptions, ...internalPort },
+} as const satisfies Record<Role | 'feed' | 'control', OptionTable>
 
 export const TOP_KEYS: Keys = {
   cluster: {
@@ -126,7 +127,12 @@ export const SECTIONS = {
   },
   control: {
     etcd: { flag: 'etcd', type: 'list', help: 'Client URLs of the etcd members' },
-    ...keysOf(controlOptions, /^(etcd-|control-timeout)/),
+    ...keysOf(controlOptions, /^etcd-/),
+    standalone: {
+      flag: 'standalone',
+      type: 'text',
+      help: "HOST:PORT at which the built-in store runs as one process, instead of inside the gateways. HOST is a machine's address",
+    },
     members: {
       flag: 'members',
       type: 'list',

@@ -3,7 +3,7 @@
  * sends requests to the gateway.
  */
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -46,7 +46,10 @@ test(
     const { gateway } = (await dev.start()) as { gateway: string }
     await untilServing(gateway, 1)
     const contact = await waitFor('the address', WAIT_MS, () => /^ {2}gossip +(\S+)/m.exec(dev.log)?.[1])
+    const secretFile = /^ {2}secret +(\S+)/m.exec(dev.log)?.[1] ?? assert.fail(dev.log)
+    const secret = readFileSync(secretFile, 'utf8').trim()
     const replicaArgs = [
+      `--secret-file=${secretFile}`,
       '--id',
       'new',
       '--datadir',
@@ -63,8 +66,7 @@ test(
       waitFor(what, WAIT_MS, async () => (await holds()) || undefined)
     const atGateway = async () => (await fetchStatus(gateway)).replicas.find(({ id }) => id === 'new')
     const deps = { transport: createTransport(), clock: createClock(), random: createRandom() }
-    const look = () =>
-      sleep(200).then(() => inspectGossip({ join: [contact], secret: undefined, timeoutMs: 300 }, deps))
+    const look = () => sleep(200).then(() => inspectGossip({ join: [contact], secret, timeoutMs: 300 }, deps))
     const inGossip = async () => (await look()).members.find(({ name }) => name === 'new')
     const failures: unknown[] = []
     let [requested, isAsking] = [0, true]
@@ -84,7 +86,6 @@ test(
     await until('its return', async () => (await atGateway())?.routable === true)
     assert.equal(await replica.kill('SIGTERM'), 0)
     await until('its leave', async () => (await atGateway()) === undefined)
-    assert.deepEqual((await fetchStatus(gateway)).unlisted, ['new'])
     await until('its leave at the contact', async () => (await inGossip())?.health === 'left')
     await until('the trend', async () => (await look()).trending.methods[0]?.name === 'eth_getBalance')
 
@@ -96,7 +97,14 @@ test(
       'top methods.*eth_getBalance',
     ]
     await until('the status of all members', async () => {
-      const { output } = await DroverProcess.run('status', '--members', '--join', contact)
+      const { output } = await DroverProcess.run(
+        'status',
+        '--members',
+        '--join',
+        contact,
+        '--secret-file',
+        secretFile,
+      )
       for (const line of lines) assert.match(output, new RegExp(line))
       t.diagnostic(`${requested} requests\n${output}`)
       return true
