@@ -477,10 +477,10 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'interrupted-reorgs',
   },
   {
-    name: "an RPC thread receives the response to another thread's request",
+    name: 'an RPC thread does not receive the end of the feed from the applier',
     file: 'src/replica/rpc/server/rpc-thread-mux.ts',
-    find: 'caller.box.post({ ...update, nonce: caller.nonce })',
-    replace: 'caller.box.post(update)',
+    find: 'async () => applier?.feedEnd()',
+    replace: 'async () => undefined',
     caughtBy: ['live', 'P3'],
     scenario: 'lagging',
   },
