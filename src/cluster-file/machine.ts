@@ -9,7 +9,7 @@ import { isLocal } from '#io/net/transport.ts'
 import { Fault } from '#lib/fault.ts'
 import type { OptionTable } from '#lib/options.ts'
 import { type ClusterFile, type Machine, parseClusterFile, readClusterFile } from './cluster-file.ts'
-import { type Role, ROLES } from './layout.ts'
+import type { Role } from './layout.ts'
 import {
   clusterOptions,
   derived,
@@ -17,15 +17,17 @@ import {
   memberOptions,
   membersOn,
   pick,
+  type Process,
   repositoryOptions,
   snapshotOptions,
+  STOP_ORDER,
   urlOf,
 } from './processes.ts'
-import { type Host, optionsIn } from './topology.ts'
+import { type Host, isOneHost, optionsIn } from './topology.ts'
 
 const LOOKUP_TIMEOUT_MS = 3_000
 /** The commands that work on the data directory of this machine's replica. */
-const ON_REPLICA = ['drain', 'check', 'export', 'state import', 'snapshot restore']
+const ON_REPLICA = ['drain', 'check', 'state import', 'snapshot restore']
 
 /** The cluster that a command runs in. `machine` is undefined if this machine is not in the file. */
 export interface ClusterContext {
@@ -62,6 +64,7 @@ export async function openCluster(
 
 /**
  * Finds the machine with this name or, without one, the only machine with this host's name or one of its addresses.
+ * Machines that share a loopback address count as the first of them, with the processes of all.
  *
  * @throws Fault options/machine if `name` is not in the file
  */
@@ -76,6 +79,11 @@ export async function findMachine(
     if (named !== undefined) return named
     const advice = machines.length === 0 ? 'omit --machine' : `its machines are ${namesOf(machines)}`
     throw new Fault('options/machine', `${file.path} has no machine "${name}": ${advice}`)
+  }
+  if (machines[0] !== undefined && isOneHost(machines)) {
+    const rank = ({ role }: Process): number => STOP_ORDER.indexOf(role as Member) // snapshot jobs stop first
+    const processes = machines.flatMap((machine) => machine.processes).sort((a, b) => rank(a) - rank(b))
+    return { ...machines[0], processes }
   }
   const own = identity.hostName.toLowerCase()
   const isOwnName = (one: string): boolean => [own, own.replace(/\..*/, '')].includes(one.toLowerCase())
@@ -119,7 +127,7 @@ export function optionsFor(command: string, cluster: ClusterContext): FileOption
       `drover ${command} does not use a cluster file: omit --config, and unset DROVER_CONFIG`,
     )
   const host = file.machines.length === 0 ? file.hosts[0] : machine
-  const role = command === 'feed serve' ? 'feed' : ROLES.find((one) => one === command)
+  const role = STOP_ORDER.find((one) => one === command.replace(' serve', ''))
   if (role !== undefined)
     return memberOptions(file, requireRole(file, host ?? requireMachine(cluster), role), role)
   if (command === 'snapshot create') return snapshotOptions(file, host, 'snapshot')
@@ -130,7 +138,6 @@ export function optionsFor(command: string, cluster: ClusterContext): FileOption
     ...clusterOptions(file),
     ...repositoryOptions(file),
     ...pick(file.document.options, /^chain$/),
-    ...pick(optionsIn(file.document, 'feed'), /^trim-secret/),
     ...pick(optionsIn(file.document, 'gateway'), /^group$/),
     ...local('gateway', /^group$/),
     ...local('master', /^(client(-.*)?|genesis)$/),
@@ -156,18 +163,14 @@ function endpointsFor(command: string, file: ClusterFile, from: Host | undefined
       .map((host) => ({ isOwn: host.name === from?.name, ...urlOf(file, { host, role, from }) }))
       .sort((a, b) => Number(b.isOwn) - Number(a.isOwn) || Number(b.isReachable) - Number(a.isReachable))
       .map(({ url }) => url)
-  const masters = urlsOf('master')
-  const master = {
-    fence: masters[0],
-    maintain: masters[0],
-    'feed trim': file.machines.length > 0 ? masters.join() : undefined,
-  }[command]
+  const master = ['fence', 'maintain'].includes(command) ? urlsOf('master')[0] : undefined
   return derived(file, { gateway: urlsOf('gateway')[0], master })
 }
 
 function requireRole(file: ClusterFile, host: Host, role: Member): Host {
   if (membersOn(file, host).includes(role)) return host
-  const advice = role === 'feed' ? 'see feed.embedded' : 'add it to its roles'
+  const keys: Partial<Record<Member, string>> = { feed: 'feed.embedded', control: 'control.standalone' }
+  const advice = role in keys ? `see ${keys[role]}` : 'add it to its roles'
   throw new Fault(
     'options/machine',
     `${host.entry.source}: ${host.name ?? 'the cluster'} runs no ${role}; ${advice}`,
