@@ -30,5 +30,9 @@ const { state } = initDevState(createIChainForkConfig(params), VALIDATORS, {
   withEth1Credentials: true,
 })
 for (let i = 0; i < VALIDATORS; i++) state.balances.set(i, 33e9)
+// The signatures of a sync committee with all validators would take most of each slot to verify.
+for (const { pubkeys } of [state.currentSyncCommittee, state.nextSyncCommittee])
+  for (let i = 0; i < pubkeys.length; i++)
+    pubkeys.set(i, pubkeys.type.elementType.toViewDU(state.validators.get(0).pubkey))
 writeFileSync('genesis.ssz', state.serialize())
 console.log(genesisTime)

@@ -29,7 +29,7 @@ test('a cluster beside Lodestar', { ...needs('geth', 'lodestar'), timeout: scale
     pool.replica('r1'),
   ])
   const lodestar = new Lodestar(net.dir, leading)
-  stack.defer(() => lodestar.stop('SIGKILL'))
+  stack.defer(() => lodestar.stop())
   lodestar.followers.add(node)
   await lodestar.start()
   const step = (name: string, run: () => Promise<void>) =>
@@ -63,17 +63,16 @@ test('a cluster beside Lodestar', { ...needs('geth', 'lodestar'), timeout: scale
 
   await step('a restarted consensus client moves the head back, and the master leaves it there', async () => {
     const [sent, head] = [await master.metric(SENT_METRIC), await served()]
-    const [first, ...others] = await lodestar.unfinalizedBlocks()
-    assert.ok(first)
-    await lodestar.stop('SIGINT')
+    const blocks = await lodestar.blocks()
+    await lodestar.stop()
     await lodestar.start()
     await until(pool, 'the restart', () => lodestar.isUp())
-    await lodestar.importBlock(first)
+    for (const block of blocks.slice(0, -8)) await lodestar.importBlock(block)
     await until(pool, 'the head to move back', async () => (await headOf(node)) < head - 3)
     await sleep(IDLE_MS + 5_000)
     assert.match(master.process.log, /another program has moved the node's head back/)
     assert.ok((await served()) >= head, 'the served head does not move back')
-    for (const block of others) await lodestar.importBlock(block)
+    for (const block of blocks.slice(-8)) await lodestar.importBlock(block)
     await until(pool, 'the replay', async () => (await headOf(node)) >= head)
     assert.equal(await master.metric(SENT_METRIC), sent)
   })

@@ -21,10 +21,9 @@ const ENV = { LODESTAR_PRESET: 'minimal', NODE_BACKEND: 'js' }
 const SLOT_SECONDS = 4
 /** Lodestar must be up within an epoch of the first slot, or it waits for peers. */
 const GENESIS_DELAY_MS = 20_000
-const STOP_MS = 15_000
 
 interface BeaconBlock {
-  readonly message: { readonly slot: string; readonly parent_root: string }
+  readonly message: { readonly slot: string }
 }
 
 /** Entries of geth's config that end the chain at Shanghai, the last fork that this release supports. */
@@ -52,7 +51,7 @@ export class Lodestar {
     process.once('exit', () => this.#process?.kill('SIGKILL'))
   }
 
-  /** Starts it. After a restart it has no validators, and only its finalized blocks. */
+  /** Starts it. After a restart it has no validators, and is back at the genesis. */
   async start(): Promise<void> {
     const isNew = this.#genesisTime === undefined
     this.#genesisTime ??= await this.#writeGenesis()
@@ -79,12 +78,8 @@ export class Lodestar {
     this.#process = child
   }
 
-  /** Stops it. After SIGINT it saves its finalized state. */
-  async stop(signal: 'SIGINT' | 'SIGKILL'): Promise<void> {
-    const child = this.#process
-    const timer = setTimeout(() => child?.kill('SIGKILL'), scaled(STOP_MS))
-    if (child?.kill(signal)) await once(child, 'exit')
-    clearTimeout(timer)
+  async stop(): Promise<void> {
+    if (this.#process?.kill('SIGKILL')) await once(this.#process, 'exit')
     this.#proxy?.stop()
   }
 
@@ -96,14 +91,15 @@ export class Lodestar {
     )
   }
 
-  /** Returns the blocks above the finalized one, oldest first. */
-  async unfinalizedBlocks(): Promise<BeaconBlock[]> {
-    const read = async (id: string): Promise<BeaconBlock> =>
-      ((await (await fetch(`${this.#url}/eth/v2/beacon/blocks/${id}`)).json()) as { data: BeaconBlock }).data
-    const { slot } = (await read('finalized')).message
+  /** Returns the blocks of its chain, oldest first. */
+  async blocks(): Promise<BeaconBlock[]> {
+    const read = async (id: string | number): Promise<BeaconBlock | undefined> =>
+      ((await (await fetch(`${this.#url}/eth/v2/beacon/blocks/${id}`)).json()) as { data?: BeaconBlock }).data
     const blocks: BeaconBlock[] = []
-    for (let at = await read('head'); at.message.slot !== slot; at = await read(at.message.parent_root))
-      blocks.unshift(at)
+    for (let slot = Number((await read('head'))?.message.slot); slot > 0; slot--) {
+      const block = await read(slot)
+      if (block !== undefined) blocks.unshift(block)
+    }
     return blocks
   }
 
