@@ -57,11 +57,11 @@ export function createBoundedChecker({ world, network, cluster }: CheckerDeps): 
         name,
         replicas * cluster.streams + masters + peers + cluster.control.members.length,
       ]),
-      // Execution client, feed and gateways. An attached cluster adds the witness connection and the
+      // Two to the node, the feed and the gateways. An attached cluster adds the
       // replicas, and a local store reads the feed.
       ...cluster.masters.map(({ process, local }): [string, number] => [
         process.name,
-        2 + gateways + (cluster.isAttached ? 1 + replicas : 0) + (local ? 1 : 0),
+        3 + gateways + (cluster.isAttached ? replicas : 0) + (local ? 1 : 0),
       ]),
       ...cluster.replicas.map(({ process }): [string, number] => [
         process.name,

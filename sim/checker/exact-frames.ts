@@ -11,14 +11,10 @@ import { concatBytes, equalBytes } from '#lib/bytes.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
 
-export function createExactFramesChecker({ world, cluster }: CheckerDeps): Checker {
+export function createExactFramesChecker({ world }: CheckerDeps): Checker {
   return {
-    onFrame({ master: { process, trie }, frame, block }) {
-      const needsRoot = cluster.isAttached || trie || frame.withoutRules
-      const wrong =
-        needsRoot && frame.level !== 'root'
-          ? 'level'
-          : (wrongPart(frame, block) ?? (cluster.isAttached ? wrongBefore(frame, block) : undefined))
+    onFrame({ master: { process }, frame, block }) {
+      const wrong = frame.level !== 'root' ? 'level' : (wrongPart(frame, block) ?? wrongBefore(frame, block))
       if (wrong !== undefined)
         world.violate(
           'P2',

@@ -71,7 +71,11 @@ export function createProvenChecker({ world, consensus, cluster }: CheckerDeps):
       }
     },
     onEnd() {
-      const honest = cluster.masters.filter((_, i) => i !== dishonesty?.masterIndex && !cluster.isAttached)
+      const honest = cluster.masters.flatMap(({ process, local }, i) =>
+        i !== dishonesty?.masterIndex && !cluster.isAttached && local?.files
+          ? { process, disk: local.files.store }
+          : [],
+      )
       for (const { process, disk } of dishonesty === undefined ? [] : [...cluster.replicas, ...honest]) {
         const snapshot = openStore(disk.kv, { compress: noCompression }).snapshot()
         checkNotForged(process.name, snapshot)

@@ -101,13 +101,7 @@ export interface BlockBuilder {
   trimCache(): void
 }
 
-/**
- * How a header's state root is computed. 'true' uses the real root of the model's state. 'fake' uses a
- * cheaper hash over the deltas, for runs in which no replica maintains a trie.
- */
-export type StateRoots = 'true' | 'fake'
-
-export function createBlockBuilder(genesis: Genesis, roots: StateRoots): BlockBuilder {
+export function createBlockBuilder(genesis: Genesis): BlockBuilder {
   const cache = new Map<string, BuiltBlock>()
   const first = genesisBlock(genesis)
   return {
@@ -127,7 +121,7 @@ export function createBlockBuilder(genesis: Genesis, roots: StateRoots): BlockBu
       const built = build(
         parent,
         bigintFrom(keccak256(concatBytes(fromHex(parent.hash), Uint8Array.of(variant)))),
-        { genesis, roots, seconds, forked },
+        { genesis, seconds, forked },
       )
       cache.set(key, built)
       return built
@@ -161,7 +155,6 @@ function genesisBlock(genesis: Genesis): BuiltBlock {
 
 interface BuildOptions {
   readonly genesis: Genesis
-  readonly roots: StateRoots
   readonly seconds: number
   readonly forked: Forked | undefined
 }
@@ -206,7 +199,7 @@ function drawBlock(parent: BuiltBlock, entropy: bigint, { seconds, forked }: Bui
 
 /** Builds and executes a child of `parent`, and applies the fork to the result. */
 function build(parent: BuiltBlock, entropy: bigint, options: BuildOptions): BuiltBlock {
-  const { genesis, roots, forked } = options
+  const { genesis, forked } = options
   const change = forked?.change ?? 'nothing'
   const { specs, unproven } = drawBlock(parent, entropy, options)
   const config = change === 'prague' ? parseChainConfig({ ...CONFIG, pragueTime: 0 }) : genesis.config
@@ -239,8 +232,7 @@ function build(parent: BuiltBlock, entropy: bigint, options: BuildOptions): Buil
     gasUsed: receipts.at(-1)?.cumulativeGasUsed ?? 0n,
     receiptsRoot: root,
     logsBloom: bloom,
-    stateRoot:
-      roots === 'true' ? tries().root : keccak256(concatBytes(parent.header.stateRoot, executed.deltaHash)),
+    stateRoot: tries().root,
   })
   const header = change === 'headerField' ? withNewField(known) : known
   const block: Block = { ...unproven, header, transactions }

@@ -67,9 +67,9 @@ export interface StatefulProcess {
   readonly trie: boolean
 }
 
-export interface Master extends StatefulProcess {
+export interface Master extends Pick<StatefulProcess, 'process' | 'faults'> {
   readonly settings: MasterSettings
-  /** The local store of an attached master that keeps one. */
+  /** The local store of a master that keeps one. */
   readonly local: LocalStoreDisk | undefined
 }
 
@@ -82,7 +82,7 @@ export interface Replica extends StatefulProcess {
 export interface ClusterOptions {
   readonly dishonesty: Dishonesty | undefined
   readonly tries: Tries | undefined
-  /** Which masters keep a local store. */
+  /** Which masters of an attached cluster keep a local store. */
   readonly localStores: readonly boolean[]
   readonly gateways: number
   readonly masters: number
@@ -199,13 +199,11 @@ function createMasters(
   const { dishonesty } = options
   const clientOf = (i: number): SimClient => (clients[i % clients.length] as (typeof clients)[number]).client
   return times(options.masters, (i) => {
-    const trie = options.tries?.masters[i] === true
     const settings: MasterSettings = {}
-    const local = options.localStores[i] ? createLocalStoreDisk() : undefined
-    const made = createStatefulProcess(`master-${i}`, { world, trie }, (disk, faults) =>
+    const local = options.localStores[i] || genesis ? createLocalStoreDisk() : undefined
+    const made = createStatefulProcess(`master-${i}`, { world, trie: true }, (_, faults) =>
       masterProgram({
         health: deps.health,
-        trie,
         settings,
         client: clientOf(i),
         clientId: clientOf(i === dishonesty?.masterIndex ? i + 1 : i).url,
@@ -216,7 +214,6 @@ function createMasters(
         genesis,
         localStore: local && { local, consensus, horizonBlocks: options.horizonBlocks },
         network,
-        disk,
         faults,
         random: world.random.child(`master disk ${i}`),
         datadir: createSimDisk(world.random.child(`master folder ${i}`)),

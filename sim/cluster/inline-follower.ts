@@ -2,7 +2,6 @@
  * Wires a production master's follower and executor together on a single event loop. For a dishonest master
  * it wraps the follower's frame source, so that it publishes forged frames.
  */
-import { loadGenesis } from '#chain/fork/genesis.ts'
 import { createFollower, type Follower } from '#master/follower.ts'
 import type { BestEffortCalls } from '#master/client/cancellable-calls.ts'
 import { createExecutor, type ExecutorDeps } from '#master/execute/executor.ts'
@@ -13,35 +12,27 @@ import {
   type ExecutorRequest,
   createExecutorClient,
 } from '#master/execute/messages.ts'
-import { createStatelessExecutor, type StatelessExecutorDeps } from '#master/execute/stateless-executor.ts'
 import { mailboxPair } from '#io/mailbox.ts'
 import type { FollowerDeps, FollowerOptions } from '#master/session/session.ts'
-import { executeSource } from '#master/source/execute.ts'
-import { statelessSource } from '#master/source/stateless.ts'
+import { type ChainDeps, identifyChain } from '#master/source/chain-source.ts'
 import { forgingSource } from '#sim/fault/dishonest-master.ts'
 
 /** The simulated client serves witnesses, so masters never request access lists. */
 const NO_ACCESS_LISTS: BestEffortCalls = { request: async () => [] }
 
 /**
- * Dependencies of a stateless master. `heavy` is the second connection to the execution client, used for
- * witnesses.
- */
-type StatelessDeps = StatelessExecutorDeps & Pick<Parameters<typeof statelessSource>[0], 'heavy' | 'local'>
-
-/**
- * Creates a follower whose executor runs on the same thread. The executor is stateful if a store is passed,
- * and stateless otherwise. If `forgeFrom` is set, frames are forged from that block number on.
+ * Creates a follower whose executor runs on the same thread. If `forgeFrom` is set,
+ * frames are forged from that block number on.
  */
 export function createInlineFollower(
   { forgeFrom, ...options }: FollowerOptions & { readonly forgeFrom: number | undefined },
-  deps: Omit<FollowerDeps, 'executor' | 'source'> &
-    Pick<Parameters<typeof executeSource>[1], 'peer' | 'trustRulesAt'> & {
+  deps: Omit<FollowerDeps, 'executor' | 'identifyChain'> &
+    Omit<ChainDeps, 'bestEffortCalls'> & {
       readonly onFrame?: ((frame: EncodedFrame) => void) | undefined
       /** Called for each frame. If it returns true, the follower receives that frame in a later turn. */
       readonly interruptsFrame?: () => boolean
       readonly onStop?: ((rejection: BlockRejection) => void) | undefined
-    } & (ExecutorDeps | StatelessDeps),
+    } & ExecutorDeps,
 ): Follower {
   const [followerEnd, executorEnd] = mailboxPair<ExecutorRequest, ExecutorReply>()
   let lastRejection: BlockRejection | undefined
@@ -61,12 +52,14 @@ export function createInlineFollower(
     blocksRejected.add(count)
   }
   const metrics = { ...deps.metrics, blocksRejected: { ...blocksRejected, add } }
-  if ('store' in deps) createExecutor({ ...executorEnd, post }, deps)
-  else createStatelessExecutor({ ...executorEnd, post }, deps)
-  const honest =
-    'store' in deps
-      ? executeSource(loadGenesis(deps.genesis), deps)
-      : statelessSource({ ...deps, bestEffortCalls: NO_ACCESS_LISTS })
-  const source = forgeFrom === undefined ? honest : forgingSource(honest, forgeFrom)
-  return createFollower(options, { ...deps, metrics, executor: createExecutorClient(followerEnd), source })
+  createExecutor({ ...executorEnd, post }, deps)
+  return createFollower(options, {
+    ...deps,
+    metrics,
+    executor: createExecutorClient(followerEnd),
+    async identifyChain(signal) {
+      const honest = await identifyChain(deps.client, { ...deps, bestEffortCalls: NO_ACCESS_LISTS }, signal)
+      return forgeFrom === undefined ? honest : forgingSource(honest, forgeFrom)
+    },
+  })
 }

@@ -11,7 +11,7 @@ import type { Prng } from '#lib/prng.ts'
 import { openScope } from '#lib/scope.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
-import type { StatelessExecutorDeps } from '#master/execute/stateless-executor.ts'
+import type { ExecutorDeps } from '#master/execute/executor.ts'
 import type { LocalStoreHost, RunningStore } from '#master/source/local-store.ts'
 import { createRpcThreadMux } from '#replica/rpc/server/rpc-thread-mux.ts'
 import { followFeed } from '#replica/sync/follow/follow-feed.ts'
@@ -33,6 +33,7 @@ import { inSnapshot, type Store } from '#store/store.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { FEED } from './addresses.ts'
+import type { Genesis } from '#chain/fork/genesis.ts'
 
 /** A master's local store as it survives restarts, and its current faults. */
 export interface LocalStoreDisk {
@@ -53,6 +54,7 @@ export interface LocalStoreDisk {
 
 export interface LocalStoreDeps {
   readonly local: LocalStoreDisk
+  readonly genesis: Genesis | undefined
   readonly consensus: Consensus
   readonly horizonBlocks: number
   readonly network: Network
@@ -91,11 +93,11 @@ export function readLocalStore({ files }: LocalStoreDisk): Store | undefined {
 export function hostLocalStore(
   incarnation: Incarnation,
   deps: LocalStoreDeps,
-): { readonly host: LocalStoreHost; readonly openStore: StatelessExecutorDeps['openStore'] } {
+): { readonly host: LocalStoreHost; readonly openStore: ExecutorDeps['openStore'] } {
   const { local } = deps
   return {
     host: {
-      exists: () => local.files !== undefined,
+      exists: () => (deps.genesis ?? local.files) !== undefined,
       mayBeFilled: true,
       hasSource: () => true,
       spareBytes: () => (local.isDiskLow ? -1 : Number.POSITIVE_INFINITY),
@@ -173,7 +175,7 @@ function startStore(incarnation: Incarnation, deps: LocalStoreDeps): RunningStor
     clock,
     log: incarnation.log,
     metrics: createApplierMetrics(noopMeter),
-    genesis: undefined,
+    genesis: deps.genesis,
     openLog: async () => stalling(await openFeed()),
     rpcThreads: createRpcThreadMux().all,
   }
@@ -184,7 +186,7 @@ function startStore(incarnation: Incarnation, deps: LocalStoreDeps): RunningStor
   scope.spawn('fill and prove', async (signal) => {
     for (; ; await clock.sleep(STEP_MS, signal)) {
       if (local.isCrashing) throw new Fault('thread/failed', 'the thread has crashed')
-      if (!sharedStatus.isReady()) continue
+      if (!sharedStatus.isReady() || deps.genesis !== undefined) continue
       inSnapshot(store, (snapshot) => copyState(snapshot, copy, deps.consensus))
       if (!store.keepsTrie()) store.buildTrie(LEAVES_PER_STEP)
     }

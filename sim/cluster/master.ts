@@ -1,6 +1,6 @@
 /**
  * Runs a production master as a simulated process: follower, executor and link server on a single event loop,
- * with a store that survives restarts.
+ * with a data directory that survives restarts.
  */
 import type { Genesis } from '#chain/fork/genesis.ts'
 import type { Prng } from '#lib/prng.ts'
@@ -21,12 +21,10 @@ import type { Network } from '#sim/net/network.ts'
 import { createFeedConnector } from '#sim/net/feed-client.ts'
 import { createWebSocketClient } from '#sim/net/web-socket.ts'
 import type { SimDisk } from '#sim/storage/disk.ts'
-import type { StoreDisk, StoreFaults } from '#sim/storage/key-value.ts'
+import type { StoreFaults } from '#sim/storage/key-value.ts'
 import { noCompression } from '#sim/storage/no-compression.ts'
 import { noopMeter } from '#sim/world/meter.ts'
 import type { Incarnation, Program } from '#sim/world/incarnation.ts'
-import { openStore } from '#store/open-store.ts'
-import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
 import { FEED, masterLinkAddress, OPERATOR_PORT, SECRET } from './addresses.ts'
 import { createInlineFollower } from './inline-follower.ts'
 import { hostLocalStore, type LocalStoreDeps, replaceCorruptStore } from './local-store.ts'
@@ -53,16 +51,13 @@ export interface MasterDeps {
   readonly agree: number | undefined
   /** Number of the first block to forge, or undefined for an honest master. */
   readonly forgeFrom: number | undefined
-  /** True if the store maintains a state trie. */
-  readonly trie: boolean
   readonly heartbeatMs: number
   readonly partBytesMax: number
-  /** Undefined for a stateless master, whose feed starts at a block of its execution client. */
+  /** Undefined if the feed starts at a block of a running node. */
   readonly genesis: Genesis | undefined
-  /** Set for an attached master that keeps a local store. */
+  /** Set for a master that keeps a local store. */
   readonly localStore: Pick<LocalStoreDeps, 'local' | 'consensus' | 'horizonBlocks'> | undefined
   readonly network: Network
-  readonly disk: StoreDisk
   readonly faults: StoreFaults
   /** Data directory, where the master persists what it has read from the feed. */
   readonly datadir: SimDisk
@@ -118,8 +113,12 @@ export function masterProgram(deps: MasterDeps): Program {
       forgeFrom: deps.forgeFrom,
       partBytesMax: deps.partBytesMax,
     }
+    const heavy = connect()
+    scope.spawn('take witnesses', (signal) => heavy.run(() => {}, signal))
     const collaborators = {
       ...deps.settings,
+      genesis,
+      heavy,
       interruptsFrame(): boolean {
         const { onNextFrame } = deps.settings
         deps.settings.onNextFrame = undefined
@@ -136,28 +135,18 @@ export function masterProgram(deps: MasterDeps): Program {
       folder: deps.datadir.open(incarnation),
       openLog: async () => deps.wrapLog(await openFeed(), incarnation),
     }
-    const fromGenesis = (known: Genesis): Follower => {
-      const kv = deps.disk.open(incarnation, deps.faults, deps.random)
-      const store = openStore(kv, { compress: noCompression, trie: deps.trie, policy: EAGER_MERGES })
-      return createInlineFollower(options, { ...collaborators, store, genesis: known })
+    const withStore = (given: NonNullable<MasterDeps['localStore']>) => {
+      const { host, openStore } = hostLocalStore(incarnation, { ...deps, ...given })
+      const blocksRejected = {
+        ...metrics.blocksRejected,
+        add: () => replaceCorruptStore(given.local, incarnation),
+      }
+      return { local: { host, waitMs: STORE_WAIT_MS }, openStore, metrics: { ...metrics, blocksRejected } }
     }
-    const attached = (): Follower => {
-      const heavy = connect()
-      scope.spawn('take witnesses', (signal) => heavy.run(() => {}, signal))
-      if (deps.localStore === undefined) return createInlineFollower(options, { ...collaborators, heavy })
-      const { host, openStore } = hostLocalStore(incarnation, { ...deps, ...deps.localStore })
-      const disk = deps.localStore.local
-      const blocksRejected = { ...metrics.blocksRejected, add: () => replaceCorruptStore(disk, incarnation) }
-      const local = { host, waitMs: STORE_WAIT_MS }
-      return createInlineFollower(options, {
-        ...collaborators,
-        heavy,
-        local,
-        openStore,
-        metrics: { ...metrics, blocksRejected },
-      })
-    }
-    const master = genesis === undefined ? attached() : fromGenesis(genesis)
+    const master = createInlineFollower(options, {
+      ...collaborators,
+      ...(deps.localStore && withStore(deps.localStore)),
+    })
     started = master
     startMasterLink(
       { id, link: masterLinkAddress(id), secret: SECRET, forwardedCallsMax: FORWARDED_CALLS_MAX },

@@ -10,10 +10,11 @@ import { keccak256 } from '#wasm/keccak.ts'
 import { bigintTo, compareBytes, concatBytes, fromHex } from '#lib/bytes.ts'
 import type { Prng } from '#lib/prng.ts'
 import { toEncodedFrame } from '#master/execute/shared.ts'
-import type { Source } from '#master/source/source.ts'
+import type { ChainSource } from '#master/source/chain-source.ts'
 import { noCompression } from '#sim/storage/no-compression.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 import type { Snapshot } from '#store/snapshot.ts'
+import type { Prover } from '#master/source/prover.ts'
 
 /** Address of the forged account. No block touches it. */
 const FORGED_ADDRESS = new Uint8Array(20).fill(0xff)
@@ -42,25 +43,22 @@ export function drawDishonesty(masters: number, blocksBefore: number | undefined
   }
 }
 
-export function forgingSource(honest: Source, from: number): Source {
-  return {
-    async identify(client) {
-      const chain = await honest.identify(client)
-      return {
-        ...chain,
-        async execute(fetched, executor) {
-          const outcome = await chain.execute(fetched, executor)
-          if (outcome === 'gap' || 'rejection' in outcome || outcome.frame.block.number < from) return outcome
-          return {
-            frame: toEncodedFrame(
-              withForgedAccount(decodeFrame(outcome.frame.bytes, noCompression)),
-              noCompression,
-            ),
-          }
-        },
-      }
-    },
+export function forgingSource(honest: ChainSource, from: number): ChainSource {
+  const forgers = new Map<Prover, Prover>()
+  const forgerOf = (prover: Prover): Prover => {
+    const forger = forgers.get(prover) ?? {
+      ...prover,
+      async prove(input, executor) {
+        const attempt = await prover.prove(input, executor)
+        if (attempt.kind !== 'proven' || attempt.frame.block.number < from) return attempt
+        const forged = withForgedAccount(decodeFrame(attempt.frame.bytes, noCompression))
+        return { kind: 'proven', frame: toEncodedFrame(forged, noCompression) }
+      },
+    }
+    forgers.set(prover, forger)
+    return prover.basis === 'changes' ? prover : forger
   }
+  return { ...honest, provers: () => honest.provers().map(forgerOf) as [Prover] }
 }
 
 function withForgedAccount(frame: Frame): Frame {

@@ -6,7 +6,7 @@
 import type { Prng } from '#lib/prng.ts'
 import type { Consensus } from '#sim/client/consensus.ts'
 import { LIES } from '#sim/client/offer.ts'
-import type { Cluster, StatefulProcess, Replica } from '#sim/cluster/cluster.ts'
+import type { Cluster, Replica } from '#sim/cluster/cluster.ts'
 import type { Network } from '#sim/net/network.ts'
 import type { SimProcess } from '#sim/world/process.ts'
 import type { World } from '#sim/world/world.ts'
@@ -90,7 +90,7 @@ function processFaults({ world, network, cluster }: Deps, isOver: () => boolean)
       later(random, 1_800, () => process.start())
     },
     killAtCommit(random) {
-      const machine = random.pick<StatefulProcess>([...cluster.masters, ...cluster.replicas])
+      const machine = random.pick([...cluster.masters, ...cluster.replicas])
       machine.faults.killAtCommit = 0.4
       later(random, 400, () => {
         machine.faults.killAtCommit = 0
@@ -297,7 +297,7 @@ function diskFaults({ world, cluster }: Deps, isOver: () => boolean): Effects {
       later(random, () => Object.assign(faults, { failSync: 0, failWrite: 0 }))
     },
     fullStore(random) {
-      const machine = random.pick<StatefulProcess>([...cluster.masters, ...cluster.replicas])
+      const machine = random.pick([...cluster.masters, ...cluster.replicas])
       world.trace.line(machine.process.name, 'has a full disk')
       machine.faults.full = true
       later(random, () => (machine.faults.full = false))

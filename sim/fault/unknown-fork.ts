@@ -5,7 +5,7 @@
 import { decodeRecord } from '#feed/codec/record.ts'
 import type { Prng } from '#lib/prng.ts'
 import type { Consensus } from '#sim/client/consensus.ts'
-import { configNaming, type Fork, FORK_CHANGES, hasReachedFork, isIrregular } from '#sim/client/fork.ts'
+import { configNaming, type Fork, FORK_CHANGES, hasReachedFork } from '#sim/client/fork.ts'
 import { CONFIG, GENESIS_TIMESTAMP } from '#sim/client/genesis.ts'
 import { CHANGE_SOURCES, type Offer, offers } from '#sim/client/offer.ts'
 import type { Cluster } from '#sim/cluster/cluster.ts'
@@ -55,11 +55,6 @@ export class ForkPlan {
         lie: undefined,
       }
     })
-  }
-
-  /** Reports whether masters may execute a block that only its state root shows to be different. */
-  needsTries(): boolean {
-    return isIrregular(this.fork.change) && (this.naming !== 'always' || this.#action === 'trust')
   }
 
   /** Describes the plan for the first line of a trace. */

@@ -47,7 +47,6 @@ export interface Sizes {
 
 /** Which stores of a cluster keep a state trie. */
 export interface Tries {
-  readonly masters: readonly boolean[]
   readonly replicas: readonly boolean[]
 }
 
@@ -61,17 +60,17 @@ const TRIES_CHANCE: Partial<Record<ScenarioName, number>> = {
 
 /**
  * In half of the runs with tries every replica has one, and users request proofs. In the other half only some
- * have one. Undefined: no store keeps a trie.
+ * have one. Undefined: no replica keeps a trie.
  */
 export function drawTries(
   { scenario }: ScenarioOptions,
-  { masters, replicas }: Sizes,
+  { replicas }: Sizes,
   random: Prng,
 ): Tries | undefined {
   if (!random.chance(TRIES_CHANCE[scenario] ?? 0)) return undefined
   const all = random.chance(0.5)
   const drawn = (count: number): boolean[] => Array.from({ length: count }, () => random.chance(0.5))
-  return { masters: drawn(masters), replicas: drawn(replicas).map((kept, i) => all || i === 0 || kept) }
+  return { replicas: drawn(replicas).map((kept, i) => all || i === 0 || kept) }
 }
 
 /** Share of the runs that attach to running nodes. These prune the states that a reorg of depth 64 needs. */

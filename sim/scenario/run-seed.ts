@@ -7,7 +7,7 @@
  * identical is compared. The first violation ends the run.
  */
 import { CALLER_SILENCE_MS_MAX } from '#net/heartbeat.ts'
-import { type BlockBuilder, createBlockBuilder, type StateRoots } from '#sim/client/block-builder.ts'
+import { type BlockBuilder, createBlockBuilder } from '#sim/client/block-builder.ts'
 import {
   Consensus,
   type ConsensusOptions,
@@ -99,14 +99,7 @@ const HORIZON_BLOCKS_DEEP = 70
 const HOSTS_INITIAL_BLOCKS = 8
 
 /** Block builders are shared by all runs in this process, which is safe because blocks are immutable. */
-const builders = new Map<StateRoots, BlockBuilder>()
-
-function builderOf(roots: StateRoots): BlockBuilder {
-  const builder = builders.get(roots) ?? createBlockBuilder(createGenesis(), roots)
-  builders.set(roots, builder)
-  builder.trimCache()
-  return builder
-}
+let sharedBuilder: BlockBuilder | undefined
 
 export async function runSeed(
   seed: number,
@@ -165,7 +158,8 @@ function createSimulation(options: ScenarioOptions, world: World) {
     options.scenario === 'unknown-forks'
       ? new ForkPlan({ ...sizes, blocksBefore: blocksBefore ?? 0 }, world.random.child('fork'))
       : undefined
-  const builder = builderOf((tries ?? forkPlan) === undefined && !isAttached ? 'fake' : 'true')
+  const builder = (sharedBuilder ??= createBlockBuilder(createGenesis()))
+  builder.trimCache()
   const probabilities = probabilitiesOf(options.scenario, world.random.child('scenario'))
   const network = createNetwork(world)
   const hasHosts = ['hosts', 'status'].includes(options.scenario)
@@ -187,10 +181,7 @@ function createSimulation(options: ScenarioOptions, world: World) {
   const cluster = createCluster(
     {
       ...sizes,
-      tries:
-        forkPlan?.needsTries() && !isAttached
-          ? { replicas: [], ...tries, masters: forkPlan.offers.map(() => true) }
-          : tries,
+      tries,
       offers: forkPlan?.offers,
       localStores: isAttached ? drawLocalStores(options, sizes, world.random.child('local stores')) : [],
       horizonBlocks,

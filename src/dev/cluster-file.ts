@@ -136,7 +136,6 @@ function sectionsOf(
       client: redactUrl(url) === url ? client : `\${${NODE_URL_VARIABLE}}`,
       genesis: genesisPath,
       ...given('master'),
-      ...(genesisPath === undefined && { trie: undefined }),
       ...(isOnDemand && { localProving: 'off' }),
     },
     replica: { rpcThreads: 1, ...given('replica'), ...(isOnDemand && { state: 'on-demand' }) },

@@ -28,7 +28,7 @@ import { checkMethodLists } from '#gateway/forward/prefer-node.ts'
 export const roleOptions = {
   trie: {
     ...replicaOptions.trie,
-    help: 'Keep state tries: verify every state root, and serve eth_getProof and eth_simulateV1 from replicas',
+    help: 'Keep state tries on the replicas, so that they serve eth_getProof and eth_simulateV1',
   },
   trustRulesAt: masterOptions.trustRulesAt,
   stateSyncEnodes: { ...stateSyncOptions.stateSyncEnodes, group: 'Execution client' },

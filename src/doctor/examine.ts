@@ -79,9 +79,10 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
       )
     }
     // An oversized witness closes its connection, so it gets its own, as in a master.
-    const [client, heavy] = await Promise.all([connect(), genesis === undefined ? connect() : undefined])
+    const [client, heavy] = await Promise.all([connect(), connect()])
     await requireMethods(client, clock)
-    const profile = (await ProfileTracker.open(client, { heavy, clock, log: silent })).now()
+    const hasProvenStore = (): boolean => genesis !== undefined
+    const profile = (await ProfileTracker.open(client, { heavy, hasProvenStore, clock, log: silent })).now()
     const tracker = profile.isDev ? undefined : new SettingsTracker(client, { clock, log: silent })
     await tracker?.probe()
     const needsPeer = options.checksPeerPort && genesis === undefined && !profile.isDev

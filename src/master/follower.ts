@@ -1,13 +1,12 @@
 /**
  * The follower: a master's main loop, and the place to start reading. A master has two threads, so that a
  * heavy block never delays its heartbeats. The follower owns the execution client, the feed, the heartbeats
- * and the link. The executor (`execute/executor.ts`) runs the EVM and is the store's only writer.
+ * and the link. The executor (`execute/executor.ts`) runs the EVM. Further threads may keep a local store.
  *
- * At startup the follower reads the feed to its end and undoes local blocks whose frames are not complete
- * there. Then, for each new head of the client, it fetches the branch, proves each block
- * (`block-prover.ts`), and publishes it.
+ * At startup the follower reads the feed to its end, and resumes at its head. Then, for each new head of the node, it
+ * fetches the branch, proves each block (`prove/block-prover.ts`), and publishes it.
  */
-import { describeBlock } from '#chain/block/block-ref.ts'
+import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
 import { Backoff } from '#lib/backoff.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
@@ -37,8 +36,8 @@ import { FeedLink } from './feed/feed-link.ts'
 import { controlFlushes } from './client-care/flush-control.ts'
 import { joinFeed } from './publish/join.ts'
 import { joinFromCheckpoint } from './publish/join-from-checkpoint.ts'
-import { sendHeartbeats, buildHeartbeat, followHeads, passOnFinality, pollClient } from './loops.ts'
-import { retryOnDiskFull, retryRestore } from './execute/disk-full-retry.ts'
+import { sendHeartbeats, buildHeartbeat, followHeads, pollClient } from './loops.ts'
+import { retryRestore } from './retry-restore.ts'
 import { Maintenance, type MaintenanceFeed } from './maintenance/maintenance.ts'
 import { peerClients } from './client-care/peering.ts'
 import { crossGaps } from './publish/cross-gap.ts'
@@ -55,15 +54,14 @@ import {
 import { AnnouncedHeads } from './announced-heads.ts'
 import { ChainWalker } from './client/chain-walker.ts'
 import { requireMethods } from './client/required-methods.ts'
-import type { ChainSource } from './source/source.ts'
+import type { ChainSource } from './source/chain-source.ts'
 import { retryingClient } from './client/retrying-client.ts'
 import { type PublishFence, createFencePublisher } from './disputes/fence-endpoint.ts'
 import { rewindToTrusted, executionCeiling, enforceFences } from './disputes/enforce.ts'
 import { watchAgreement } from './disputes/watch.ts'
 import { reportForks, watchForks } from './session/next-fork.ts'
 import { reportStopped } from './session/stopped.ts'
-import { BlockProver } from './block-prover.ts'
-import type { StopReport } from '#link/codec/master-status.ts'
+import { BlockProver } from './prove/block-prover.ts'
 import { SettingsTracker } from './profile/settings-tracker.ts'
 import { traceFormatField } from '#chain/trace-format.ts'
 import { RecentBlocks } from '#master/session/recent-blocks.ts'
@@ -94,20 +92,19 @@ export interface Follower {
 }
 
 /** Creates a master's follower. It does nothing until `run` is called, which may happen only once. */
-export function createFollower(options: FollowerOptions, given: FollowerDeps): Follower {
-  const conditions = createMasterConditions(given)
-  const deps = { ...given, executor: retryOnDiskFull(given.executor, { clock: given.clock, conditions }) }
+export function createFollower(options: FollowerOptions, deps: FollowerDeps): Follower {
+  const conditions = createMasterConditions(deps)
   const statusSource = createStatusTracker(() => session)
   const session: Session = {
     options,
     deps,
     headChanged: createNotify(),
     announced: new AnnouncedHeads(),
-    clientCare: createClientCareTracker(given.log),
+    clientCare: createClientCareTracker(deps.log),
     conditions,
     clusterHead: () => undefined,
     recentBlocks: new RecentBlocks(),
-    lastRecordAtMs: given.clock.nowMs(),
+    lastRecordAtMs: deps.clock.nowMs(),
     phase: 'syncing',
     maintaining: false,
     isDevNode: false,
@@ -190,12 +187,14 @@ interface JoinedFeed {
 
 async function follow(session: Session, given: FollowDeps, scope: Scope, signal: AbortSignal): Promise<void> {
   const { maintenance, statusSource, forwarding } = given
-  const { options, deps, announced } = session
+  const { options, deps, announced, conditions } = session
   await session.headChanged.wait(signal)
   const clientSync = new ClientSync(session)
   forwarding.spawn('watch client sync', (until) => clientSync.watch(until))
-  const chain = await retryForever(session, () => identifyClient(deps), signal)
-  session.source = chain.source
+  const chain = await retryForever(session, () => identifyClient(deps, signal), signal)
+  const client = retryingClient(deps.client, deps.clock)
+  const prover = new BlockProver(chain, { ...deps, client, onStop: (stop) => reportStopped(session, stop) })
+  session.source = () => prover.source()
   session.profile = chain.profile
   session.isDevNode = chain.profile.now().isDev
   forwarding.spawn('probe client', (until) => chain.profile.run(() => reportProfile(session), until))
@@ -211,13 +210,8 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   given.joinFromCheckpoint = early.join
   const from = folder && resumeFromCheckpoint({ ...deps, folder, readBack, onOpen: early.onFeedOpen })
   const openLog = (): Promise<RecordLog> =>
-    retryRestore(() => deps.openLog(chain.chainId), { ...deps, conditions: session.conditions }, signal)
-  const link = await FeedLink.open(
-    onRecord,
-    { ...deps, openLog, conditions: session.conditions },
-    signal,
-    from,
-  )
+    retryRestore(() => deps.openLog(chain.chainId), { ...deps, conditions }, signal)
+  const link = await FeedLink.open(onRecord, { ...deps, openLog, conditions }, signal, from)
   scope.defer(() => link.close())
   await waitForId(session, { link, readBack }, signal)
   readBack.claimEpoch()
@@ -247,8 +241,7 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
     previousHead: ({ hash }) => announced.previous(hash),
     suggestedTip: (head) => session.settings?.suggestedTip(head),
   })
-  const joined = { identity, readBack }
-  const localHead = await retryForever(session, () => chain.open(joined, deps.executor), signal)
+  const localHead = await retryForever(session, () => chain.open(readBack, deps.executor), signal)
   session.clientHead = localHead
   session.rules = chain.rules()
   session.rules.onChange(() => {
@@ -260,30 +253,27 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
     session.statusChanged()
     session.headChanged.notify() // a block may be waiting for the store
   }
-  const storeDeps = { ...deps, identity, conditions: session.conditions, onSwitch }
-  scope.spawn('keep local store', async (until) => chain.keepLocalStore?.(storeDeps, until))
+  const storeDeps = { ...deps, identity, conditions, isDevNode: session.isDevNode, onSwitch }
+  scope.spawn('keep local store', async (until) => chain.store?.run(storeDeps, until))
   const joinedFeed = { link, readBack, publisher, blockTime }
   startPublishing(session, { ...joinedFeed, opened: given.opened }, scope)
 
-  const feed = {
-    ...deps,
-    ...joined,
-    index: readBack.index,
-    frames: frameReaderOf(link),
-    finalizedNumber: () => readBack.heads()?.floor.number ?? 0,
+  const feed = { ...deps, readBack }
+  // Other masters have proven these blocks.
+  const fromFeed = async (own: BlockRef, upTo: number): Promise<BlockRef> => {
+    if (!readBack.canonical().some(({ number }) => number > own.number && number <= upTo)) return own
+    const head = await chain.open(readBack, deps.executor, upTo)
+    deps.metrics.blocksImported.add(Math.max(0, head.number - own.number))
+    return head
   }
   const canonical = await rewindToTrusted(localHead, feed)
-  const catchUp = () => chain.applyFromFeed(canonical, Number.POSITIVE_INFINITY, feed, signal)
+  const catchUp = () => fromFeed(canonical, Number.POSITIVE_INFINITY)
   const start = await retryForever(session, catchUp, signal)
   deps.log.info('following', {
     cluster: identity.cluster,
     client: chain.profile.now().version,
     head: describeBlock(start),
   })
-  const client = retryingClient(deps.client, deps.clock)
-  const onStop = (report: StopReport | undefined): void => reportStopped(session, report)
-  const prover = new BlockProver(chain, { ...deps, client, onStop }, signal)
-  session.source = () => prover.source()
   const walker = new ChainWalker(start, {
     ...deps,
     client,
@@ -296,11 +286,11 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
     fetch: (hash) => prover.fetch(hash),
     execute: (fetched) => prover.prove(fetched),
     hasSource: (hash) => prover.hasSource(hash),
-    fromFeed: (own, upTo, until) => chain.applyFromFeed(own, upTo, feed, until),
+    fromFeed,
   })
   startBackgroundTasks(session, { ...joinedFeed, maintenance, walker }, scope)
   const fencedWalker = enforceFences(walker, publisher, feed)
-  const gapDeps = { ...deps, ...joined, chain, publisher, onSkip: (after: number) => prover.onSkip(after) }
+  const gapDeps = { ...feed, chain, publisher, onSkip: (after: number) => prover.onSkip(after) }
   await followHeads(
     session,
     crossGaps(fencedWalker, gapDeps, session.options.peerFillWaitMs),
@@ -309,9 +299,12 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   )
 }
 
-async function identifyClient({ source, client, clock }: FollowerDeps): Promise<ChainSource> {
+async function identifyClient(
+  { identifyChain, client, clock }: FollowerDeps,
+  signal: AbortSignal,
+): Promise<ChainSource> {
   try {
-    return await source.identify(client)
+    return await identifyChain(signal)
   } catch (error) {
     if (isTransientClientError(error) && isRefusal(error))
       await requireMethods(retryingClient(client, clock), clock)
@@ -389,7 +382,7 @@ function startBackgroundTasks(
   const { link, readBack, publisher, blockTime, maintenance, walker } = feed
   const frames = frameReaderOf(link)
   session.provenHead = () => walker.head()
-  scope.spawn('pass on finality', (until) => passOnFinality(session, publisher, until))
+  session.onFinality = (safe, finalized) => publisher.setFinality(safe, finalized)
   scope.spawn('watch forks', (until) => watchForks(session, until))
   scope.spawn('peer clients', (until) => peerClients(session, () => readBack.clients(), until))
   scope.spawn('engine catch-up', (until) => runEngineCatchUp(session, { readBack, frames, blockTime }, until))

@@ -25,7 +25,6 @@ import { isBeyondRevertDepth } from './source/dev-node.ts'
 import type { Walker } from './client/chain-walker.ts'
 import { reportStopped } from './session/stopped.ts'
 import { traceFormatField } from '#chain/trace-format.ts'
-import { createNotify } from './notify.ts'
 
 /** Lower bound of the interval between heartbeats, however short the block time. */
 const HEARTBEAT_INTERVAL_MIN_MS = 50
@@ -287,21 +286,4 @@ async function reportChain(
   const before = session.polledChain?.blocks
   session.polledChain = { ...rest, blocks: await recentBlocks(session.deps.client, head, before) }
   if (head.hash !== before?.[0].hash) session.statusChanged()
-}
-
-/** Passes the safe and finalized blocks of each poll to the publisher and the executor, until the signal is aborted. */
-export async function passOnFinality(
-  session: Session,
-  publisher: Publisher,
-  signal: AbortSignal,
-): Promise<void> {
-  const polled = createNotify()
-  let number: number | undefined
-  session.onFinality = (safe, finalized) => {
-    publisher.setFinality(safe, finalized)
-    number = finalized?.number
-    polled.notify()
-  }
-  for (; !signal.aborted; await polled.wait(signal))
-    if (number !== undefined) await session.deps.executor.request('finalize', { number })
 }

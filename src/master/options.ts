@@ -43,7 +43,7 @@ export const masterOptions = {
     type: 'text',
     value: 'file',
     group: 'Storage',
-    help: 'geth-format genesis file, to execute the chain from block 0. Without it, a new feed starts at a recent block',
+    help: 'geth-format genesis file, which fills the local store, so that a new feed starts at block 0. Without it, the feed starts at a recent block',
   },
   dataPath: {
     flag: 'datadir',
@@ -69,12 +69,6 @@ export const masterOptions = {
     group: 'State sync',
     help: 'How long such a block waits for a replica, and for the local store',
     over: 'the feed resumes at a newer block, and replicas sync the state again',
-  },
-  trie: {
-    flag: 'trie',
-    type: 'switch',
-    group: 'Verification',
-    help: 'With --genesis, keep a state trie and verify every state root (proof level `root`). Uses more disk, and stays on once it has been set',
   },
   trustRulesAt: {
     flag: 'trust-rules-at',

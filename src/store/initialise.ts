@@ -211,7 +211,7 @@ export function buildFullTrie(kv: KeyValue): void {
   throw new Fault(
     'store/state-root',
     reading(kv, readIdentity) === undefined
-      ? `genesis state root mismatch (header has ${expected}, computed ${computed}): use the genesis file of this chain, or start without --trie`
+      ? `genesis state root mismatch (header has ${expected}, computed ${computed}): use the genesis file of this chain`
       : `state root mismatch at block ${number} (header has ${expected}, computed ${computed}): remove the store's directory to resync`,
     { expected, computed },
   )

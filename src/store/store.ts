@@ -15,7 +15,6 @@ import type { Heads, StoreStartBlock, StoredFork, StoreIdentity } from './identi
 import type { Snapshot } from './snapshot.ts'
 import type { ReadKey } from './chunks/lookup.ts'
 import type { KeyRange, TrieStatus, TrieStep } from './trie/trie-status.ts'
-import type { StagedTrie } from './trie/staged-trie.ts'
 
 export interface Store {
   /** Returns the store's identity, or undefined before `initialise`. */
@@ -125,10 +124,9 @@ export interface StoreWriter {
    * Applies a frame whose parent is the head to the state, history, trie, chain and logs, and makes its block
    * the head.
    *
-   * @param trie the result of `stageTrie` for this frame's delta, which saves updating the trie again
    * @throws Fault store/state-root if the store has a trie and its root differs from the header's
    */
-  apply(frame: Frame, trie?: StagedTrie): void
+  apply(frame: Frame): void
   /**
    * Undoes the head block, makes its parent the head, and returns the block's original frame.
    *

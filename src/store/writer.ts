@@ -9,7 +9,7 @@ import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { refOf } from '#chain/block/frame.ts'
 import type { Delta } from '#chain/delta/delta.ts'
 import { assert } from '#lib/assert.ts'
-import { concatBytes, equalBytes } from '#lib/bytes.ts'
+import { concatBytes } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { WriteTx } from '#io/storage/key-value.ts'
 import { applyRepair } from './base-state/corrections.ts'
@@ -61,18 +61,14 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
   }
   return {
     head: () => status.heads.head,
-    apply(fullFrame, staged) {
+    apply(fullFrame) {
       const frame = trimFrame(fullFrame, context.holds)
       const { header } = frame.block
       const { head } = status.heads
       assert(header.parentHash === head.hash, 'an applied block must extend the head')
       assert(header.number === head.number + 1, 'the number of an applied block must follow that of the head')
       applyDelta(tx, status, { ...frame, head: refOf(header) }, context)
-      if (staged !== undefined) {
-        assert(staged.parent === head.hash, 'a staged trie must be based on the head')
-        assert(equalBytes(staged.root, header.stateRoot), 'a staged trie must have the root of its block')
-        staged.write(tx, header.number)
-      } else followBlock(tx, status, frame, context.prefetchTrie)
+      followBlock(tx, status, frame, context.prefetchTrie)
       putBlock(sinkInto(tx), frame, compress)
     },
     undo() {

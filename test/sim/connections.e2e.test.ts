@@ -60,7 +60,7 @@ function rig(t: TestContext) {
 async function startCluster(t: TestContext) {
   const parts = rig(t)
   const { world, network, clock, deps } = parts
-  const builder = createBlockBuilder(createGenesis(), 'fake')
+  const builder = createBlockBuilder(createGenesis())
   const chain = { blockMs: 2_000, clients: 1, reorg: 0, split: 0, missed: 0, finalize: 0.3, depths: SHALLOW }
   const consensus = new Consensus({ ...chain, fork: undefined }, builder, world)
   const cluster = createCluster(

@@ -9,6 +9,7 @@ import { freePort } from './free-port.ts'
 import { result } from './json-rpc.ts'
 import { anvilPath } from './prerequisites.ts'
 import { waitFor } from './wait.ts'
+import { DEV_ACCOUNTS } from '#dev/genesis.ts'
 
 const START_MS = 30_000
 
@@ -28,6 +29,8 @@ export class Anvil {
     const chainId = String(genesis.config.chainId)
     const anvil = new Anvil(await freePort(), [
       ...['--init', genesisFile, '--chain-id', chainId, '--hardfork', 'osaka', '--slots-in-an-epoch', '8'],
+      // anvil funds its accounts even if the file has fewer, and its state roots then differ from the file's.
+      ...(args.includes('--accounts') ? [] : ['--accounts', String(DEV_ACCOUNTS.length)]),
       ...(args.includes('--block-time') ? args : ['--no-mining', ...args]),
     ])
     await anvil.start()

@@ -2,37 +2,21 @@
  * `drover import`: executes and verifies the blocks of an RLP chain file and writes them to a store. With
  * `--feed`, it also publishes them.
  */
-import { availableParallelism } from 'node:os'
-import { MessageChannel } from 'node:worker_threads'
-import { installCommittedWasm } from '#runtime/wasm.ts'
-import { readGenesisBlock } from '#runtime/genesis-file.ts'
 import { genesisLimits } from '#chain/fork/limits.ts'
-import { configText } from '#chain/fork/later-forks.ts'
-import { resolveCluster, feedOpener, feedOptions, resolveGeneration } from '#runtime/feed.ts'
+import { feedOptions } from '#runtime/feed.ts'
 import { loggerFor, logOptions } from '#runtime/logging.ts'
 import { progressBar, startProgress, timeLeft } from '#runtime/progress.ts'
-import { createSenderPool } from '#service/master/sender-pool.ts'
 import { runTask } from '#runtime/task.ts'
-import { startThread } from '#runtime/worker.ts'
 import { Fault } from '#lib/fault.ts'
 import { floorOptions } from '#io/storage/disk-floor.ts'
-import { createClock } from '#io/node/clock/clock.ts'
-import { openReadable } from '#io/node/disk/readable-file.ts'
 import { kafkaLimits } from '#feed/kafka/limits.ts'
 import { storeLimits } from '#store/lmdb/limits.ts'
-import { createRandom } from '#io/node/random/random.ts'
-import { createMailbox } from '#io/node/thread/mailbox.ts'
-import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { OptionTable } from '#lib/options.ts'
-import { openFeedSink, openNullSink } from '#master/import/feed-sink.ts'
-import { importChain, type ImportProgress } from '#master/import/importer.ts'
+import type { ImportProgress } from '#master/import/importer.ts'
 import { masterLimits } from '#master/limits.ts'
-import { type ExecutorReply, type ExecutorRequest, createExecutorClient } from '#master/execute/messages.ts'
-import { createMasterMetrics } from '#master/metrics.ts'
-import { HEARTBEAT_MS, masterOptions } from '#master/options.ts'
+import { masterOptions } from '#master/options.ts'
 import { defineCommand } from '#cli/command.ts'
-
-const SENDER_THREADS_MAX = 8
+import { runImport } from '#service/master/import.ts'
 
 const importOptions = {
   id: {
@@ -91,66 +75,17 @@ export const importCommand = defineCommand({
         'options/missing',
         'expected exactly one chain file, as in: drover import chain.rlp --genesis genesis.json',
       )
-    installCommittedWasm()
-    const genesis = readGenesisBlock(values.genesisPath)
     const log = loggerFor(values.id, values)
     await runTask('import', async (scope, stop) => {
-      const file = await openReadable(path)
-      scope.defer(() => file.close())
-      const channel = new MessageChannel()
-      const dataPath = values.dataPath ?? `${path}.store`
-      await startThread(scope, {
-        name: 'executor',
-        entry: new URL('../../service/master/workers/executor.ts', import.meta.url),
-        data: {
-          options: { ...values, dataPath, genesisConfig: configText(genesis.config.json) },
-          follower: channel.port2,
-          durable: false,
-        },
-        transfer: [channel.port2],
-      })
-      const executor = createExecutorClient(createMailbox<ExecutorRequest, ExecutorReply>(channel.port1))
-      scope.defer(() => channel.port1.close())
-      scope.defer(() => executor.close())
-      const pool = createSenderPool(Math.min(availableParallelism(), SENDER_THREADS_MAX), scope)
-      const { feed } = values
-      const { sink, start } =
-        feed === undefined
-          ? await openNullSink(executor, genesis)
-          : await openFeedSink(
-              {
-                id: values.id,
-                cluster: resolveCluster({ feed, cluster: values.cluster }),
-                generation: resolveGeneration({ ...values, feed }),
-                heartbeatMs: HEARTBEAT_MS,
-              },
-              {
-                openLog: feedOpener(feed, values, { chainId: genesis.config.chainId, mayCreate: true }),
-                executor,
-                genesis,
-                clock: createClock(),
-                random: createRandom(),
-                log,
-                metrics: createMasterMetrics(createMeterRegistry()),
-              },
-              scope,
-            )
       const progress = startProgress(process.stderr)
       const startedMs = performance.now()
       let last: ImportProgress | undefined
-      const deps = {
-        file,
-        genesis,
-        executor,
-        sink,
-        recoverSenders: pool.recover,
-        onProgress(now: ImportProgress) {
-          last = now
-          progress.show(() => progressLine(now, performance.now() - startedMs))
-        },
+      const show = (now: ImportProgress): void => {
+        last = now
+        progress.show(() => progressLine(now, performance.now() - startedMs))
       }
-      process.send?.({ kind: 'ready', from: start.number }, undefined, undefined, () => {})
-      const head = await importChain(deps, start, stop)
+      const dataPath = values.dataPath ?? `${path}.store`
+      const head = await runImport({ ...values, path, dataPath }, { log, scope, show }, stop)
       const elapsedMs = performance.now() - startedMs
       progress.end(
         last === undefined
@@ -163,8 +98,6 @@ export const importCommand = defineCommand({
         blocks: last?.blocks ?? 0,
         ...(last && rates(last, elapsedMs)),
       })
-      sink.phase('draining')
-      await sink.flushed()
     })
   },
 })

@@ -11,8 +11,11 @@ import { Lookup, type StateView } from '#chain/state-view.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { checkBlock } from '#evm/block/check-block.ts'
 import { frameOf } from '#evm/block/derive-block.ts'
-import { fromHex, type Hex, toHex } from '#lib/bytes.ts'
+import { compareBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import { SpeculativeState, type MissingState } from './speculative-state.ts'
+import type { Delta } from '#chain/delta/delta.ts'
+import { row } from '#chain/delta/delta-builder.ts'
+import { deltaHash } from '#chain/delta/delta-hash.ts'
 
 /** Parent state without proofs, as plain values that can be sent between threads. */
 export interface UnprovenState {
@@ -22,6 +25,8 @@ export interface UnprovenState {
   readonly slots: ReadonlyMap<Hex, ReadonlyMap<Hex, Uint8Array>>
   readonly codes: readonly Uint8Array[]
   readonly blockHashes: ReadonlyMap<number, BlockHash>
+  /** Set if the frame must carry the code of every changed account, which a dev node may have set without a block. */
+  readonly publishesCodes?: boolean
 }
 
 /**
@@ -42,7 +47,19 @@ export function deriveUnproven(
   const missing = view.missing()
   if (missing !== undefined) return { missing }
   if (checked.kind === 'different') return { difference: checked.difference }
-  return { frame: { ...(frame as Frame), level: 'receipts' } }
+  const changes = state.publishesCodes ? withCodes(checked.delta, state.codes) : undefined
+  return { frame: { ...(frame as Frame), ...changes, level: 'receipts' } }
+}
+
+function withCodes(given: Delta, known: readonly Uint8Array[]): Pick<Frame, 'delta' | 'deltaHash'> {
+  const { count, codeHashes } = given.accounts
+  const unlisted = new Set(Array.from({ length: count }, (_, i) => toHex(row(codeHashes, i, 32))))
+  for (const { hash } of given.codes) unlisted.delete(toHex(hash))
+  const added = known
+    .map((code) => ({ hash: keccak256(code), code }))
+    .filter(({ hash, code }) => code.length > 0 && unlisted.delete(toHex(hash)))
+  const delta = { ...given, codes: [...given.codes, ...added].sort((a, b) => compareBytes(a.hash, b.hash)) }
+  return { delta, deltaHash: deltaHash(delta) }
 }
 
 function viewOf({ accounts, slots, codes, blockHashes }: UnprovenState): StateView {

@@ -8,7 +8,7 @@ import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { AnnouncedHeads } from '#master/announced-heads.ts'
-import type { ExecutionResult, ExecutorClient, ExecutionInput } from '#master/execute/messages.ts'
+import type { EncodedFrame, ExecutorClient } from '#master/execute/messages.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { BATCHED_ROWS_MAX, ROWS_PER_COMMIT_MAX } from '#store/progress/commit-size.ts'
 import { headerJson } from '#rpc/encode/encode.ts'
@@ -153,8 +153,8 @@ async function headsUpTo(
       call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
     } as unknown as ExecutionClient,
     executor: { request } as unknown as ExecutorClient,
-    fetch: async (hash) => ({ block: { header: headerOf(hash) } }) as ExecutionInput,
-    execute: async ({ block }) => ({ frame: { block: refOf(block.header), rows } }) as ExecutionResult,
+    fetch: async (hash) => ({ header: headerOf(hash) }),
+    execute: async ({ header }) => ({ block: refOf(header), rows }) as EncodedFrame,
     async onFrame({ block }, role) {
       own.set(block.number, block.hash)
       if (role === 'head') named.push(block.number)
@@ -192,7 +192,7 @@ test('ChainWalker retries a rejected block after a delay, not for each new head'
   const headerOf = (hash: unknown) => headers.find((one) => one.hash === hash) ?? assert.fail()
   const [first, second, third] = headers.map(refOf) as [BlockRef, BlockRef, BlockRef]
   const own = new Map([[first.number, first.hash]])
-  const outcomes: unknown[] = [{ rejection: {} }, 'gap']
+  const outcomes: unknown[] = ['rejected', 'gap']
   let executions = 0
   const walk = new ChainWalker(first, {
     client: {
@@ -201,9 +201,8 @@ test('ChainWalker retries a rejected block after a delay, not for each new head'
     executor: {
       request: async (_: string, { number }: BlockRef) => own.get(number),
     } as unknown as ExecutorClient,
-    fetch: async (hash) => ({ block: { header: headerOf(hash) } }) as ExecutionInput,
-    execute: async ({ block }) =>
-      (outcomes[executions++] ?? { frame: { block: refOf(block.header) } }) as ExecutionResult,
+    fetch: async (hash) => ({ header: headerOf(hash) }),
+    execute: async ({ header }) => (outcomes[executions++] ?? { block: refOf(header) }) as EncodedFrame,
     onFrame: async ({ block }) => void own.set(block.number, block.hash),
     onHead: () => assert.fail('every head has a new frame'),
     clock,
@@ -243,9 +242,8 @@ test('ChainWalker fills a gap near the head from the feed, at most once per head
         call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
       } as unknown as ExecutionClient,
       executor: { request } as unknown as ExecutorClient,
-      fetch: async (hash) =>
-        hash === second.hash ? lacking() : ({ block: { header: headerOf(hash) } } as ExecutionInput),
-      execute: async ({ block }) => ({ frame: { block: refOf(block.header) } }) as ExecutionResult,
+      fetch: async (hash) => (hash === second.hash ? lacking() : { header: headerOf(hash) }),
+      execute: async ({ header }) => ({ block: refOf(header) }) as EncodedFrame,
       async fromFeed(_, upTo) {
         assert.equal(upTo, fourth.number - 1, 'the head must be executed here')
         assert.equal(++takings, 1)

@@ -15,12 +15,7 @@ import type { Clock } from '#io/clock.ts'
 import { type Logger, type ProblemLog, createProblemLog } from '#io/logger.ts'
 import type { ExecutionClient } from './client.ts'
 import { type ClientHead, fetchHeader, fetchRef } from './fetch.ts'
-import type {
-  EncodedFrame,
-  ExecutionResult,
-  ExecutorClient,
-  ExecutionInput,
-} from '#master/execute/messages.ts'
+import type { EncodedFrame, ExecutorClient } from '#master/execute/messages.ts'
 import { ROWS_PER_COMMIT_MAX } from '#store/progress/commit-size.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import { classifyError } from '#rpc/dialect/client-errors.ts'
@@ -64,12 +59,15 @@ const REJECTED_RETRY = { minMs: 1_000, maxMs: 5_000 }
  */
 export type AdvanceResult = 'reached' | 'left' | 'rejected' | 'tooDeep' | 'gap' | 'held'
 
+/** The frame of a proven block, or why there is none. */
+export type ProofOutcome = EncodedFrame | 'gap' | 'rejected'
+
 /** What the walker reads of a fetched block. */
 interface WithHeader {
-  readonly block: { readonly header: Header }
+  readonly header: Header
 }
 
-export interface ChainWalkerDeps<Fetched extends WithHeader = ExecutionInput> {
+export interface ChainWalkerDeps<Fetched extends WithHeader = WithHeader> {
   readonly client: ExecutionClient
   readonly executor: ExecutorClient
   /**
@@ -77,7 +75,7 @@ export interface ChainWalkerDeps<Fetched extends WithHeader = ExecutionInput> {
    * it.
    */
   readonly fetch: (hash: BlockHash) => Promise<Fetched | 'gap' | undefined>
-  readonly execute: (fetched: Fetched) => Promise<ExecutionResult | 'gap'>
+  readonly execute: (fetched: Fetched) => Promise<ProofOutcome>
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: MasterMetrics
@@ -96,8 +94,8 @@ export interface ChainWalkerDeps<Fetched extends WithHeader = ExecutionInput> {
   readonly hasSource?: (hash: BlockHash) => Promise<boolean>
   /** Returns the highest block number that may be executed now. */
   readonly ceiling?: () => number
-  /** Applies blocks from the feed on top of the local head, up to `upTo`, and returns the new local head. */
-  readonly fromFeed?: (own: BlockRef, upTo: number, signal: AbortSignal) => Promise<BlockRef>
+  /** Moves the local head along the cluster's chain, up to `upTo`, and returns it. */
+  readonly fromFeed?: (own: BlockRef, upTo: number) => Promise<BlockRef>
   /**
    * Called for a new head whose frame was already passed to `onFrame`. Resolves when there is capacity for
    * the next one.
@@ -109,7 +107,7 @@ export interface ChainWalkerDeps<Fetched extends WithHeader = ExecutionInput> {
 export type Walker = Pick<ChainWalker, 'advance' | 'head' | 'restart'>
 
 /** Owns the master's local head, and moves it by executing the branches that lead to the client's heads. */
-export class ChainWalker<Fetched extends WithHeader = ExecutionInput> {
+export class ChainWalker<Fetched extends WithHeader = WithHeader> {
   readonly #deps: ChainWalkerDeps<Fetched>
   readonly #finder: BranchFinder
   /** The time at which each rejected block may be retried. */
@@ -151,7 +149,7 @@ export class ChainWalker<Fetched extends WithHeader = ExecutionInput> {
       if (faultCode(error) !== 'master/client-error' || !(await this.#isPruned(target, error as Fault)))
         throw error
     }
-    await this.#applyFromFeed(target, signal)
+    await this.#applyFromFeed(target)
     return 'gap'
   }
 
@@ -183,10 +181,10 @@ export class ChainWalker<Fetched extends WithHeader = ExecutionInput> {
     let hasPublishedHead = false
     // Only once: the feed may be on another branch, which the next round undoes.
     let hasUsedFeed = false
-    const take = async () => !hasUsedFeed && (hasUsedFeed = await this.#applyFromFeed(target, signal))
+    const take = async () => !hasUsedFeed && (hasUsedFeed = await this.#applyFromFeed(target))
     if (await this.#finder.isBelowRetained(target)) return 'left'
     while (!(await this.#finder.isLocal(target))) {
-      if (target.number > this.#own.number + FROM_FEED_BLOCKS) await this.#applyFromFeed(target, signal)
+      if (target.number > this.#own.number + FROM_FEED_BLOCKS) await this.#applyFromFeed(target)
       if (await this.#finder.isLocal(target)) break
       if (await this.#isAtCeiling()) return 'held'
       const far = target.number > this.#own.number + FAR_BEHIND_BLOCKS
@@ -275,20 +273,20 @@ export class ChainWalker<Fetched extends WithHeader = ExecutionInput> {
       signal.throwIfAborted()
       if (this.#own.number >= this.#ceiling()) return 'held'
       if (fetched === 'gap') return 'gap'
-      if (fetched?.block.header.parentHash !== this.#own.hash) return 'left'
+      if (fetched?.header.parentHash !== this.#own.hash) return 'left'
       const outcome = await this.#deps.execute(fetched)
       if (outcome === 'gap') return 'gap'
-      if ('rejection' in outcome) return this.#reject(fetched.block.header.hash)
-      this.#own = outcome.frame.block
+      if (outcome === 'rejected') return this.#reject(fetched.header.hash)
+      this.#own = outcome.block
       this.#rejected.delete(this.#own.hash)
       const blocks = ++this.#sinceHead.blocks
-      const rows = (this.#sinceHead.rows += outcome.frame.rows)
+      const rows = (this.#sinceHead.rows += outcome.rows)
       const wasHead = this.#deps.announced?.consume(this.#own.hash) === true
       // A partly applied reorg must not lower the head.
       const isDue = (wasHead || rows >= HEAD_EVENT_EVERY_ROWS) && this.#own.number >= before
       const isHead = blocks === HEAD_EVENT_EVERY_BLOCKS || this.#own.hash === last || isDue
       if (isHead) this.#sinceHead = { blocks: 0, rows: 0 }
-      await this.#deps.onFrame(outcome.frame, isHead ? 'head' : 'passed')
+      await this.#deps.onFrame(outcome, isHead ? 'head' : 'passed')
     }
     return 'reached'
   }
@@ -319,9 +317,9 @@ export class ChainWalker<Fetched extends WithHeader = ExecutionInput> {
    * Applies blocks from the feed and returns whether there were any. It stops below the target, because a
    * master that cannot execute the head must not serve.
    */
-  async #applyFromFeed(target: BlockRef, signal: AbortSignal): Promise<boolean> {
+  async #applyFromFeed(target: BlockRef): Promise<boolean> {
     const before = this.#own
-    this.#own = (await this.#deps.fromFeed?.(this.#own, target.number - 1, signal)) ?? this.#own
+    this.#own = (await this.#deps.fromFeed?.(this.#own, target.number - 1)) ?? this.#own
     return this.#own.number > before.number
   }
 
@@ -380,7 +378,7 @@ class BranchFinder {
 
   /**
    * Returns whether a block is below the retained chain. A crashed client may rewind thousands of blocks
-   * before it catches up again, and a stateless executor does not remember that many.
+   * before it catches up again, and the executor does not remember that many.
    */
   async isBelowRetained({ number }: BlockRef): Promise<boolean> {
     return (

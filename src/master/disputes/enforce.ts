@@ -5,14 +5,19 @@
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { RETAINED_BLOCKS } from '#feed/fork-choice/tree.ts'
 import type { Walker } from '#master/client/chain-walker.ts'
-import { rewindToCanonical, type FromFeedDeps } from '#master/feed/from-feed.ts'
+import type { Logger } from '#io/logger.ts'
+import type { ExecutorClient } from '#master/execute/messages.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import type { Publisher } from '#master/publish/publisher.ts'
 
 /** Blocks executed above the cluster's head while waiting for a quorum of masters. */
 const UNCONFIRMED_BLOCKS_MAX = 128
 
-type Deps = Pick<FromFeedDeps, 'index' | 'executor' | 'log'> & { readonly readBack: ReadBack }
+interface Deps {
+  readonly readBack: ReadBack
+  readonly executor: ExecutorClient
+  readonly log: Logger
+}
 
 /** Returns the highest block number that a master may execute now. */
 export function executionCeiling(readBack: ReadBack): number {
@@ -63,4 +68,15 @@ export async function rewindToTrusted(own: BlockRef, deps: Deps): Promise<BlockR
   )
   if (redo !== undefined) readBack.completeRedo(redo)
   return head
+}
+
+/** Rewinds a master to its common ancestor with the cluster's chain, if it is on another branch. */
+async function rewindToCanonical(own: BlockRef, { readBack: { index }, executor }: Deps): Promise<BlockRef> {
+  let { number } = own
+  for (; number > index.settledTo(); number--) {
+    const canonical = index.hashAt(number)
+    if (canonical === undefined) return own // above the cluster's head, or nothing is known
+    if (canonical === (await executor.request('hashAt', { number }))) break
+  }
+  return number === own.number ? own : executor.request('undoTo', { number })
 }

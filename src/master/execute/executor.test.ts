@@ -1,238 +1,276 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/wasm.ts'
-import { encodeBlock, type RawBlock } from '#chain/block/block-rlp.ts'
 import { type Block, refOf } from '#chain/block/frame.ts'
+import type { Witness } from '#chain/block/witness.ts'
 import { headerFromFields } from '#chain/header/header-rlp.ts'
-import { recoverSender } from '#chain/transaction/sender.ts'
-import { decodeTransaction, encodeTransaction } from '#chain/transaction/transaction-rlp.ts'
-import { sealBlock } from '#evm/testing/witness.ts'
+import { transactionsRoot } from '#chain/block/roots.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { deriveBlock } from '#evm/block/derive-block.ts'
+import { sealBlock, fullWitness } from '#evm/testing/witness.ts'
 import { address, createWorld, nextBlock } from '#evm/testing/world.ts'
-import { fromHex, toHex } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
 import { silent } from '#io/logger.ts'
-import { mailboxPair } from '#io/mailbox.ts'
-import type { KeyValue } from '#io/storage/key-value.ts'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { mailboxPair } from '#io/mailbox.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
+import { Lookup, type StateView } from '#chain/state-view.ts'
+import { equalBytes, fromHex } from '#lib/bytes.ts'
 import { openStore } from '#store/open-store.ts'
-import { inSnapshot } from '#store/store.ts'
+import type { Snapshot } from '#store/snapshot.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import { COMMIT_DELAY_MS } from './deferred-commit.ts'
-import { createExecutor } from './executor.ts'
+import { decodeFrame, encodeFrame, frameDigestOf } from '#feed/codec/frame.ts'
 import {
-  createExecutorClient,
+  type EncodedFrame,
+  type ExecutorClient,
   type ExecutorReply,
   type ExecutorRequest,
-  executeComplete,
+  type FeedFrame,
+  type ExecutionInput,
+  type ExecutionResult,
+  createExecutorClient,
 } from './messages.ts'
-import { type PrefetchBlock, runPrefetch } from './prefetch.ts'
+import { createExecutor, type ExecutorDeps } from './executor.ts'
 
-const genesisWorld = () => createWorld({ 1: { balance: 1n }, 2: { balance: 2n } })
+const FORKS = ['shanghaiTime', 'cancunTime', 'pragueTime', 'osakaTime'].map((key) => [key, 0])
+const chainConfig = JSON.stringify({
+  chainId: 1,
+  londonBlock: 0,
+  terminalTotalDifficulty: 0,
+  ...Object.fromEntries(FORKS),
+})
 
-/** Returns three blocks above the genesis. Each pays `amount` to a new account. */
-function branch(amount: bigint): [Block, Block, Block] {
-  const world = genesisWorld()
-  let { header } = world
-  const next = (to: number): Block => {
-    const withdrawals = [{ index: BigInt(to), validatorIndex: 0n, address: address(to), amount }]
-    const block = sealBlock(nextBlock({ ...world, header }, [], withdrawals), world)
-    header = block.header
-    return block
-  }
-  return [next(3), next(4), next(5)]
-}
-
-async function start({ header, config, view } = genesisWorld(), prefetch?: PrefetchBlock) {
-  const memory = memoryKeyValue()
-  const disk = { isFull: false }
-  const write: KeyValue['write'] = (change) =>
-    memory.write((tx) => {
-      const result = change(tx)
-      if (disk.isFull) throw new Fault('store/disk-low', 'the disk is full')
-      return result
-    })
-  const store = openStore({ ...memory, read: () => memory.read(), write }, { compress: stored, trie: true })
-  const clock = createVirtualClock()
+function startExecutor(more: Partial<ExecutorDeps> = {}): ExecutorClient {
   const [mine, theirs] = mailboxPair<ExecutorRequest, ExecutorReply>()
-  const { close } = createExecutor(theirs, {
-    store,
-    genesis: { header, config, ...view.contents(), codes: [] },
+  createExecutor(theirs, {
     compress: stored,
-    clock,
-    prefetch,
+    clock: createVirtualClock(),
     log: silent,
     metrics: createMasterMetrics(createMeterRegistry()),
+    ...more,
   })
-  const executor = createExecutorClient(mine)
-  const identity = { cluster: 'test', chainId: 1n, genesisHash: header.hash, generation: 1, feed: 'test' }
-  await executor.request('open', { identity, baseHeader: header.rlp })
-  return {
-    executor,
-    clock,
-    disk,
-    close,
-    store,
-    memory,
-    storedHead: () => inSnapshot(store, ({ heads }) => heads.head),
-    /** Resolves with the level of the block's frame, or with the field for which it was rejected. */
-    async execute(block: Block | RawBlock): Promise<string> {
-      const outcome = await executeComplete({ block }, executor)
-      return 'frame' in outcome ? outcome.frame.level : outcome.rejection.field
-    },
-  }
+  return createExecutorClient(mine)
 }
 
-test('the executor returns a proven frame first, and commits after a delay, before the next block or on close', async () => {
-  const { execute, executor, storedHead, clock, close } = await start()
-  const [first, second, third] = branch(1n)
-  assert.equal(await execute(first), 'root')
-  assert.equal(await executor.request('hashAt', { number: 1 }), first.header.hash)
-  assert.equal(storedHead().number, 0)
-  await clock.advance(COMMIT_DELAY_MS)
-  assert.deepEqual(storedHead(), refOf(first.header))
-  assert.deepEqual([await execute(second), await execute(third)], ['root', 'root'])
-  assert.deepEqual(storedHead(), refOf(second.header))
-  close()
-  assert.deepEqual(storedHead(), refOf(third.header))
-})
-
-test('the executor returns no frame for a block with a wrong state root, and never commits it', async () => {
-  const { execute, storedHead, clock } = await start()
-  const [first] = branch(1n)
-  const header = headerFromFields({ ...first.header, stateRoot: new Uint8Array(32) })
-  assert.equal(await execute({ ...first, header }), 'stateRoot')
-  await clock.advance(COMMIT_DELAY_MS)
-  assert.equal(storedHead().number, 0)
-  assert.equal(await execute(first), 'root')
-})
-
-test('the executor undoes committed and uncommitted blocks alike', async () => {
-  for (const isCommitted of [true, false]) {
-    const { execute, executor, storedHead, clock } = await start()
-    const [[first, second], [other]] = [branch(1n), branch(2n)]
-    await execute(first)
-    await execute(second)
-    if (isCommitted) await clock.advance(COMMIT_DELAY_MS)
-    assert.deepEqual(await executor.request('undoTo', { number: 2 }), refOf(second.header))
-    assert.equal((await executor.request('undoTo', { number: 0 })).number, 0)
-    await clock.advance(COMMIT_DELAY_MS)
-    assert.equal(await executor.request('hashAt', { number: 2 }), undefined)
-    assert.equal(await execute(other), 'root')
-    await executor.request('flush', undefined)
-    assert.deepEqual(storedHead(), refOf(other.header))
-  }
-})
-
-test('the executor keeps a block whose commit failed, and executes no child until it is committed', async () => {
-  const { execute, storedHead, clock, disk } = await start()
-  const [first, second, third] = branch(1n)
-  disk.isFull = true
-  assert.equal(await execute(first), 'root')
-  await clock.advance(COMMIT_DELAY_MS)
-  await assert.rejects(execute(second), { code: 'store/disk-low' })
-  assert.equal(storedHead().number, 0)
-  disk.isFull = false
-  assert.deepEqual([await execute(second), await execute(third)], ['root', 'root'])
-})
-
-/** Returns a block of transactions that cost nothing, so that any signature's sender can send them. */
-function signedBlock(s = 1n) {
-  const createCounter = () => {
-    const world = createWorld({ 1: { code: fromHex('0x6001335500'), storage: { 7: 7n } } }) // stores 1 at the caller
-    return { ...world, header: headerFromFields({ ...world.header, baseFeePerGas: 0n }) }
-  }
-  const world = createCounter()
-  const fields = {
-    type: 0,
-    nonce: 0n,
-    gasPrice: 0n,
-    gasLimit: 100_000n,
-    to: address(1),
-    value: 0n,
-    v: 27n,
-  } as const
-  const transactions = [1, 2, 3].map((byte) =>
-    decodeTransaction(encodeTransaction({ ...fields, data: Uint8Array.of(byte), r: 1n, s })),
-  )
-  const senders = transactions.map((transaction, i) => recoverSender(transaction) ?? address(10 + i))
-  const block = sealBlock({ ...nextBlock(world, []), transactions, senders }, world)
-  return { world: createCounter(), block, raw: { header: block.header, rlp: encodeBlock(block) } }
-}
-
-test('the executor makes the same frame of a raw block, whatever prefetch threads have done for it', async () => {
-  const { world, block, raw } = signedBlock()
-  const expected = await executeComplete({ block }, (await start(world)).executor)
-  assert.ok('frame' in expected)
-  for (const work of ['nothing', 'senders', 'pages']) {
-    const { executor, store } = await start(world, ({ memory }) => {
-      const request = { block: raw, rules: world.rules, memory }
-      if (work !== 'nothing')
-        inSnapshot(store, (head) => runPrefetch(request, work === 'pages' ? head : undefined))
-    })
-    assert.deepEqual(await executeComplete({ block: raw }, executor), expected, work)
-  }
-})
-
-test('prefetching reads every trie row and storage slot that the executor then reads', async () => {
-  const { world, raw } = signedBlock()
-  const [prefetched, needed] = [new Set<string>(), new Set<string>()]
-  let reads = new Set<string>()
-  const { execute, memory } = await start(world, (given) => {
-    reads = prefetched
-    // Its own instance of the store, as in another thread, so that the executor's cache stays empty.
-    const own = openStore(memory, { compress: stored })
-    inSnapshot(own, (head) => runPrefetch({ block: raw, rules: world.rules, memory: given.memory }, head))
-    reads = needed
-  })
-  const { read } = memory
-  memory.read = () => {
-    const tx = read()
-    const get: typeof tx.get = (table, key) => {
-      if (table === 'trie' || table === 'storage') reads.add(`${table} ${toHex(key)}`)
-      return tx.get(table, key)
-    }
-    return {
-      get,
-      seek: tx.seek.bind(tx),
-      seekBefore: tx.seekBefore.bind(tx),
-      next: tx.next.bind(tx),
-      release: () => tx.release(),
-    }
-  }
-  assert.equal(await execute(raw), 'root')
-  assert.ok(needed.size >= 6)
-  assert.deepEqual(
-    [...needed].filter((key) => !prefetched.has(key)),
-    [],
-  )
-})
-
-test('the executor rejects a raw block with an invalid signature, another body or a malformed one', async () => {
-  const { world, raw, block } = signedBlock(2n ** 256n - 1n)
-  const { execute } = await start(world)
-  assert.equal(await execute(raw), 'transactions')
-  assert.equal(
-    await execute({ ...raw, rlp: encodeBlock({ ...block, transactions: [] }) }),
-    'transactionsRoot',
-  )
-  await assert.rejects(execute({ ...raw, rlp: raw.rlp.subarray(1) }), { code: 'master/client-bad-response' })
-})
-
-test('the executor prunes the blocks that it can no longer undo', async () => {
-  const { execute, executor, store, close } = await start()
-  const world = genesisWorld()
-  await executor.request('finalize', { number: 5 })
-  for (let { header } = world; header.number < 1_032; ) {
-    const block = sealBlock(nextBlock({ ...world, header }, [], []), world)
-    assert.equal(await execute(block), 'root')
+/** Blocks whose withdrawals change balances, each with its witness. */
+function createChain(length: number) {
+  const world = createWorld({ 1: { balance: 1n }, 2: { balance: 2n } })
+  const blocks: { block: Block; witness: Witness }[] = []
+  let { header } = world
+  for (let i = 0; i < length; i++) {
+    const withdrawals = [{ index: BigInt(i), validatorIndex: 0n, address: address(2 + i), amount: 5n }]
+    const witness = fullWitness(header, world.view)
+    const block = sealBlock(nextBlock({ ...world, header }, [], withdrawals), world)
+    blocks.push({ block, witness })
     header = block.header
   }
-  close()
-  assert.equal(
-    inSnapshot(store, ({ chainFrom }) => chainFrom),
-    5,
-  )
+  return { base: refOf(world.header), blocks }
+}
+
+function begin(executor: ExecutorClient, { base }: ReturnType<typeof createChain>) {
+  return executor.request('open', { chainConfig, chain: [base] })
+}
+
+const executeComplete = (input: ExecutionInput, executor: ExecutorClient) =>
+  executor.request('execute', input) as Promise<ExecutionResult>
+
+async function frameOf(executor: ExecutorClient, input: ExecutionInput | undefined): Promise<EncodedFrame> {
+  assert.ok(input)
+  const outcome = await executeComplete(input, executor)
+  if ('rejection' in outcome) assert.fail(JSON.stringify(outcome.rejection))
+  return outcome.frame
+}
+const toFeedFrame = (frame: EncodedFrame): FeedFrame => ({
+  ...frame,
+  frameDigest: frameDigestOf(frame.bytes),
+})
+
+test('the executor verifies blocks and undoes them', async () => {
+  const chain = createChain(3)
+  const executor = startExecutor()
+  assert.deepEqual(await begin(executor, chain), chain.base)
+  const frames: EncodedFrame[] = []
+  for (const one of chain.blocks) frames.push(await frameOf(executor, one))
+  const last = frames[2] as EncodedFrame
+  assert.equal(last.level, 'root')
+  const { delta, source } = decodeFrame(last.bytes, stored)
+  assert.ok(delta.accounts.count > 0)
+  assert.equal(source, 'witness')
+
+  assert.equal(await executor.request('hashAt', { number: 2 }), frames[1]?.block.hash)
+  assert.equal(await executor.request('hashAt', { number: 4 }), undefined)
+  assert.deepEqual(await executor.request('undoTo', { number: 1 }), frames[0]?.block)
+  assert.equal(await executor.request('hashAt', { number: 2 }), undefined)
+
+  await frameOf(executor, chain.blocks[1])
+  assert.deepEqual(await frameOf(executor, chain.blocks[2]), last)
+  await assert.rejects(executor.request('undoTo', { number: -1 }), { code: 'replica/reorg-too-deep' })
+})
+
+test('the executor stays at the parent of a rejected block', async () => {
+  const chain = createChain(1)
+  const [one] = chain.blocks
+  assert.ok(one)
+  const executor = startExecutor()
+  await begin(executor, chain)
+  const header = headerFromFields({ ...one.block.header, stateRoot: new Uint8Array(32) })
+  for (const [field, input] of [
+    ['stateRoot', { ...one, block: { ...one.block, header } }],
+    ['witness', { ...one, witness: { ...one.witness, state: [] } }],
+  ] as const) {
+    const outcome = await executeComplete(input, executor)
+    assert.equal('rejection' in outcome && outcome.rejection.field, field)
+  }
+  assert.deepEqual((await frameOf(executor, one)).block, refOf(one.block.header))
+})
+
+test('the executor builds a payload that needs no execution', async () => {
+  const chain = createChain(1)
+  const executor = startExecutor()
+  await begin(executor, chain)
+  const response = await executor.request('payload', toFeedFrame(await frameOf(executor, chain.blocks[0])))
+  assert.equal('method' in response ? response.method : response.reason, 'engine_newPayloadV4')
+})
+
+test('the executor uses the chain config that comes with a block', async () => {
+  const chain = createChain(1)
+  const [one] = chain.blocks
+  assert.ok(one)
+  const executor = startExecutor()
+  await begin(executor, chain)
+  const old = JSON.stringify({ ...JSON.parse(chainConfig), cancunTime: 9e9, pragueTime: 9e9, osakaTime: 9e9 })
+  const outcome = await executeComplete({ ...one, chainConfig: old }, executor)
+  assert.equal('rejection' in outcome && outcome.rejection.field, 'requestsHash')
+  await frameOf(executor, { ...one, chainConfig })
+})
+
+test('the executor rejects a block whose execution throws, and accepts it once it is proven', async () => {
+  const chain = createChain(2)
+  const [one, two] = chain.blocks
+  assert.ok(one)
+  const [executor, reference] = [startExecutor(), startExecutor()]
+  await Promise.all([begin(executor, chain), begin(reference, chain)])
+  const unknown = JSON.stringify({ ...JSON.parse(chainConfig), moonTime: 1 })
+  assert.partialDeepStrictEqual(await executeComplete({ ...one, chainConfig: unknown }, executor), {
+    rejection: { field: 'execution' },
+  })
+  const executed = await frameOf(reference, one)
+  assert.deepEqual(await executor.request('accept', decodeFrame(executed.bytes, stored)), { frame: executed })
+  assert.ok(two)
+  await frameOf(executor, { ...two, chainConfig })
+})
+
+/** Copies slot 1 to slot 0, and writes 7 to slots 2 and 3 without reading them. */
+const WRITER_CODE = '6001545f5560076002556007600355'
+
+/**
+ * Creates an executor with a local store that stays at genesis, and whose flat state is read through `damage`.
+ *
+ * @param salt makes the code new to the EVM's cache
+ */
+async function withLocalStore(damage: (state: StateView) => Partial<StateView>, salt = '00') {
+  const code = fromHex(`0x${WRITER_CODE}00${salt}`)
+  const accounts = {
+    1: { balance: 10n ** 18n },
+    2: { code, storage: { 0: 1n, 1: 2n, 2: 3n } },
+    3: { balance: 1n },
+  }
+  const world = createWorld(accounts)
+  const { header, config } = world
+  const store = openStore(memoryKeyValue(), { compress: stored, trie: true })
+  const identity = {
+    cluster: 'test',
+    chainId: 1n,
+    genesisHash: header.hash,
+    generation: 1,
+    feed: 'test-feed',
+  }
+  const codes = [{ hash: keccak256(code), code }]
+  store.initialise(identity, { ...world.view.contents(), codes, config, header })
+  const snapshot = (): Snapshot => {
+    const real = store.snapshot()
+    const state = real.stateAt(0)
+    const damaged: StateView = {
+      account: (at, out) => state.account(at, out),
+      slot: (at, slot, out) => state.slot(at, slot, out),
+      code: (hash) => state.code(hash),
+      blockHash: (number, out) => state.blockHash(number, out),
+      ...damage(state),
+    }
+    return {
+      ...real,
+      baseMarker: () => ({ id: 'any', block: refOf(header) }) as never,
+      stateAt: () => damaged,
+    }
+  }
+  let warnings = 0
+  const log = { ...silent, warn: () => void warnings++ }
+  const local = startExecutor({ log, openStore: () => ({ store: { snapshot }, close() {} }) })
+  const start = { base: refOf(header), blocks: [] }
+  await begin(local, start)
+  assert.equal(await local.request('checkStore', undefined), undefined)
+  const calls = (nonce: number) => [
+    { from: address(1), to: address(2), nonce },
+    { from: address(1), to: address(3), nonce: nonce + 1, value: 1n },
+  ]
+  return { world, local, calls, warnings: () => warnings }
+}
+
+test("a frame proven on the local store equals the witness's, whichever value of the flat state is wrong", async () => {
+  const inAccount = (n: number, change: (out: Uint8Array) => Lookup) => (state: StateView) => ({
+    account(at: Uint8Array, out: Uint8Array) {
+      const found = state.account(at, out)
+      return equalBytes(at, address(n)) ? change(out) : found
+    },
+  })
+  const inSlot = (n: number, change: (out: Uint8Array) => Lookup) => (state: StateView) => ({
+    slot(at: Uint8Array, slot: Uint8Array, out: Uint8Array) {
+      const found = state.slot(at, slot, out)
+      return slot[31] === n ? change(out) : found
+    },
+  })
+  const altered = (at: number) => (out: Uint8Array) => (out.fill(9, at, at + 1), Lookup.found)
+  const lost = [Lookup.absent, Lookup.missing].map((lookup) => (out: Uint8Array) => (out.fill(0), lookup))
+  const damages = [
+    ...[1, 2, 3].flatMap((n) => [altered(7), altered(39), ...lost].map((change) => inAccount(n, change))),
+    ...[0, 1, 2].flatMap((n) => [altered(31), ...lost].map((change) => inSlot(n, change))),
+    inSlot(3, altered(31)),
+  ]
+  const healthy = await withLocalStore(() => ({}))
+  const { world, calls } = healthy
+  const expected: { block: Block; bytes: Uint8Array }[] = []
+  for (const nonce of [0, 2]) {
+    const header = expected.at(-1)?.block.header ?? world.header
+    const witness = fullWitness(header, world.view)
+    const block = sealBlock(nextBlock({ ...world, header }, calls(nonce)), world)
+    const outcome = deriveBlock(block, world.rules, witness)
+    assert.ok('frame' in outcome)
+    expected.push({ block, bytes: encodeFrame({ ...outcome.frame, source: 'execute' }, stored) })
+  }
+  for (const [i, one] of [
+    healthy,
+    ...(await Promise.all(damages.map((each) => withLocalStore(each)))),
+  ].entries()) {
+    for (const { block, bytes } of expected) {
+      const outcome = await one.local.request('prove', { block })
+      assert.deepEqual('frame' in outcome ? outcome.frame.bytes : outcome, bytes, `damage ${i}`)
+    }
+    // The contract's own nonce and balance affect nothing.
+    assert.equal(one.warnings() > 0, ![0, 5, 6].includes(i), `damage ${i}`)
+  }
+})
+
+test('wrong code in the local store does not keep a witness from proving the block', async () => {
+  const { world, local, calls } = await withLocalStore(() => ({ code: () => Uint8Array.of(0) }), '01')
+  const witness = fullWitness(world.header, world.view)
+  const unsealed = nextBlock(world, calls(0))
+  // Only a block that has never been executed finds the EVM's cache empty.
+  const header = headerFromFields({
+    ...unsealed.header,
+    transactionsRoot: transactionsRoot(unsealed.transactions),
+  })
+  const outcome = await local.request('prove', { block: { ...unsealed, header } })
+  assert.equal('obstacle' in outcome && outcome.reason, 'the store lacks state that the block reads')
+  await frameOf(local, { block: sealBlock(unsealed, world), witness })
 })

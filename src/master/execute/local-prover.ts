@@ -1,5 +1,5 @@
 /**
- * Proves blocks on an attached master's local store, so that they need no witness.
+ * Proves blocks on a master's local store, so that they need no witness.
  *
  * The store follows the feed in another thread, and is only read here. It may therefore lack the master's newest
  * blocks, or be on another master's branch. The blocks between the last common one and the master's head are laid
@@ -12,7 +12,7 @@
  * Invariant: a frame is returned only if its previous values are leaves of the parent's trie, and its delta turns
  * that trie into the state root of its header.
  */
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import type { Address, BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { compareField, type Difference } from '#chain/block/difference.ts'
 import type { Block, Frame } from '#chain/block/frame.ts'
 import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
@@ -39,11 +39,16 @@ import { inSnapshot, type Store } from '#store/store.ts'
 import { changesOfRows } from '#store/trie/state-changes.ts'
 import type { PayloadExtras } from './engine-payload.ts'
 import type { StoreObstacle } from './messages.ts'
+import { wordKey } from '#chain/codec/map-key.ts'
+import { cellsOf } from '#store/rows/delta-columns.ts'
 
 /** More than a master executes while it waits for a quorum. */
 const LAYERS_MAX = 160
 /** Changed accounts and slots in all layers: about 50 mainnet blocks, whose trie rows take a few hundred MB. */
 const LAYER_CHANGES_MAX = 150_000
+
+/** The old slots of a contract that a block destroys and creates again are listed in memory, and in its frame. */
+const RECREATED_SLOTS_MAX = 1_000_000
 
 /** A block that is not canonical in the store. */
 interface Layer {
@@ -98,13 +103,15 @@ export class LocalProver {
       const stored = snapshot.stateAt(branch.ancestor)
       const layered = branch.layers.length === 0 ? stored : stateAfter(stored, branch.layers, unpaced)
       const view = withVerifiedCode(layered, trie)
-      const flat = proveOn(block, rules, { parent, trie, view })
+      const leaves = leafState(trie, view)
+      const slotKeys = (address: Address) => listSlots(address, { leaves, stored, layers: branch.layers })
+      const flat = proveOn(block, rules, { parent, trie, view: { ...view, slotKeys } })
       const proof =
-        'frame' in flat ? flat : proveOn(block, rules, { parent, trie, view: leafState(trie, view) })
+        'frame' in flat ? flat : proveOn(block, rules, { parent, trie, view: { ...leaves, slotKeys } })
       if (!('frame' in proof)) return proof
       const { frame, rows } = proof
       this.#keep({ block: { header: block.header }, delta: frame.delta, rows })
-      return { frame, isFlatStateWrong: proof !== flat && flat !== UNLISTED_SLOTS }
+      return { frame, isFlatStateWrong: proof !== flat }
     })
   }
 
@@ -151,7 +158,8 @@ export class LocalProver {
     if (snapshot.catchingUpTo !== undefined)
       return { obstacle: 'distant', reason: 'the store is catching up with the feed' }
     // A reorg below the block at which the state was copied invalidates the copy, but not the trie.
-    if (snapshot.baseMarker() === undefined && !isEnd(snapshot.stateSyncMarker()?.next ?? FIRST_KEY))
+    const hasBase = !snapshot.hasPartialState || snapshot.baseMarker() !== undefined
+    if (!hasBase && !isEnd(snapshot.stateSyncMarker()?.next ?? FIRST_KEY))
       return { obstacle: 'unproven', reason: "the store's state is being copied again" }
     const layers: Layer[] = []
     let { number, hash } = head
@@ -197,11 +205,9 @@ function proveOn(
 ): { readonly frame: Frame; readonly rows: StagedTries } | Failure {
   let lacksSlots = false
   const slotKeys: StateView['slotKeys'] = (address) => {
-    const all = state.view.slotKeys?.(address)
-    const keys = []
-    for (const key of all ?? []) if (keys.push(key) === LAYER_CHANGES_MAX) break
-    lacksSlots = all === undefined || keys.length === LAYER_CHANGES_MAX
-    return lacksSlots ? undefined : keys
+    const keys = state.view.slotKeys?.(address)
+    lacksSlots = keys === undefined
+    return keys
   }
   const checked = checkBlock(block, rules, { ...state, view: { ...state.view, slotKeys } })
   if (lacksSlots) return UNLISTED_SLOTS
@@ -220,6 +226,25 @@ function proveOn(
     })?.difference
   if (difference !== undefined) return { difference }
   return { frame, rows: rows.tries }
+}
+
+/** Lists a contract's slots from the trie, with the preimages that are known. Returns undefined if there are too many. */
+function listSlots(
+  address: Address,
+  { leaves, stored, layers }: Record<'leaves' | 'stored', StateView> & Pick<Branch, 'layers'>,
+) {
+  const slots = []
+  for (const slot of leaves.slotKeys?.(address) ?? [])
+    if (slots.push(slot) > RECREATED_SLOTS_MAX) return undefined
+  const written = layers.flatMap(({ delta: { preimages } }) =>
+    preimages ? cellsOf(preimages.slotKeys, 32) : [],
+  )
+  const known = [
+    ...(stored.slotKeys?.(address) ?? []),
+    ...written.map((key) => ({ hash: keccak256(key), key })),
+  ]
+  const byHash = new Map(known.map((slot) => [wordKey(slot.hash), slot]))
+  return slots.map((slot) => byHash.get(wordKey(slot.hash)) ?? slot)
 }
 
 /**

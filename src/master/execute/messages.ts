@@ -8,12 +8,10 @@ import type { Block, Frame, Level } from '#chain/block/frame.ts'
 import type { UnprovenState } from '#evm/stateless/derive-unproven.ts'
 import type { Proofs } from '#evm/stateless/derive-by-proofs.ts'
 import type { MissingState } from '#evm/stateless/speculative-state.ts'
-import { assert } from '#lib/assert.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Hex } from '#lib/bytes.ts'
 import type { Mailbox } from '#io/mailbox.ts'
 import type { FramePart } from '#feed/records/records.ts'
-import type { StoreIdentity } from '#store/identity.ts'
 import type { EngineCall } from './engine-payload.ts'
 import type { DeltaDifference } from '#chain/delta/delta-difference.ts'
 
@@ -48,16 +46,12 @@ export interface BlockRejection {
 
 export interface ExecutionInput {
   readonly block: Block | RawBlock
-  /** If unset, the senders came with the block, and executing it verifies them. */
-  readonly senders?: 'recovered'
-  readonly source?: 'file' | 'bal' | 'proofs' | 'trace' | 'execute'
-  /** The parent state, for a stateless executor. It may be incomplete if `source` is `bal` or `proofs`. */
+  readonly source?: 'bal' | 'proofs' | 'trace' | 'execute'
+  /** The parent state. It may be incomplete if `source` is `bal` or `proofs`. */
   readonly witness?: Proofs
   /** The parent state without proofs, from a dev node (source `trace`) or a replica (source `execute`). */
   readonly unprovenState?: UnprovenState
-  /** Set if the block comes without state, because it is to be proven on the local store. */
-  readonly isLocal?: true
-  /** The current chain config as in {@link StatelessStart}, if it may have changed since the start. */
+  /** The current chain config as in {@link ExecutorStart}, if it may have changed since the start. */
   readonly chainConfig?: string
   /** Set if the rules are not trusted. The frame is then marked, and must prove its state root. */
   readonly withoutRules?: { readonly clientJson: Frame['clientJson'] }
@@ -71,7 +65,7 @@ export type DecodedInput = Omit<ExecutionInput, 'block'> & { readonly block: Blo
 export type ExecutionResult = { readonly frame: EncodedFrame } | { readonly rejection: BlockRejection }
 
 /**
- * Why an attached master's local store cannot be used:
+ * Why the local store cannot be used:
  * - `unproven`: it is not open, or has no verified trie.
  * - `distant`: it lacks the state of the master's head.
  * - `block`: it cannot help with this block.
@@ -82,8 +76,8 @@ export interface StoreObstacle {
   readonly reason: string
 }
 
-/** The starting point of a stateless executor, each time it is opened. */
-export interface StatelessStart {
+/** The starting point of the executor, each time it is opened. */
+export interface ExecutorStart {
   /** `config` of the chain's genesis in geth's format, as JSON text. */
   readonly chainConfig: string
   /** The newest blocks of the cluster's chain in ascending order. The last is the head. */
@@ -92,31 +86,22 @@ export interface StatelessStart {
 
 export type PayloadResult = EngineCall | { readonly reason: string }
 
-/** The requests that only an attached master sends, about its local store. */
-interface LocalStoreMethods {
+/** The parameters and the result of each kind of request. */
+interface ExecutorMethods {
+  /** Sets the chain to continue from, and returns its head. */
+  open: { params: ExecutorStart; result: BlockRef }
   /** Executes a block on the local store. */
   prove: { params: ExecutionInput; result: ExecutionResult | StoreObstacle }
   /** Opens the store if it is not open, and returns why the head's child could not be proven on it. */
   checkStore: { params: undefined; result: StoreObstacle | undefined }
   closeStore: { params: undefined; result: undefined }
-}
-
-/** The parameters and the result of each kind of request. */
-interface ExecutorMethods extends LocalStoreMethods {
-  /** Initialises an empty store, or checks that the store is of this chain. `baseHeader` is RLP. */
-  open: {
-    params: { identity: StoreIdentity; baseHeader: Uint8Array; statelessStart?: StatelessStart }
-    result: BlockRef
-  }
   /**
    * Executes a block. `missing` means: send it again with this state added. Only sources `bal`, `proofs` and
    * `trace` cause it.
    */
   execute: { params: ExecutionInput; result: ExecutionResult | { missing: MissingState } }
-  /** Makes a proven child of the head the new head. A store with a trie checks the state root again. */
+  /** Makes a proven child of the head the new head. */
   accept: { params: ProvenBlock; result: ExecutionResult }
-  /** Applies another master's verified frame on top of the head. `why` is set if it was rejected. */
-  apply: { params: FeedFrame; result: { reason?: string } }
   /** Builds the Engine API call that sends this block to a node, or returns why it cannot. */
   payload: { params: FeedFrame; result: PayloadResult }
   /** Finds the first key in which two frames of one block differ. Undefined if either cannot be decoded. */
@@ -125,10 +110,6 @@ interface ExecutorMethods extends LocalStoreMethods {
   undoTo: { params: { number: number }; result: BlockRef }
   /** Returns the hash of the local block at `number`. */
   hashAt: { params: { number: number }; result: BlockHash | undefined }
-  /** Commits the last executed block now. Otherwise that happens shortly after its `execute` has returned. */
-  flush: { params: undefined; result: undefined }
-  /** Records the client's finalized block. History below it is pruned gradually. */
-  finalize: { params: { number: number }; result: undefined }
 }
 type Kind = keyof ExecutorMethods
 
@@ -146,8 +127,9 @@ export type ExecutorReply =
       }
     }
 
-type Handlers = { [K in Kind]: (params: ExecutorMethods[K]['params']) => ExecutorMethods[K]['result'] }
-export type ExecutorHandlers = Omit<Handlers, keyof LocalStoreMethods> & Partial<Handlers>
+type ExecutorHandlers = {
+  [K in Kind]: (params: ExecutorMethods[K]['params']) => ExecutorMethods[K]['result']
+}
 
 /**
  * The follower's handle to the executor. If the executor throws a Fault, the request rejects with the same
@@ -160,16 +142,6 @@ export interface ExecutorClient {
   ): Promise<ExecutorMethods[K]['result']>
   /** Rejects all pending and future requests, because the executor may exit before it replies. */
   close(): void
-}
-
-/** Executes a block that comes with all the state that it needs. */
-export async function executeComplete(
-  input: ExecutionInput,
-  executor: ExecutorClient,
-): Promise<ExecutionResult> {
-  const outcome = await executor.request('execute', input)
-  assert(!('missing' in outcome), 'only a block that comes with proofs can have missing state')
-  return outcome
 }
 
 /**
@@ -210,9 +182,7 @@ export function serveExecutor(
 ): void {
   mailbox.onMessage(({ id, kind, params }) => {
     try {
-      const handler = handlers[kind]
-      assert(handler !== undefined, 'only an attached master has a local store')
-      mailbox.post({ id, result: handler(params as never) })
+      mailbox.post({ id, result: handlers[kind](params as never) })
     } catch (error) {
       const detail = error instanceof Fault ? error.detail : {}
       mailbox.post({ id, failed: { code: faultCode(error), message: messageOf(error), detail } })

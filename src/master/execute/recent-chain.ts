@@ -1,6 +1,4 @@
-/**
- * The hashes of the newest local blocks, indexed by number. A stateless master keeps this instead of a store.
- */
+/** The hashes of the newest blocks that a master has proven or taken from the feed, indexed by number. */
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
 import { Fault } from '#lib/fault.ts'

@@ -1,7 +1,4 @@
-/**
- * Request handling shared by the stateful and stateless executors: encoding, checking and comparing frames,
- * rejecting blocks, and building Engine API payloads.
- */
+/** The steps of the executor's requests: rejecting blocks, encoding and comparing frames, and building payloads. */
 import { type Block, type Frame, refOf } from '#chain/block/frame.ts'
 import { hasUnknownParts } from '#chain/block/opaque.ts'
 import { requestsHash } from '#chain/block/roots.ts'
@@ -28,6 +25,7 @@ import type {
 import { withPrefetch } from './prefetch.ts'
 import { type DeltaDifference, firstDifference } from '#chain/delta/delta-difference.ts'
 import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
+import { assert } from '#lib/assert.ts'
 
 /** Encodes and compresses a frame for the feed, and attaches the metadata that its records carry. */
 export function toEncodedFrame(frame: Frame, compress: Compressor): EncodedFrame {
@@ -74,15 +72,7 @@ export function executeOrReject<T extends object>(
     }
     if (withoutRules === undefined || !isExecuted(outcome)) return outcome
     const { frame } = outcome
-    if (frame.level !== 'root') {
-      const computed = 'none, because the store has no trie (--trie)'
-      return reject({
-        field: 'stateRoot',
-        expected: toHex(header.stateRoot),
-        computed,
-        deltaHash: toHex(frame.deltaHash),
-      })
-    }
+    assert(frame.level === 'root', 'only a state root proves a block without trusted rules')
     const { clientJson } = withoutRules
     return { ...outcome, frame: { ...frame, withoutRules: true, ...(clientJson && { clientJson }) } }
   } catch (error) {
@@ -113,16 +103,6 @@ function lacksInput({ difference: { field }, ...executed }: Mismatch, rules: Rul
   return (
     (field === 'transactions' && !isActive(rules, 'cancun')) || rules.set.hasUnprovenTransactions === true
   )
-}
-
-/** Checks and decodes another master's frame, or returns why it cannot be applied. */
-export function checkFeedFrame(
-  feedFrame: FeedFrame,
-  compress: Compressor,
-): { readonly frame: Frame } | { readonly reason: string } {
-  const verdict = checkFrame(feedFrame.bytes, feedFrame, 'strict', compress)
-  if (verdict.kind === 'bad') return { reason: verdict.reason }
-  return feedFrame.level === 'none' ? { reason: 'no master has verified it' } : { frame: verdict.frame }
 }
 
 export function compareFrames(

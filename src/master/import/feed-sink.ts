@@ -3,28 +3,29 @@
  * a null sink.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { GenesisBlock } from '#chain/fork/genesis.ts'
+import { type Frame, refOf } from '#chain/block/frame.ts'
+import type { Compressor } from '#io/compress.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Random } from '#io/random.ts'
 import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
 import type { Scope } from '#lib/scope.ts'
-import type { Phase } from '#feed/records/records.ts'
+import type { Generation, Phase } from '#feed/records/records.ts'
 import type { StoreIdentity } from '#store/identity.ts'
 import { createNotify } from '#master/notify.ts'
 import { FeedLink } from '#master/feed/feed-link.ts'
 import { joinFeed } from '#master/publish/join.ts'
-import type { EncodedFrame, ExecutorClient } from '#master/execute/messages.ts'
+import { toEncodedFrame } from '#master/execute/shared.ts'
 import { createMasterConditions, type MasterMetrics } from '#master/metrics.ts'
 import { Publisher } from '#master/publish/publisher.ts'
 import { ReadBack } from '#master/feed/read-back.ts'
-import { feedFromGenesis } from '#master/source/execute.ts'
-import { rewindUnpublished } from '#master/source/rewind-unpublished.ts'
+import { acceptGenesisFeed, genesisFeed } from '#master/source/genesis-feed.ts'
+import { type ImportStore, resumeImport } from './import-store.ts'
 
 export interface FeedSink {
   /** Queues a frame and resolves when there is capacity for the next one. */
-  frame(frame: EncodedFrame, role: 'head' | 'passed'): Promise<void>
+  frame(frame: Frame, role: 'head' | 'passed'): Promise<void>
   /** Marks a block as safe and finalized. */
   finalize(block: BlockRef): void
   /** Finalizes the last block of an earlier import, which may have been killed before it did so. */
@@ -43,10 +44,9 @@ export interface SinkOptions {
   readonly heartbeatMs: number
 }
 
-export interface SinkDeps {
+export interface SinkDeps extends ImportStore {
   readonly openLog: () => Promise<RecordLog>
-  readonly executor: ExecutorClient
-  readonly genesis: GenesisBlock
+  readonly compress: Compressor
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
@@ -67,7 +67,7 @@ export async function openFeedSink(
   deps: SinkDeps,
   scope: Scope,
 ): Promise<{ sink: FeedSink; start: BlockRef }> {
-  const { executor, genesis, clock } = deps
+  const { genesis, clock } = deps
   const readBack = new ReadBack(options.id, deps.random, {
     onAlarm: ({ code, ...facts }) =>
       deps.log.error('fork choice found conflicting records on the feed', {
@@ -88,7 +88,8 @@ export async function openFeedSink(
   )
   scope.defer(() => link.close())
   readBack.claimEpoch()
-  const chain = feedFromGenesis(genesis, genesis.header)
+  const own = genesisFeed(genesis, genesis.header)
+  const chain = { newFeed: async () => own, accept: (feed: Generation) => acceptGenesisFeed(feed, own) }
   const identity = await joinFeed(options, { link, readBack, chain, random: deps.random }, scope.signal)
   const agree = readBack.trust().agree()
   if (agree > 1)
@@ -98,11 +99,9 @@ export async function openFeedSink(
       { agree },
     )
   const publisher = new Publisher({ ...deps, link, readBack, work })
-  const start = await rewindUnpublished(
-    await executor.request('open', { identity, baseHeader: genesis.header.rlp }),
-    executor,
-    readBack,
-  )
+  const isPublished = ({ number, hash }: BlockRef): boolean =>
+    number <= readBack.settledNumber() || readBack.hasCompleteFrame(hash)
+  const start = resumeImport(deps, identity, isPublished)
   let head = start
   let phase: Phase = 'syncing'
   const heartbeat = (): void =>
@@ -114,8 +113,8 @@ export async function openFeedSink(
   })
   const sink: FeedSink = {
     frame(frame, role) {
-      head = frame.block
-      return publisher.frame(frame, role)
+      head = refOf(frame.block.header)
+      return publisher.frame(toEncodedFrame(frame, deps.compress), role)
     },
     finalize: (block) => publisher.setFinality(block, block),
     async finish(block) {
@@ -134,11 +133,9 @@ export async function openFeedSink(
   return { sink, start }
 }
 
-/** Opens the executor and returns a sink that discards frames, for an import into a store without a feed. */
-export async function openNullSink(
-  executor: ExecutorClient,
-  genesis: GenesisBlock,
-): Promise<{ sink: FeedSink; start: BlockRef }> {
+/** Opens the store and returns a sink that discards frames, for an import into a store without a feed. */
+export function openNullSink(deps: ImportStore): { sink: FeedSink; start: BlockRef } {
+  const { genesis } = deps
   const identity: StoreIdentity = {
     cluster: 'file',
     chainId: genesis.config.chainId,
@@ -146,7 +143,7 @@ export async function openNullSink(
     generation: 1,
     feed: 'none',
   }
-  const start = await executor.request('open', { identity, baseHeader: genesis.header.rlp })
+  const start = resumeImport(deps, identity)
   const done = async (): Promise<void> => {}
   return { sink: { frame: done, finalize() {}, finish: done, flushed: done, phase() {} }, start }
 }

@@ -22,14 +22,10 @@ import { openStore } from '#store/open-store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { needs, testData } from '#test/support/prerequisites.ts'
-import { decodeFrame } from '#feed/codec/frame.ts'
 import { decodeRecord, encodeRecord } from '#feed/codec/record.ts'
 import { readFileBlocks, type ReadableFile } from './chain-file.ts'
-import { createExecutor } from '#master/execute/executor.ts'
 import { type FeedSink, openFeedSink, openNullSink } from './feed-sink.ts'
 import { importChain } from './importer.ts'
-import { mailboxPair } from '#io/mailbox.ts'
-import { type ExecutorReply, type ExecutorRequest, createExecutorClient } from '#master/execute/messages.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 
 const SUITE = testData('execution-apis')
@@ -44,31 +40,25 @@ function fileOf(bytes: Uint8Array): ReadableFile {
 
 /** Creates an importer with its own store. Each file continues from the end of the previous one. */
 function createImports(genesis: Genesis) {
-  const [mine, theirs] = mailboxPair<ExecutorRequest, ExecutorReply>()
-  createExecutor(theirs, {
-    store: openStore(memoryKeyValue(), { compress: stored, trie: true }),
-    genesis,
-    compress: stored,
-    clock: createVirtualClock(),
-    log: silent,
-    metrics: createMasterMetrics(createMeterRegistry()),
-  })
-  const executor = createExecutorClient(mine)
+  const store = openStore(memoryKeyValue(), { compress: stored, trie: true })
   const frames: Frame[] = []
   return {
     frames,
-    executor,
-    undoTo: (number: number) => executor.request('undoTo', { number }),
+    store,
+    undoTo: (number: number) =>
+      store.commit((writer) => {
+        while (writer.head().number > number) writer.undo()
+      }),
     async take(bytes: Uint8Array, into?: { sink: FeedSink; start: BlockRef }): Promise<BlockRef> {
-      const { sink, start } = into ?? (await openNullSink(executor, genesis))
+      const { sink, start } = into ?? openNullSink({ store, genesis })
       return importChain(
         {
           file: fileOf(bytes),
           genesis,
-          executor,
+          store,
           sink: into?.sink ?? {
             ...sink,
-            frame: async (frame) => void frames.push(decodeFrame(frame.bytes, stored)),
+            frame: async (frame) => void frames.push(frame),
           },
           recoverSenders: async (transactions, fork) => {
             const senders = transactions.map((transaction) => recoverSender(transaction, fork))
@@ -76,7 +66,7 @@ function createImports(genesis: Genesis) {
               ? undefined
               : concatBytes(...(senders as Uint8Array[]))
           },
-          onProgress: () => {},
+          onProgress: async () => {},
         },
         start,
         new AbortController().signal,
@@ -119,7 +109,7 @@ test(
         const rejection = await rejectionOf(
           imports.take(concatBytes(...before, corrupted, ...blocks.slice(i + 1, i + 2))),
         )
-        await imports.undoTo(i) // a change that only the child reveals was accepted
+        imports.undoTo(i) // a change that only the child reveals was accepted
         const what = `block ${i + 1}, byte ${at}: ${rejection}`
         // An author may choose any seal and extra data, so a last block with other values is still valid.
         if (rejection === 'accepted') assert.equal(i, blocks.length - 1, what)
@@ -180,12 +170,19 @@ test(
   needs('execution-apis'),
   async () => {
     const { genesis, blocks } = await load()
-    const { executor, take } = createImports(genesis)
+    const { store, take } = createImports(genesis)
     const log = createMemoryRecordLog()
     /** Returns the finalized blocks of all head events so far. */
     const run = async (lost: Partial<FeedSink> = {}, count = 3) => {
       const [scope, clock] = [openScope('import'), createVirtualClock()]
-      const deps = { executor, genesis, clock, log: silent, random: createPrng((await log.bounds()).next) }
+      const deps = {
+        store,
+        compress: stored,
+        genesis,
+        clock,
+        log: silent,
+        random: createPrng((await log.bounds()).next),
+      }
       const openLog = async () => ({ ...log, close: async () => {} })
       const metrics = createMasterMetrics(createMeterRegistry())
       let isOver = false
@@ -219,11 +216,18 @@ test(
   needs('execution-apis'),
   async () => {
     const { genesis } = await load()
-    const { executor } = createImports(genesis)
+    const { store } = createImports(genesis)
     const open = async (log: RecordLog): Promise<void> => {
       await using stack = new AsyncDisposableStack()
       const scope = stack.adopt(openScope('import'), (one) => one.close())
-      const deps = { executor, genesis, clock: createVirtualClock(), log: silent, random: createPrng(1) }
+      const deps = {
+        store,
+        compress: stored,
+        genesis,
+        clock: createVirtualClock(),
+        log: silent,
+        random: createPrng(1),
+      }
       const openLog = async () => ({ ...log, close: async () => {} })
       const metrics = createMasterMetrics(createMeterRegistry())
       const options = { id: 'file', cluster: undefined, generation: 2, heartbeatMs: 500 }

@@ -1,12 +1,12 @@
 /**
  * Imports a chain file into a store, and publishes it to a feed if there is one. Each block's header is
  * validated against its parent and the chain rules. Its senders are then recovered, and it is executed,
- * verified and published as on any master. A file's chain cannot reorg, so each head is also safe and
+ * verified, committed and published. A file's chain cannot reorg, so each head is also safe and
  * finalized. An interrupted import resumes where the store and the feed ended.
  */
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import type { SenderlessBlock } from '#chain/block/block-rlp.ts'
-import type { Block } from '#chain/block/frame.ts'
+import { type Block, refOf } from '#chain/block/frame.ts'
 import type { GenesisBlock } from '#chain/fork/genesis.ts'
 import type { Header } from '#chain/header/header.ts'
 import { headerDifference } from '#chain/header/header-rules.ts'
@@ -21,7 +21,8 @@ import {
   type ReadableFile,
 } from './chain-file.ts'
 import type { FeedSink } from './feed-sink.ts'
-import { type ExecutorClient, executeComplete } from '#master/execute/messages.ts'
+import { importBlock } from './import-store.ts'
+import type { Store } from '#store/store.ts'
 
 /** A head event is published at least this often. */
 const HEAD_EVENT_EVERY_BLOCKS = 32
@@ -43,7 +44,7 @@ export interface ImportProgress {
 export interface ImportDeps {
   readonly file: ReadableFile
   readonly genesis: GenesisBlock
-  readonly executor: ExecutorClient
+  readonly store: Store
   readonly sink: FeedSink
   /**
    * Recovers the sender of each transaction as n × 20 bytes. Resolves with undefined if any signature is
@@ -53,7 +54,8 @@ export interface ImportDeps {
     transactions: SenderlessBlock['transactions'],
     fork: Fork,
   ) => Promise<Uint8Array | undefined>
-  readonly onProgress: (progress: ImportProgress) => void
+  /** Awaited after each block, so that it can give other tasks of the thread their turn. */
+  readonly onProgress: (progress: ImportProgress) => Promise<void>
 }
 
 /**
@@ -61,10 +63,10 @@ export interface ImportDeps {
  * the feed.
  *
  * @throws Fault import/malformed, import/rejected, import/chain-mismatch, import/gap, and the errors of the
- *   executor and the feed
+ *   store and the feed
  */
 export async function importChain(deps: ImportDeps, start: BlockRef, signal: AbortSignal): Promise<BlockRef> {
-  const { executor, sink, genesis } = deps
+  const { store, sink, genesis } = deps
   const totalBytes = await deps.file.size()
   let hasStart = false
   const reading = readFrom(deps, start, () => (hasStart = true))
@@ -88,24 +90,19 @@ export async function importChain(deps: ImportDeps, start: BlockRef, signal: Abo
     const { read, senders, bytes, end } = ahead.shift() as Prepared
     aheadBytes -= bytes
     const block = withSenders(read, await senders)
-    const executing = executeComplete({ block, senders: 'recovered', source: 'file' }, executor)
-    // Read the next blocks and recover their senders while this one executes. A failure of either surfaces
-    // below.
-    const [outcome] = await Promise.all([executing, fill()])
-    if ('rejection' in outcome) throw invalidBlock(outcome.rejection.block, outcome.rejection)
-    head = outcome.frame.block
+    await fill() // the senders of the next blocks are recovered while this one executes
+    const { header } = block
+    const frame = importBlock(store, block, genesis.config.rulesAt(header.number, header.timestamp))
+    if ('field' in frame) throw invalidBlock(header, frame)
+    head = refOf(header)
     const isHead = ++blocks % HEAD_EVENT_EVERY_BLOCKS === 0 || ahead.length === 0
-    await sink.frame(outcome.frame, isHead ? 'head' : 'passed')
-    if (isHead) {
-      sink.finalize(head)
-      await executor.request('finalize', { number: head.number })
-    }
-    gasUsed += block.header.gasUsed
-    deps.onProgress({ block: head, blocks, gasUsed, bytes: end, totalBytes })
+    await sink.frame(frame, isHead ? 'head' : 'passed')
+    if (isHead) sink.finalize(head)
+    gasUsed += header.gasUsed
+    await deps.onProgress({ block: head, blocks, gasUsed, bytes: end, totalBytes })
   }
   // A master may have continued past the end of the file, and its blocks are not finalized.
   if (blocks === 0 && hasStart && start.number > genesis.header.number) await sink.finish(start)
-  await executor.request('flush', undefined)
   await sink.flushed()
   return head
 }

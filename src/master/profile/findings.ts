@@ -163,7 +163,7 @@ function state(profile: ClientProfile): Finding {
 
 function fromGenesis({ blocks, head }: ClientProfile): Finding {
   const topic = 'verification'
-  const text = "on the master's own state (--genesis)"
+  const text = 'on the local store, which --genesis fills'
   if (oldestAt(blocks, head) <= 1) return { topic, status: 'ok', text }
   return {
     topic,

@@ -201,7 +201,7 @@ test('probeClient tells pruned receipts from a short index', async () => {
       if (method === 'eth_getBlockByNumber') return extended({ transactions: ['0x01', '0x02'] })
       return method === 'eth_getBlockReceipts' ? { result: oldReceipts } : outcome
     }
-    return oldestAt((await probeClient({ ...client, request }, undefined)).storedReceipts, 1_010)
+    return oldestAt((await probeClient({ ...client, request }, client)).storedReceipts, 1_010)
   }
   assert.deepEqual([await oldestOf([{}, {}]), await oldestOf([{}])], [0, 910])
 })
@@ -218,7 +218,7 @@ test('probeClient notices pruning that has only begun to approach its claimed wi
     if (isReceipts) return { result: Number(result.number) < 100 ? [] : [{}] }
     return { result: { ...result, transactions: Number(result.number) < 50 ? [] : ['0x01'] } }
   }
-  const { storedReceipts } = await probeClient({ ...client, request }, undefined)
+  const { storedReceipts } = await probeClient({ ...client, request }, client)
   assert.equal(oldestAt(storedReceipts, 1_000), 900)
 })
 
@@ -238,7 +238,7 @@ test('probeClient finds pruned receipts behind empty first blocks, if the client
         : { ...result, transactions: number < 50 ? [] : ['0x01'] },
     }
   }
-  const { storedReceipts } = await probeClient({ ...client, request }, undefined)
+  const { storedReceipts } = await probeClient({ ...client, request }, client)
   assert.deepEqual([oldestAt(storedReceipts, 1_000), oldestAt(storedReceipts, 1_010)], [900, 910])
 })
 

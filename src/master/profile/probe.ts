@@ -75,14 +75,11 @@ type BlockProbe = (block: ProbedBlock) => Promise<Attempt<unknown>>
 /**
  * Probes an execution client and returns its profile.
  *
- * @param heavy the connection for witnesses. Without it they are not probed, and count as refused.
+ * @param heavy the connection for witnesses
  * @throws Fault master/client-error if the client has no latest block, and the errors of
  *   ExecutionClient.request if it stops responding
  */
-export async function probeClient(
-  client: ExecutionClient,
-  heavy: ExecutionClient | undefined,
-): Promise<ClientProfile> {
+export async function probeClient(client: ExecutionClient, heavy: ExecutionClient): Promise<ClientProfile> {
   const head = await latestBlock(client)
   const [version, isDev, claims] = await Promise.all([
     attempt(client, ['web3_clientVersion', []], (text) =>
@@ -143,7 +140,7 @@ async function isDevNode(client: ExecutionClient): Promise<boolean> {
 }
 
 interface Context {
-  readonly heavy: ExecutionClient | undefined
+  readonly heavy: ExecutionClient
   readonly head: ProbedBlock
   readonly claims: Claims
 }
@@ -153,7 +150,7 @@ async function probeData(client: ExecutionClient, { heavy, head, claims }: Conte
     measureRetention(client, probe, { head, claim, depthMax })
   const [syncing, witness, rawBlocks, state, proofs, blocks, receipts] = await Promise.all([
     describeSync(client, head.number),
-    heavy === undefined ? refusal('not needed with --genesis') : probeWitness(client, heavy, head),
+    probeWitness(client, heavy, head),
     probeSelector(client, 'debug_getRawBlock', head, (raw) => isRlpOf(raw, head)),
     measure((block) => probeState(client, block), claims.state),
     measure((block) => probeProof(client, block), claims.stateproofs ?? claims.state, PROOF_DEPTH_MAX),

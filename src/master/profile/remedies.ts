@@ -136,9 +136,9 @@ export function explainNoState(profile: ClientProfile): {
   }
 }
 
-/** Why a step has not proven a block. `block` is the proof of its body and receipts, and `store` the master's trie. */
+/** Why a step has not proven a block. `block` is the proof of its body and receipts. */
 export interface ProofFailure {
-  readonly source: Source | 'execution' | 'block' | 'store'
+  readonly source: Source | 'execution' | 'block'
   readonly reason: string
 }
 
@@ -158,7 +158,6 @@ export function explainStop(
         ? 'none, because this client has no snap/1'
         : `${remedyFor('admin', profile)}, let the master reach the client's P2P port, and ${snap}`,
     hints: `${remedyFor('debug', profile)}, and ${remedyFor('proofs', profile)}`,
-    store: "stop the master and delete its store, whose state is not the chain's",
   }
   return failures.map(({ source, reason }) => `${source}: ${reason} (remedy: ${remedies[source]})`).join('; ')
 }

@@ -29,9 +29,9 @@ const ROUTINE = { minMs: 5_000, maxMs: 600_000 }
 const CONFIRM_AFTER_MS = [500, 1_000]
 
 export interface ProfileDeps {
-  /** The connection for witnesses. Undefined for a master with a store, which needs neither them nor proofs. */
-  readonly heavy: ExecutionClient | undefined
-  /** Returns whether an attached master has a proven store, and can therefore do without them too. */
+  /** The connection for witnesses. */
+  readonly heavy: ExecutionClient
+  /** Returns whether the master has a proven store, and can therefore do without witnesses and proofs. */
   readonly hasProvenStore?: (() => boolean) | undefined
   readonly clock: Clock
   readonly log: Logger
@@ -82,8 +82,7 @@ export class ProfileTracker {
 
   /** Returns whether the client gives this master what it needs to prove blocks. */
   isSufficient(): boolean {
-    const { heavy, hasProvenStore } = this.#deps
-    return heavy === undefined || this.servesState() || this.#servesChanges || hasProvenStore?.() === true
+    return this.servesState() || this.#servesChanges || this.#deps.hasProvenStore?.() === true
   }
 
   /** Returns whether a change source has proven a block while the client served no state to execute it on. */
@@ -136,11 +135,11 @@ export class ProfileTracker {
 
   /** Probes the client whenever that is due, and calls `onChecked` regularly, until the signal is aborted. */
   async run(onChecked: () => void, signal: AbortSignal): Promise<void> {
-    const { clock, log, heavy } = this.#deps
+    const { clock, log } = this.#deps
     const [retry, routine] = [new Backoff(RETRY), new Backoff(ROUTINE)]
     const nextRoutineMs = (): number => {
       const { isDev, witness, notReadyReason } = this.#profile
-      const isComplete = isDev || heavy === undefined || witness.kind === 'offered'
+      const isComplete = isDev || witness.kind === 'offered'
       if (!isComplete || notReadyReason !== undefined) return clock.nowMs() + routine.nextMs()
       routine.reset()
       return clock.nowMs() + ROUTINE.maxMs
@@ -192,7 +191,7 @@ async function probeAndConfirm(
 ): Promise<ClientProfile> {
   let profile = await probeClient(client, heavy)
   for (const pauseMs of CONFIRM_AFTER_MS) {
-    if (heavy === undefined || isAcceptable(profile) || profile.notReadyReason !== undefined) break
+    if (isAcceptable(profile) || profile.notReadyReason !== undefined) break
     await clock.sleep(pauseMs)
     profile = await probeClient(client, heavy)
   }

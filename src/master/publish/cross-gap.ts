@@ -13,10 +13,12 @@ import { orAborted } from '#lib/abort.ts'
 import type { Walker } from '#master/client/chain-walker.ts'
 import type { ExecutorClient } from '#master/execute/messages.ts'
 import { masterLimits } from '#master/limits.ts'
-import type { ChainSource, OpenFeed } from '#master/source/source.ts'
+import type { ChainSource } from '#master/source/chain-source.ts'
+import type { ReadBack } from '#master/feed/read-back.ts'
 import type { Publisher } from './publisher.ts'
 
-export interface CrossGapDeps extends OpenFeed {
+export interface CrossGapDeps {
+  readonly readBack: ReadBack
   readonly chain: Pick<ChainSource, 'newFeed' | 'open'>
   readonly executor: ExecutorClient
   readonly publisher: Pick<Publisher, 'append' | 'restart'>
@@ -89,7 +91,7 @@ export function crossGaps(
       if (base.hash !== openedAt) {
         deps.onSkip(after.number)
         publisher.restart()
-        walk.restart(await chain.open(deps, executor))
+        walk.restart(await chain.open(readBack, executor))
         openedAt = base.hash
       }
       const isUnchanged =

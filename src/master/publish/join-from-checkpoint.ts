@@ -7,7 +7,7 @@ import type { Scope } from '#lib/scope.ts'
 import { ReadBack } from '#master/feed/read-back.ts'
 import type { StatusTracker } from '#master/forwarding/status-tracker.ts'
 import type { Session } from '#master/session/session.ts'
-import type { ChainSource } from '#master/source/source.ts'
+import type { ChainSource } from '#master/source/chain-source.ts'
 import { CHECKPOINT_FILE, decodeCheckpoint } from './checkpoint.ts'
 import { SharedFinality } from '#master/session/shared-finality.ts'
 

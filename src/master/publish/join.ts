@@ -11,7 +11,7 @@ import { encodeRecord } from '#feed/codec/record.ts'
 import { isWithin, rangeText, RECORD_VERSIONS_WRITTEN } from '#net/versions.ts'
 import { type FeedLink, isTransient } from '#master/feed/feed-link.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
-import type { ChainSource } from '#master/source/source.ts'
+import type { ChainSource } from '#master/source/chain-source.ts'
 import type { StoreIdentity } from '#store/identity.ts'
 
 const CLUSTER_ID_BYTES = 8

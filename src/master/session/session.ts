@@ -19,7 +19,7 @@ import type { ExecutionClient } from '#master/client/client.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'
 import type { ExecutorClient } from '#master/execute/messages.ts'
 import type { ProfileTracker } from '#master/profile/tracker.ts'
-import type { Source } from '#master/source/source.ts'
+import type { ChainSource } from '#master/source/chain-source.ts'
 import type { MasterConditions, MasterMetrics } from '#master/metrics.ts'
 import type { DisputeReport, StopReport, UntrustedRules } from '#link/codec/master-status.ts'
 import type { RulesTracker } from '#master/source/chain-config.ts'
@@ -65,7 +65,8 @@ export interface FollowerDeps {
   readonly executor: ExecutorClient
   /** Rejects if the executor's thread fails. */
   readonly executorFailed?: Promise<void>
-  readonly source: Source
+  /** Calls `identifyChain` for the node. */
+  readonly identifyChain: (signal: AbortSignal) => Promise<ChainSource>
   /** The client's Engine API, if the master may send it blocks from the feed. */
   readonly engine?: EngineClient | undefined
   readonly openLog: (chainId: bigint) => Promise<RecordLog>

@@ -39,8 +39,6 @@ type Client = Pick<ExecutionClient, 'request' | 'connection'>
 export interface ClientRules extends RulesVerdict {
   /** The config as JSON, for the executor. It gives each block the nearest rules, also after an unknown fork. */
   readonly text: string
-  /** False while this is still the feed's config. */
-  readonly isChanged: boolean
   /** The forks for heartbeats. */
   readonly forks: readonly ScheduledFork[]
   /** Why replicas cannot run calls under the client's current rules, if that is so. */
@@ -63,10 +61,9 @@ export interface RulesTracker {
   /**
    * Fetches the current rules from the client.
    *
-   * @param timestamp if given, nothing is fetched if the client had reached this time at the last check
    * @throws Fault master/client-error, and the errors of ExecutionClient.request
    */
-  refresh(timestamp?: number): Promise<ClientRules>
+  refresh(): Promise<ClientRules>
   /** Returns the rules for a block of the client's chain. Call it after its parent has been reported. */
   rulesFor(block: ChainPoint): BlockRules
   /**
@@ -145,7 +142,6 @@ class Tracker implements RulesTracker {
   readonly #log: Logger
   readonly #problem: ReturnType<typeof createProblemLog>
   readonly #trust: RulesTrust
-  readonly #feedText: string
   /** Keys of the forks that replicas may have stored as active. */
   readonly #activated = new Set<string>()
   #rules: ClientRules & { readonly nearest: ChainConfig }
@@ -165,7 +161,6 @@ class Tracker implements RulesTracker {
     })
     this.#trust = new RulesTrust(subject.trustRulesAt)
     this.#trust.locate({ number: 0, timestamp: subject.chain.genesis.timestamp })
-    this.#feedText = configText(subject.feed.config.json)
     this.#rules = this.#rulesOf({
       ...subject.feed,
       confirmedBy: 'latest block',
@@ -182,11 +177,9 @@ class Tracker implements RulesTracker {
     this.#listener = listener
   }
 
-  async refresh(timestamp = Number.POSITIVE_INFINITY): Promise<ClientRules> {
-    const last = this.#last
+  async refresh(): Promise<ClientRules> {
     // A dev node schedules no forks.
-    if (last === undefined || !(this.#subject.chain.isDev || timestamp <= last.head.timestamp))
-      await this.#check()
+    if (this.#last === undefined || !this.#subject.chain.isDev) await this.#check()
     if (this.#last !== undefined) this.#observe(this.#last.head)
     return this.now()
   }
@@ -291,7 +284,7 @@ class Tracker implements RulesTracker {
         ? 'the feed was created with other rules, which only a new feed can correct'
         : undefined
     const forks = uncertainFrom === undefined ? announced : [...announced, mismatchFrom(uncertainFrom)]
-    return { ...verdict, nearest, text, isChanged: text !== this.#feedText, forks, mismatch }
+    return { ...verdict, nearest, text, forks, mismatch }
   }
 
   #judge(block: ChainPoint): BlockRules {

@@ -46,12 +46,19 @@ async function countsFor(behaviour: {
     executor: { request: async () => obstacle },
     conditions: { set() {} },
     metrics: createMasterMetrics(createMeterRegistry()),
-    hasFallback: () => behaviour.hasFallback ?? true,
+    isDevNode: false,
     onSwitch() {},
   } as unknown as LocalStoreDeps
   // Fewer polls make the test faster.
   const coarse: Clock = { ...clock, sleep: (ms, signal) => clock.sleep(Math.max(ms, 10_000), signal) }
-  scope.spawn('run', (signal) => new LocalStore(host, { clock: coarse, log: silent }).run(deps, signal))
+  scope.spawn('run', (signal) =>
+    new LocalStore(host, {
+      clock: coarse,
+      log: silent,
+      isFromGenesis: false,
+      nodeServesState: () => behaviour.hasFallback ?? true,
+    }).run(deps, signal),
+  )
   await clock.advance(0)
   await clock.advance(4.5 * STALLED_MS_MAX)
   return { ...counts }

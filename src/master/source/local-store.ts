@@ -1,5 +1,5 @@
 /**
- * Looks after an attached master's local store: starts it when there is a source and room on the disk, tracks
+ * Looks after a master's local store: starts it when there is a source and room on the disk, tracks
  * whether the next block can be proven on it, and restarts or replaces it when it fails or hangs.
  *
  * The store itself is a replica's, with a state trie. A `LocalStoreHost` fills it and keeps it in sync with the feed.
@@ -31,6 +31,9 @@ export const STALLED_MS_MAX = 300_000
 /** Time for the store's threads to stop, which includes a sync of the store. */
 const STOP_MS_MAX = 60_000
 
+const DEV_STATE_CHANGED =
+  'dev node changed its state without a block; executing further blocks on the state that it reports'
+
 /** Faults after which a store can never follow this feed again. */
 const UNUSABLE: ReadonlySet<string | undefined> = new Set([
   ...['store/damaged', 'store/foreign', 'store/schema', 'store/part', 'state-sync/format'],
@@ -39,6 +42,7 @@ const UNUSABLE: ReadonlySet<string | undefined> = new Set([
 
 /** Runs the code that writes the store: a replica's, in threads of this process or in the simulator. */
 export interface LocalStoreHost {
+  /** Returns whether there is a store. A genesis file counts as one, at block 0. */
   exists(): boolean
   /** Returns whether a replica, snapshot or peer is known from which an empty store can be filled. */
   hasSource(): boolean
@@ -87,13 +91,23 @@ export interface LocalStoreDeps {
   readonly executor: ExecutorClient
   readonly conditions: MasterConditions
   readonly metrics: MasterMetrics
-  /** Returns false if the master cannot verify blocks without the store. */
-  readonly hasFallback: () => boolean
+  readonly isDevNode: boolean
   /** Called when the master switches between the store and its client's state. */
   readonly onSwitch: () => void
 }
 
+interface StoreSetup {
+  readonly clock: Clock
+  readonly log: Logger
+  /** Such a feed cannot skip a gap, and no replica can refill the store, so it is deleted only if it is unusable. */
+  readonly isFromGenesis: boolean
+  nodeServesState(): boolean
+}
+
 export class LocalStore {
+  /** Returns whether the master may be unable to prove blocks without the store. */
+  readonly isRequired: () => boolean
+  readonly #isFromGenesis: boolean
   readonly #host: LocalStoreHost
   readonly #clock: Clock
   readonly #log: Logger
@@ -108,7 +122,9 @@ export class LocalStore {
   #requiredBytes = 0
   #hasLackedRoom = false
 
-  constructor(host: LocalStoreHost, { clock, log }: { readonly clock: Clock; readonly log: Logger }) {
+  constructor(host: LocalStoreHost, { clock, log, isFromGenesis, nodeServesState }: StoreSetup) {
+    this.#isFromGenesis = isFromGenesis
+    this.isRequired = () => isFromGenesis || !nodeServesState()
     this.#host = host
     this.#clock = clock
     this.#log = log
@@ -161,8 +177,9 @@ export class LocalStore {
           backoff.reset()
         }
         const code = faultCode(error)
+        if (hasDiverged(error, deps)) return this.#log.warn(DEV_STATE_CHANGED, { reason: messageOf(error) })
         if (code === undefined || code === 'thread/failed') failures++
-        if (UNUSABLE.has(code) || failures === FAILURES_MAX) {
+        if (UNUSABLE.has(code) || (failures === FAILURES_MAX && !this.#isFromGenesis)) {
           failures = 0
           await this.#remove(messageOf(error))
         }
@@ -188,11 +205,12 @@ export class LocalStore {
       return await this.#watch(running, deps, signal)
     } catch (error) {
       signal.throwIfAborted()
-      this.#turnOff(messageOf(error))
+      if (hasDiverged(error, deps)) this.#setPhase('off', DEV_STATE_CHANGED)
+      else this.#turnOff(messageOf(error))
       await deps.executor.request('closeStore', undefined)
       return error
     } finally {
-      if (running !== undefined) await this.#stop(running, deps)
+      if (running !== undefined) await this.#stop(running)
     }
   }
 
@@ -202,23 +220,23 @@ export class LocalStore {
    *
    * @throws Fault thread/failed if it does not stop, and the master could publish nothing without it
    */
-  async #stop(running: RunningStore, { hasFallback }: LocalStoreDeps): Promise<void> {
+  async #stop(running: RunningStore): Promise<void> {
     const { promise: failed, reject } = Promise.withResolvers<never>()
     const check = (): void => {
       const reason = "the local store's thread is blocked, and only a restart of the master can replace it"
       this.#turnOff(reason)
-      if (hasFallback()) timer = this.#clock.after(STOP_MS_MAX, check)
+      if (!this.isRequired()) timer = this.#clock.after(STOP_MS_MAX, check)
       else reject(new Fault('thread/failed', reason))
     }
     let timer = this.#clock.after(STOP_MS_MAX, check)
     await Promise.race([running.stop(), failed]).finally(() => timer.cancel())
   }
 
-  async #mayStart({ identity, hasFallback }: LocalStoreDeps): Promise<boolean> {
+  async #mayStart({ identity }: LocalStoreDeps): Promise<boolean> {
     const exists = this.#host.exists()
     if (!exists && !this.#host.hasSource()) return false
     const required = exists ? 0 : Math.max(this.#requiredBytes, this.#host.requiredBytes(identity))
-    const writer = hasFallback() ? 'localStore' : 'blocks'
+    const writer = this.isRequired() ? 'blocks' : 'localStore'
     const lacking = required - this.#host.spareBytes(exists ? writer : 'stateCopy')
     if (lacking <= 0) return true
     const reason = `the store needs ${Math.ceil(lacking / 2 ** 20)} MiB more free disk space (--min-free-disk)`
@@ -226,7 +244,7 @@ export class LocalStore {
     else if (!this.#hasLackedRoom) this.#log.info('not filling a local store; using witnesses', { reason })
     this.#hasLackedRoom = true
     // The client's need for space comes first. A master that depends on its store only stops writing to it.
-    if (exists && hasFallback()) this.#requiredBytes = 2 * (await this.#remove(reason))
+    if (exists && !this.isRequired()) this.#requiredBytes = 2 * (await this.#remove(reason))
     return false
   }
 
@@ -236,7 +254,7 @@ export class LocalStore {
     for (; ; await this.#clock.sleep(POLL_INTERVAL_MS, signal)) {
       const { isOpen, isCaughtUp, isHalted, problem, filled, progress } = running.poll()
       if (progress !== last.progress) last = { progress, atMs: this.#clock.nowMs() }
-      if (this.#host.spareBytes(deps.hasFallback() ? 'localStore' : 'blocks') < 0)
+      if (this.#host.spareBytes(this.isRequired() ? 'blocks' : 'localStore') < 0)
         throw new Fault('store/disk-low', 'free disk space is below --min-free-disk')
       deps.metrics.localStoreFilled.set(filled)
       if (!isOpen) continue
@@ -248,7 +266,7 @@ export class LocalStore {
       else if (found.obstacle === 'unproven') this.#setPhase('filling', found.reason)
       else if (isCaughtUp || this.#phase !== 'starting') this.#setPhase('behind', found.reason)
       const behindMs = this.#phase === 'behind' ? this.#clock.nowMs() - this.#sinceMs : 0
-      if (isHalted && behindMs > HALTED_MS_MAX)
+      if (isHalted && behindMs > HALTED_MS_MAX && !this.#isFromGenesis)
         throw new Fault('store/damaged', 'the store cannot apply a block that the cluster has accepted')
       // Not a reason to delete the store: an outage of the feed looks the same.
       if (!isHalted && Math.min(behindMs, this.#clock.nowMs() - last.atMs) > STALLED_MS_MAX)
@@ -289,4 +307,9 @@ export class LocalStore {
     this.#deps?.metrics.localProving.set(phase === 'ready' ? 1 : 0)
     this.#deps?.onSwitch()
   }
+}
+
+/** Returns whether a dev node's state roots no longer follow from its blocks, so that no new store would help. */
+function hasDiverged(error: unknown, { isDevNode }: LocalStoreDeps): boolean {
+  return isDevNode && faultCode(error) === 'store/state-root'
 }

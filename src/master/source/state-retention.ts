@@ -13,6 +13,7 @@ import { fetchRef } from '#master/client/fetch.ts'
 import { fetchClaims } from '#master/profile/probe.ts'
 import { oldestAt, PROOF_WINDOW_BLOCKS_MIN } from '#master/profile/profile.ts'
 import type { ProfileTracker } from '#master/profile/tracker.ts'
+import { type Failure, PRUNED } from './prover.ts'
 
 /** How long a block must be refused before it counts as a gap. */
 const GAP_AFTER_MS = 15_000
@@ -58,8 +59,8 @@ export class StateRetention {
     return { head, claimed, withValues, withProofs }
   }
 
-  /** Returns the result of `read`, or `gap` if it fails because the client has pruned the block's parent state. */
-  async orGap<T>(block: BlockRef, read: () => Promise<T>): Promise<T | 'gap'> {
+  /** Returns the result of `read`, or `PRUNED` if it fails because the client has pruned the block's parent state. */
+  async orGap<T>(block: BlockRef, read: () => Promise<T>): Promise<T | Failure> {
     try {
       return await read()
     } catch (error) {
@@ -73,20 +74,20 @@ export class StateRetention {
    * Works like `gapOrThrow` for a block that no source proves, but returns undefined if pruning is not the cause. A
    * client that has proofs only near its head may still offer other sources, so that window does not count.
    */
-  async gapIfPruned(block: BlockRef, refusal: Fault): Promise<'gap' | undefined> {
+  async gapIfPruned(block: BlockRef, refusal: Fault): Promise<Failure | undefined> {
     const { head, withValues, withProofs } = await this.oldest()
     const oldest = head - withProofs >= PROOF_WINDOW_BLOCKS_MIN ? withProofs : withValues
     return block.number > oldest ? undefined : this.gapOrThrow(block, refusal)
   }
 
   /**
-   * Returns `gap` if the client's refusal of a block's parent state is final.
+   * Returns `PRUNED` if the client's refusal of a block's parent state is final.
    *
    * @throws `refusal` otherwise, and the errors of ExecutionClient.request
    */
-  async gapOrThrow({ number, hash }: BlockRef, refusal: Fault): Promise<'gap'> {
+  async gapOrThrow({ number, hash }: BlockRef, refusal: Fault): Promise<Failure> {
     const { claimed, withProofs } = await this.oldest()
-    if (number <= claimed || this.#refused.get(hash)?.isGap) return 'gap'
+    if (number <= claimed || this.#refused.get(hash)?.isGap) return PRUNED
     this.#profile.doubt()
     if (this.#refused.size >= REFUSED_BLOCKS_MAX) this.#refused.clear()
     const refused = this.#refused.get(hash) ?? { sinceMs: this.#clock.nowMs(), isGap: false }
@@ -103,6 +104,6 @@ export class StateRetention {
     }
     this.#refused.set(hash, { ...refused, isGap: true })
     this.#lastGap = Math.max(this.#lastGap, number)
-    return 'gap'
+    return PRUNED
   }
 }

@@ -17,7 +17,7 @@ export const localStoreOptions = {
     default: 'auto',
     value: 'mode',
     group: 'Verification',
-    help: 'With auto, an attached master copies the state into --datadir if it finds a source and the disk has room (about 480 GB on mainnet), and then proves blocks without witnesses. With off, it always uses the state of the execution client',
+    help: 'With auto, the master copies the state into --datadir if it finds a source and the disk has room (about 480 GB on mainnet), and then proves blocks without witnesses. With off, it always uses the state of the execution client',
   },
   stateMode: {
     ...stateSyncOptions.stateMode,

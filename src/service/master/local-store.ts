@@ -1,5 +1,5 @@
 /**
- * Hosts an attached master's local store. Its directory is a replica's data directory, and a replica's applier and
+ * Hosts a master's local store. Its directory is a replica's data directory, and a replica's applier and
  * state sync threads write it, so it is filled, proven, repaired and kept in sync by the same code.
  */
 import { existsSync, globSync, lstatSync, renameSync } from 'node:fs'
@@ -34,6 +34,7 @@ import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-
 import { createProcessMeter } from '#telemetry/node/process-meter.ts'
 import { localStorePath } from './local-store-path.ts'
 import type { localStoreOptions } from '#options/roles/master.ts'
+import type { GenesisSettings } from '#runtime/genesis-file.ts'
 
 /** A new store must leave this share of its own size free, because the execution client grows while it is filled. */
 const HEADROOM = 0.25
@@ -48,6 +49,7 @@ type Settings = MasterOptions &
   OptionValues<typeof localStoreOptions> &
   RepositoryOptions &
   FeedSettings &
+  GenesisSettings &
   LogSettings
 
 /**
@@ -63,13 +65,14 @@ export function createLocalStoreHost(
   const options = { ...threadOptions(settings), masters: [ownAddress()] }
   const path = localStorePath(settings)
   const hasNamedSource = isStateSyncEnabled(options) || options.snapshots.length > 0
-  if (settings.localProving === 'off' || settings.genesisPath !== undefined) return undefined
+  if (settings.localProving === 'off') return undefined
+  const exists = (): boolean => settings.genesisPath !== undefined || existsSync(path)
   const discarded = `${path}.deleted`
   runtime.scope.spawn('finish deleting a local store', () => removeDirectory(discarded).catch(() => {}))
   return {
-    exists: () => existsSync(path),
+    exists,
     hasSource: () => hasNamedSource || (syncsFromReplicas(options) && member.hasStateSource()),
-    mayBeFilled: hasNamedSource || (syncsFromReplicas(options) && member.expectsMembers) || existsSync(path),
+    mayBeFilled: hasNamedSource || (syncsFromReplicas(options) && member.expectsMembers) || exists(),
     spareBytes: (writer) => freeDiskBytes(path) - floorOf(writer, settings),
     requiredBytes: ({ genesisHash }) =>
       (1 + HEADROOM) * estimateStore(genesisHash).bytes + claimedBytes(path),
@@ -98,7 +101,6 @@ function threadOptions(settings: Settings): ApplierThreadData['options'] {
     serve: 'state',
     trie: true,
     isLocalStore: true,
-    genesisConfig: undefined,
     found: undefined,
   }
 }
@@ -113,14 +115,21 @@ function startStore(
   const meter = createProcessMeter({ clock, log, scope })
   const buffer = new SharedArrayBuffer(SHARED_STATUS_BYTES)
   const status = createSharedStatus(buffer)
-  const filled = (): number => meter.threadTotal('drover_replica_state_sync_progress_ratio') ?? 0
+  const filled = (): number =>
+    configured.genesisPath === undefined
+      ? (meter.threadTotal('drover_replica_state_sync_progress_ratio') ?? 0)
+      : 1
   let hasStarted = false
   scope.spawn('start threads', async () => {
     const needsState = (): boolean => status.isReady() && filled() < 1 && !status.baseProgress()
-    const found = member.findSources(configured, () => (needsState() ? filled() : undefined), scope)
+    // A store that starts at genesis needs no state from other members.
+    const found =
+      configured.genesisPath === undefined
+        ? member.findSources(configured, () => (needsState() ? filled() : undefined), scope)
+        : undefined
     const broadcast = createPeerBroadcaster(scope)
-    every(REFRESH_INTERVAL_MS, () => broadcast(found()), scope)
-    const options = { ...configured, found: found() }
+    if (found) every(REFRESH_INTERVAL_MS, () => broadcast(found()), scope)
+    const options = { ...configured, found: found?.() }
     if (options.snapshots.length > 0 || options.found?.snapshots || usesSnapshots(options))
       lockLocalChunks(options, scope)
     const data = { options, sharedStatus: buffer, memory: watchMemory(scope) }

@@ -6,7 +6,7 @@ import { randomBytes } from 'node:crypto'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
 import { resolveClientId, clientHostOf, createSocketClient } from '#runtime/client-address.ts'
 import { readExpectedChain } from '#runtime/expected-chain.ts'
-import { type GenesisSettings, readGenesisBlock } from '#runtime/genesis-file.ts'
+import { readGenesisBlock } from '#runtime/genesis-file.ts'
 import { configText } from '#chain/fork/later-forks.ts'
 import {
   resolveCluster,
@@ -30,7 +30,6 @@ import { preparePort } from '#runtime/port.ts'
 import { requireSecretUnlessLocal } from '#net/listen.ts'
 import { createPeerDialer } from '#devp2p/rlpx/dialer.ts'
 import { KeccakStream } from '#wasm/keccak-stream.ts'
-import { Fault } from '#lib/fault.ts'
 import { urlOf, redactUrl } from '#lib/url-format.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
 import { createHttpClient } from '#io/node/http/client.ts'
@@ -49,15 +48,14 @@ import { startMasterLink } from '#master/forwarding/master-link.ts'
 import { watchClient } from '#master/forwarding/watched-client.ts'
 import { ACCESS_LIST_TIMEOUT_MS, ADMIN_BODY_BYTES_MAX } from '#master/limits.ts'
 import { type ExecutorReply, type ExecutorRequest, createExecutorClient } from '#master/execute/messages.ts'
-import { retryRestore } from '#master/execute/disk-full-retry.ts'
+import { retryRestore } from '#master/retry-restore.ts'
 import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
 import { createAdminHandler } from '#master/admin-server.ts'
 import { createClientSubscriptions } from '#master/pending/client-subscriptions.ts'
 import { createPendingListener } from '#master/pending/listen.ts'
 import { createPendingSource } from '#master/pending/source.ts'
 import { HEARTBEAT_MS, type MasterOptions } from '#master/options.ts'
-import { executeSource } from '#master/source/execute.ts'
-import { statelessSource } from '#master/source/stateless.ts'
+import { identifyChain } from '#master/source/chain-source.ts'
 import { createReplicaStateFetcher } from '#master/source/proofs/replica-state.ts'
 import { restoreMaster, restoreExecutionClient } from '#service/snapshot/master.ts'
 import type { RepositoryOptions } from '#snapshot/options.ts'
@@ -86,7 +84,6 @@ export async function runMaster({
   const runtime = createRuntime(values.id, values)
   const { log, clock, random, transport, secret, scope } = runtime
   const genesis = values.genesisPath === undefined ? undefined : readGenesisBlock(values.genesisPath)
-  if (genesis === undefined) rejectTrie(values)
   const expected = readExpectedChain(values)
   let openLog: FeedOpener | undefined
   const openerFor = (chainId: bigint): FeedOpener =>
@@ -108,7 +105,12 @@ export async function runMaster({
   )
   const member = createMasterMember(values, join, runtime)
   let ownAddress = values.listen
-  const localHost = createLocalStoreHost(values, { member, ownAddress: () => ownAddress }, runtime)
+  const genesisConfig = genesis && configText(genesis.config.json)
+  const localHost = createLocalStoreHost(
+    { ...values, genesisConfig },
+    { member, ownAddress: () => ownAddress },
+    runtime,
+  )
   const start = async () => {
     const port = await openPort()
     ownAddress = port.localAddress
@@ -151,57 +153,38 @@ export async function runMaster({
     const channel = new MessageChannel()
     const executorScope = openScope('executor')
     scope.defer(() => executorScope.close())
-    const startExecutor = () =>
-      startExecutorThread(
-        { ...values, genesisConfig: genesis && configText(genesis.config.json) },
-        channel.port2,
-        { ...runtime, scope: executorScope },
-      )
-    // With snapshots, the executor starts only once the feed is open, because the feed determines whether
-    // the store must be restored first.
+    await startExecutorThread(values, channel.port2, { ...runtime, scope: executorScope })
     let isRestored = values.snapshots.length === 0
-    if (isRestored) await startExecutor()
     const conditions = createMasterConditions({ log, metrics })
     await retryRestore(() => restoreExecutionClient(values, runtime), { clock, conditions }, scope.signal)
     scope.defer(() => channel.port1.close())
     const folder = createDisk(values.dataPath, floorOf('metadata'))
     scope.defer(lockDirectory(values.dataPath, { code: 'store/locked', what: "master's data" }))
     clearSpools(values)
+    const chainDeps = {
+      heavy: heavy ?? client,
+      bestEffortCalls,
+      engine,
+      peer,
+      fetchReplicaState,
+      genesis,
+      expected,
+      isMember: (await folder.readAll(CHECKPOINT_FILE)) !== undefined,
+      local: localHost && { host: localHost, waitMs: values.stateWaitMs },
+      trustRulesAt: values.trustRulesAt,
+      clock,
+      log,
+    }
     const follower = createFollower(followerOptions(values), {
       client,
       engine,
       executor: createExecutorClient(createMailbox<ExecutorRequest, ExecutorReply>(channel.port1)),
       executorFailed: executorScope.failed,
-      source:
-        genesis === undefined
-          ? statelessSource({
-              heavy: heavy ?? client,
-              bestEffortCalls,
-              engine,
-              fetchReplicaState,
-              isMember: (await folder.readAll(CHECKPOINT_FILE)) !== undefined,
-              local: localHost && { host: localHost, waitMs: values.stateWaitMs },
-              expected,
-              peer,
-              trustRulesAt: values.trustRulesAt,
-              clock,
-              log,
-            })
-          : executeSource(genesis, {
-              expected,
-              peer,
-              engine,
-              trustRulesAt: values.trustRulesAt,
-              clock,
-              log,
-            }),
+      identifyChain: (signal) => identifyChain(client, chainDeps, signal),
       async openLog(chainId) {
         openLog ??= openerFor(chainId)
-        if (!isRestored) {
-          await restoreMaster(values, openLog, runtime)
-          await startExecutor()
-          isRestored = true
-        }
+        if (!isRestored) await restoreMaster(values, openLog, runtime)
+        isRestored = true
         return openLog()
       },
       folder,
@@ -255,7 +238,7 @@ function connectClient(values: MasterOptions, { clock, random, log, scope }: Run
   const client = watchClient(connect(), clock)
   // Large responses get their own connection, so that they do not block other calls. HTTP does not need
   // one.
-  const heavy = values.genesisPath === undefined && !isHttp ? connect() : undefined
+  const heavy = isHttp ? undefined : connect()
   const connectBestEffort = (): ExecutionClient => connect(ACCESS_LIST_TIMEOUT_MS, silent)
   const bestEffortCalls = createBestEffortCalls(connectBestEffort, { isPersistent: !isHttp, clock })
   const engine = openEngineClient(values, { http, clock })
@@ -283,7 +266,7 @@ function connectForForwarding(values: MasterOptions, { clock, scope }: Runtime) 
 }
 
 function startExecutorThread(
-  options: MasterOptions & GenesisSettings & RepositoryOptions,
+  options: MasterOptions & RepositoryOptions,
   follower: MessagePort,
   { meter, scope }: Runtime,
 ) {
@@ -312,15 +295,6 @@ function followerOptions(values: MasterOptions & FeedSettings): FollowerOptions 
       peering: { clientHost: clientHostOf(values.clientUrl) },
     }),
   }
-}
-
-/** Rejects `--trie` for a master that has no genesis file. @throws Fault options/invalid */
-function rejectTrie({ trie }: Pick<MasterOptions, 'trie'>): void {
-  if (trie)
-    throw new Fault(
-      'options/invalid',
-      '--trie is only for a master with --genesis. An attached master verifies state roots without it, and keeps its own trie with --local-proving auto: remove --trie',
-    )
 }
 
 /**

@@ -1,15 +1,9 @@
-/**
- * Snapshot support for masters: builds and restores the feed checkpoint, and restores the master's store (if
- * it has one) and its execution client's data directory.
- */
-import { join } from 'node:path'
+/** Snapshot support for masters: builds and restores the feed checkpoint, and restores the node's data directory. */
 import type { clientOptions } from '#options/roles/master.ts'
 import type { Runtime } from '#runtime/runtime.ts'
 import { Fault } from '#lib/fault.ts'
 import { floorOf } from '#io/storage/disk-floor.ts'
-import { createZstd } from '#io/node/compress/zstd.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
-import { openLmdb } from '#store/lmdb/key-value.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import type { OptionValues } from '#lib/options.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
@@ -26,18 +20,12 @@ import {
 import { recordsBetween } from '#snapshot/repository/feed-coverage.ts'
 import type { ClientBackup } from '#snapshot/repository/repository.ts'
 import type { ProgressCallback } from '#snapshot/repository/verify.ts'
-import { restoreIfNeeded, restoreStore } from '#snapshot/restore/restore.ts'
+import { restoreIfNeeded } from '#snapshot/restore/restore.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { restoreClient, runShell } from './client-files.ts'
-import { openLocalChunks, openRepository, type LocationSettings } from './locations.ts'
+import { openRepository, type LocationSettings } from './locations.ts'
 import { createProgressCallback } from './progress.ts'
-
-/**
- * Recent blocks to restore. A master never reads blocks from its store that are older than fork choice
- * remembers.
- */
-const MASTER_BLOCKS = 2_048
 
 type Settings = MasterOptions & LocationSettings & OptionValues<typeof clientOptions>
 
@@ -79,8 +67,7 @@ export async function restoreExecutionClient(options: Settings, { log, scope }: 
 }
 
 /**
- * Restores a master's store and feed checkpoint from a snapshot, if it needs one to join the feed. Call it
- * before the executor opens the store. The checkpoint is written last, so an interrupted restore starts over.
+ * Restores a master's feed checkpoint from a snapshot, if it needs one to join the feed.
  *
  * @throws Fault snapshot/*
  */
@@ -95,22 +82,8 @@ export async function restoreMaster(
   const disk = createDisk(options.dataPath, floorOf('metadata'))
   const repository = await openRepository(options, scope.signal)
   const saved = await disk.readAll(CHECKPOINT_FILE).then((bytes) => bytes && decodeCheckpoint(bytes))
-  const restore = async (snapshot: Manifest): Promise<void> => {
-    const checkpoint = await repository.get(snapshot.checkpoint as Blob)
-    if (options.genesisPath !== undefined && snapshot.hasPlainKeys) {
-      const path = join(options.dataPath, 'store')
-      const kv = openLmdb({ path, mode: 'writer', durable: true, floorBytes: floorOf('snapshot', options) })
-      await using storeScope = openScope('restore')
-      storeScope.defer(() => kv.close())
-      const blocks = snapshot.blocks.filter(
-        ({ last }) => Number(last) >= snapshot.block.number - MASTER_BLOCKS,
-      )
-      const deps = { kv, repository, base: openLocalChunks(options), compress: createZstd() }
-      const step = createProgressCallback(scope.signal, { log })
-      await restoreStore({ ...snapshot, blocks }, options, { ...deps, step })
-    }
-    await disk.replace(CHECKPOINT_FILE, checkpoint)
-  }
+  const restore = async ({ checkpoint }: Manifest): Promise<void> =>
+    disk.replace(CHECKPOINT_FILE, await repository.get(checkpoint as Blob))
   const cursor = saved && { feed: saved.identity, position: saved.position + 1 }
   await restoreIfNeeded({ cursor, restore, needs: 'checkpoint' }, { feed, repository, log })
 }

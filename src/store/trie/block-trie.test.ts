@@ -15,7 +15,6 @@ import type { KeyValue } from '#io/storage/key-value.ts'
 import { branchSnapshot } from '#store/branch-snapshot.ts'
 import { getU32 } from '#store/codec/bytes.ts'
 import { openStore } from '#store/open-store.ts'
-import { inSnapshot } from '#store/store.ts'
 import { dumpTables } from '#store/testing/dump.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -33,7 +32,6 @@ import {
   worldBuilder,
 } from '#store/testing/trie-world.ts'
 import { KEYED } from './change-sets.ts'
-import { stageTrie } from './staged-trie.ts'
 
 type Step = { readonly kind: 'block'; readonly edits: readonly Edit[] } | { readonly kind: 'undo' | 'prune' }
 
@@ -75,8 +73,7 @@ test('the trie root matches the full state at the head, at past blocks and on a 
             stateRoot: rootOf(world),
             extra: String(extra++),
           })
-          const staged = extra % 2 ? inSnapshot(store, (parent) => stageTrie(parent, made.delta)) : undefined
-          store.commit((writer) => writer.apply(made, staged))
+          store.commit((writer) => writer.apply(made))
           chain.push({ world, made, rows: trieRows(kv) })
         } else if (each.kind === 'undo' && FIRST + chain.length - 1 > historyFrom) {
           store.commit((writer) => void writer.undo())

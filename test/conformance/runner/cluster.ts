@@ -38,7 +38,6 @@ export async function startSuiteClusterOnGeth(suite: string): Promise<Pick<Suite
       replicas: 1,
       replicaOptions: ['--trie'],
       horizon: HORIZON_BLOCKS,
-      masterOptions: () => ['--trie'], // receipts before Byzantium have state roots
     })
     const { url } = cluster.gateway
     for (const tag of ['latest', 'safe', 'finalized'])

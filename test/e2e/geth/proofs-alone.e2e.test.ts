@@ -23,12 +23,12 @@ import { createBestEffortCalls } from '#master/client/cancellable-calls.ts'
 import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'
 import { type ExecutorReply, type ExecutorRequest, createExecutorClient } from '#master/execute/messages.ts'
-import { createStatelessExecutor } from '#master/execute/stateless-executor.ts'
+import { createExecutor } from '#master/execute/executor.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import { mailboxPair } from '#io/mailbox.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { ACCESS_LIST_TIMEOUT_MS } from '#master/limits.ts'
-import { statelessSource } from '#master/source/stateless.ts'
+import { identifyChain } from '#master/source/chain-source.ts'
 import { stored } from '#store/testing/stored.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { sized } from '#test/support/size.ts'
@@ -106,28 +106,26 @@ for (const fork of ['osaka', 'amsterdam'] as const)
         },
       }
       const source = fork === 'amsterdam' ? 'bal' : 'proofs'
-      const chain = await statelessSource({
-        heavy: client,
-        bestEffortCalls: brief,
-        engine,
-        clock,
-        log,
-      }).identify(client)
-      assert.equal(chain.source(), source)
+      const chain = await identifyChain(
+        client,
+        {
+          heavy: client,
+          bestEffortCalls: brief,
+          engine,
+          clock,
+          log,
+        },
+        new AbortController().signal,
+      )
+      const [prover] = chain.provers()
+      assert.equal(prover.source, source)
 
       const [mine, theirs] = mailboxPair<ExecutorRequest, ExecutorReply>()
       const metrics = createMasterMetrics(createMeterRegistry())
-      createStatelessExecutor(theirs, { compress: stored, clock, log: silent, metrics })
+      createExecutor(theirs, { compress: stored, clock, log: silent, metrics })
       const executor = createExecutorClient(mine)
       const generation = await chain.newFeed()
       assert.equal(generation.base.number, 0)
-      const identity = {
-        cluster: 'test',
-        chainId: chain.chainId,
-        genesisHash: generation.genesisHash,
-        generation: 1,
-        feed: 'f',
-      }
       const readBack = {
         canonical: () => [generation.base],
         heads: () => undefined,
@@ -135,7 +133,7 @@ for (const fork of ['osaka', 'amsterdam'] as const)
         base: () => generation,
         generation: () => ({ body: generation }),
       } as unknown as ReadBack
-      await chain.open({ identity, readBack }, executor)
+      await chain.open(readBack, executor)
 
       const genesis = parseGenesis(readFileSync(net.genesisFile, 'utf8'))
       const whole = MapState.fromGenesis(genesis)
@@ -143,17 +141,16 @@ for (const fork of ['osaka', 'amsterdam'] as const)
         const { hash } = (await client.call('eth_getBlockByNumber', [`0x${number.toString(16)}`, false])) as {
           hash: never
         }
-        const fetched = (await chain.fetch(hash)) ?? assert.fail('the client lacks the block')
-        assert(fetched !== 'gap', 'the client lacks the state')
+        const fetched = (await prover.fetch(hash)) ?? assert.fail('the client lacks the block')
+        assert('block' in fetched, 'the client lacks the state')
         const { block } = fetched
         assert(!('rlp' in block), 'a block that needs proofs is decoded')
         const executed = executeBlock(block, genesis.config.rulesAt(number, block.header.timestamp), whole)
         if (executed.kind === 'rejected') assert.fail(executed.reason)
         whole.applyDelta(executed.delta)
         whole.hashes.set(number, block.header.hash)
-        const outcome = await chain.execute(fetched, executor)
-        assert(outcome !== 'gap', 'the client lacks the state')
-        if ('rejection' in outcome) assert.fail(JSON.stringify(outcome.rejection))
+        const outcome = await prover.prove(fetched, executor)
+        if (outcome.kind !== 'proven') assert.fail(outcome.reason)
         assert.deepEqual(outcome.frame.block, refOf(block.header))
         assert.equal(outcome.frame.deltaHash, toHex(executed.deltaHash), `block ${number}`)
         assert.equal(outcome.frame.level, 'root')

@@ -35,7 +35,6 @@ test('proofs within the state history match geth’s, and every block is verifie
       genesisFile: net.genesisFile,
       isFromGenesis: true,
       replicas: 1,
-      masterOptions: () => ['--trie'],
       lastReplica: ['--trie'],
     })
     const url = cluster.replicas[0]?.url ?? ''

@@ -114,7 +114,7 @@ test(
   'a cluster from the genesis answers like geth, and reads the file once at a restart',
   OPTIONS,
   async () => {
-    const options = { isFromGenesis: true, masterOptions: () => ['--trie'], replicaOptions: ['--trie'] }
+    const options = { isFromGenesis: true, replicaOptions: ['--trie'] }
     await following(options, async (cluster, net) => {
       // A pipe can be read only once, so a second reader would never start.
       const text = readFileSync(net.genesisFile)

@@ -165,7 +165,7 @@ test(
     )
     assert.ok(
       frames.every(
-        ({ level, source, senders }) => level === 'receipts' && source === 'execute' && senders === 'claimed',
+        ({ level, source, senders }) => level === 'root' && source === 'execute' && senders === 'claimed',
       ),
     )
     await waitFor('a serving heartbeat at the head', WAIT_MS, async () =>
@@ -235,7 +235,7 @@ test('a restarted master catches up and publishes each block once', skip, async 
   assert.deepEqual([...epochs], [1, 2])
 })
 
-test('a master rebuilds a lost store from the client and publishes no block twice', skip, async () => {
+test('a master rebuilds a lost store from the feed and publishes no block twice', skip, async () => {
   await using world = await World.open()
   const first = world.startMaster()
   await world.anvil.mine(4)
@@ -289,9 +289,9 @@ test('a restarted master publishes a block that it had executed but not publishe
   silence = true
   await world.anvil.mine(3)
   await waitFor(
-    'the store is ahead of the feed',
+    'the master is ahead of the feed',
     WAIT_MS,
-    () => headOf(first.store).number === 5 || undefined,
+    () => /blocks_executed_total 5$/m.test(first.metrics) || undefined,
   )
   await first.stop()
   assert.equal((await countCompleteFrames(world.log)).size, 2)
@@ -331,7 +331,7 @@ test('a master does not rewind when its client loses its newest blocks', skip, a
     (await bodiesOf(world.log, 'headEvent')).at(-1)?.head.number === 2 ? true : undefined,
   )
   await master.stop()
-  assert.equal(headOf(master.store).number, 5)
+  assert.doesNotMatch(master.metrics, /blocks_reverted_total [1-9]/)
 })
 
 test('a master with the id of a running one waits until that one has stopped', skip, async () => {
@@ -417,4 +417,12 @@ test('a master publishes a block even if anvil changed its parent state without 
   await world.followed()
   await world.eachBlockOnce()
   await stateEqualsAnvil(master.store, world.anvil)
+  // No block changes this account, so no frame can bring the store back to anvil's state.
+  await world.anvil.rpc('anvil_setBalance', `0x${'78'.repeat(20)}`, '0x1')
+  await world.anvil.mine(2)
+  await world.followed()
+  const sources = (await framesOf(world.log, stored)).map(({ source }) => source)
+  assert.deepEqual(sources, ['execute', 'trace', 'execute', 'trace', 'trace'])
+  await waitFor('the store stops', WAIT_MS, () => /local_proving 0$/m.test(master.metrics) || undefined)
+  assert.deepEqual(master.follower.conditions(), [])
 })

@@ -5,7 +5,7 @@
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { refOf } from '#chain/block/frame.ts'
+import { type Frame, refOf } from '#chain/block/frame.ts'
 import { type AccountDiff, deltaFromDiffs } from '#chain/delta/state-diff.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { deriveBlock } from '#evm/block/derive-block.ts'
@@ -45,8 +45,11 @@ test('before Cancun, every way of executing a block gives the delta of the two s
     const prng = createPrng(seed)
     const factory = code('CALLDATASIZE 0 0 CALLDATACOPY 0 CALLDATASIZE 0 0 CREATE2 STOP')
     let world = createWorld({ 1: { balance: 10n ** 19n }, 2: { code: factory } }, 'shanghai')
+    const fromGenesis = genesisStore(world)
+    const full = new LocalProver(fromGenesis, stored)
     const store = syncedStore(world)
     const prover = new LocalProver(store, stored)
+    const unapplied: Frame[] = []
     for (let nonce = 0; nonce < 150; nonce += 5) {
       const transactions = [0, 1, 2, 3, 4].map((i) => ({ from: SENDER, nonce: nonce + i, ...drawCall(prng) }))
       const [unsealed, before] = [nextBlock(world, transactions), copyOf(world.view)]
@@ -69,6 +72,13 @@ test('before Cancun, every way of executing a block gives the delta of the two s
         assert.deepEqual([completed, replaced], [expected.delta, expected.before], `seed ${seed}`)
         if (delta.preimages === undefined) seen.hashed++
       }
+      // A store from genesis knows every key, whether it has applied the last blocks or not.
+      const exact = full.prove(block, world.rules, refOf(world.header))
+      assert.ok('frame' in exact && !exact.isFlatStateWrong, `seed ${seed}`)
+      assert.deepEqual(exact.frame.delta, expected.delta, `seed ${seed}`)
+      unapplied.push(exact.frame)
+      if (nonce % 15 === 0)
+        for (const frame of unapplied.splice(0)) fromGenesis.commit((writer) => writer.apply(frame))
       seen.cleared += expected.delta.cleared.length
       world = { ...world, header: block.header }
     }
@@ -115,6 +125,14 @@ function diffsOf(before: Contents, after: MapState): AccountDiff[] {
     const key = { hash: keccak256(fromHex(who)), address: fromHex(who) }
     return { ...key, before: leafIn(before), after: leafIn(after), code: newCode, slots }
   })
+}
+
+function genesisStore({ header, config, view }: World): Store {
+  const store = openStore(memoryKeyValue(), { compress: stored, trie: true, holds: 'state' })
+  const codes = [...view.codes].map(([hash, bytes]) => ({ hash: fromHex(hash), code: bytes }))
+  const identity = { ...createChainBuilder().identity, genesisHash: header.hash, chainId: config.chainId }
+  store.initialise(identity, { header, config, ...view.contents(), codes })
+  return store
 }
 
 /** Creates an attached store that has copied the state of a world without storage, and has built its trie. */

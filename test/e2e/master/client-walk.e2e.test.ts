@@ -22,7 +22,7 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
 import { fetchBlock, fetchRef } from '#master/client/fetch.ts'
 import { identify } from '#master/client/identify.ts'
-import { type ExecutorClient, executeComplete } from '#master/execute/messages.ts'
+import { type ExecutorClient } from '#master/execute/messages.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { ChainWalker } from '#master/client/chain-walker.ts'
 import { needs } from '#test/support/prerequisites.ts'
@@ -98,11 +98,11 @@ async function walkOn(client: ExecutionClient, refusedNumber?: number) {
   const walk = new ChainWalker(refOf(baseHeader), {
     client,
     executor: executorClient,
-    async fetch(hash) {
-      const block = await fetchBlock(client, hash)
-      return block && { block }
+    fetch: (hash) => fetchBlock(client, hash),
+    async execute(block) {
+      const outcome = await executorClient.request('execute', { block })
+      return 'frame' in outcome ? outcome.frame : 'rejected'
     },
-    execute: (fetched) => executeComplete(fetched, executorClient),
     clock: createClock(),
     log: silent,
     metrics: createMasterMetrics(createMeterRegistry()),

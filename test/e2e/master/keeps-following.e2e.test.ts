@@ -25,7 +25,7 @@ const REFUSAL = { error: { code: -32601, message: 'the method does not exist' } 
 const [CLZ, CLZ_CODE] = [`0x${'c1'.repeat(20)}` as Hex, '0x60011e5f55']
 /** The excess blob gas of block 0 is below the chain's target, but above this one. So only block 1 breaks the rule. */
 const [EXCESS_BLOB_GAS, OTHER_BLOBS] = [500_000, { target: 1, max: 9, baseFeeUpdateFraction: 5_007_716 }]
-const KINDS = ['witness', 'proofs', 'store', 'store with trie'] as const
+const KINDS = ['witness', 'proofs', 'store'] as const
 type Kind = (typeof KINDS)[number]
 
 interface Cause {
@@ -152,12 +152,12 @@ test('the head moves although a block cannot be executed', needs('geth'), async 
       return real.error || !lie ? real : { result: JSON.parse(lie(JSON.stringify(real.result), call)) }
     })
     t.after(() => proxy.stop())
-    const store = { genesisFile: net.genesisFile, hasTrie: kind === 'store with trie', edit }
+    const store = { genesisFile: net.genesisFile, edit }
     return {
       clientUrl: proxy.url,
       hasPeer: true,
       trustRulesAt,
-      store: kind.startsWith('store') ? store : undefined,
+      store: kind === 'store' ? store : undefined,
     }
   }
   const framesAtHead = async (masters: ReturnType<typeof startMasters>) => [
@@ -284,7 +284,7 @@ test('the head moves although a block cannot be executed', needs('geth'), async 
     async () => {
       const head = await produce(user.address)
       const lie = inConfig({ moonTime: second.timestamp })
-      const kinds = ['witness', 'store', 'store with trie'] as const
+      const kinds = ['witness', 'store'] as const
       await using stack = new AsyncDisposableStack()
       const all = []
       for (const kind of kinds) all.push(stack.use(startMasters([await setupOf(kind, { lie })])))

@@ -4,7 +4,6 @@
  */
 import '#test/support/wasm.ts'
 import { parseGenesis } from '#chain/fork/genesis-file.ts'
-import { type Genesis, loadGenesis } from '#chain/fork/genesis.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createHttpClient } from '#io/node/http/client.ts'
 import { jsonWebToken } from '#io/node/http/json-web-token.ts'
@@ -17,16 +16,14 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { createEngineClient } from '#master/client/engine-client.ts'
 import { createExecutionClient } from '#master/client/client.ts'
-import { mailboxPair } from '#io/mailbox.ts'
-import { createExecutor, type ExecutorDeps } from '#master/execute/executor.ts'
-import { type ExecutorReply, type ExecutorRequest, createExecutorClient } from '#master/execute/messages.ts'
-import { createFollower, type Follower } from '#master/follower.ts'
-import { executeSource } from '#master/source/execute.ts'
+import { type Follower } from '#master/follower.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
-import type { FollowerDeps, FollowerOptions } from '#master/session/session.ts'
-import { openStore } from '#store/open-store.ts'
+import type { FollowerOptions } from '#master/session/session.ts'
 import type { Store } from '#store/store.ts'
 import { stored } from '#store/testing/stored.ts'
+import { createInlineFollower } from '#sim/cluster/inline-follower.ts'
+import { genesisStore } from '#test/support/genesis-store.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 
 export { stored }
 
@@ -43,7 +40,8 @@ export function startMaster(options: {
   readonly url: string
   readonly genesisText: string
   readonly openLog: () => Promise<RecordLog>
-  readonly kv: KeyValue
+  /** The local store. Without it, the master uses its node's state. */
+  readonly kv?: KeyValue
   readonly id?: string
   readonly log?: Logger
   readonly clock?: Clock
@@ -57,18 +55,29 @@ export function startMaster(options: {
   const meter = createMeterRegistry()
   const log = options.log ?? silent
   const { engine } = options
-  const store = openStore(options.kv, { compress: stored })
-  const genesis: Genesis = parseGenesis(options.genesisText)
+  const local = genesisStore(parseGenesis(options.genesisText), options.kv ?? memoryKeyValue(), {
+    clock,
+    log,
+    openLog: options.openLog,
+  })
   const client = createExecutionClient(
     { url: options.url, timeoutMs: 5_000 },
     { clock, random, http, webSocket: createWebSocketClient(), log },
   )
-  const { follower, close } = createMaster(
-    { id: options.id ?? 'm1', cluster: undefined, heartbeatMs: 50, clientId: options.url, ...options.more },
+  const follower = createInlineFollower(
+    {
+      id: options.id ?? 'm1',
+      cluster: undefined,
+      heartbeatMs: 50,
+      clientId: options.url,
+      forgeFrom: undefined,
+      ...options.more,
+    },
     {
       client,
-      genesis,
-      store,
+      heavy: client,
+      genesis: local.genesis,
+      ...(options.kv && local),
       clock,
       random,
       log,
@@ -84,14 +93,11 @@ export function startMaster(options: {
     },
   )
   const abort = new AbortController()
-  const ended = follower
-    .run(abort.signal)
-    .finally(close)
-    .finally(() => http.close())
+  const ended = follower.run(abort.signal).finally(() => http.close())
   ended.catch(() => {}) // only some tests await it
   return {
     follower,
-    store,
+    store: local.store,
     get metrics() {
       return meter.render()
     },
@@ -101,16 +107,4 @@ export function startMaster(options: {
       await ended
     },
   }
-}
-
-/** Creates the follower and the executor in this thread, with their own store. */
-function createMaster(
-  options: FollowerOptions,
-  deps: Omit<FollowerDeps, 'executor' | 'source'> & ExecutorDeps,
-): { readonly follower: Follower; close(): void } {
-  const [followerEnd, executorEnd] = mailboxPair<ExecutorRequest, ExecutorReply>()
-  const { close } = createExecutor(executorEnd, deps)
-  const executor = createExecutorClient(followerEnd)
-  const source = executeSource(loadGenesis(deps.genesis), deps)
-  return { follower: createFollower(options, { ...deps, executor, source }), close }
 }

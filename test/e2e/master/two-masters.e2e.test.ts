@@ -12,7 +12,6 @@ import type { RecordLog } from '#io/record-log/record-log.ts'
 import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { GRACE_MS_MIN } from '#feed/fork-choice/grace.ts'
-import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { Anvil } from '#test/support/anvil.ts'
@@ -56,7 +55,7 @@ class Pair implements AsyncDisposable {
       close: async () => {},
     }
     const { clock } = this
-    const plan = { url: this.anvil.webSocket, genesisText, kv: memoryKeyValue(), id, clock }
+    const plan = { url: this.anvil.webSocket, genesisText, id, clock }
     this.masters.set(id, startMaster({ ...plan, openLog: async () => log }))
   }
   async mine(...namedBy: string[]): Promise<void> {
@@ -150,32 +149,27 @@ test('a new master catches up from the feed and publishes nothing', skip, async 
   )
 })
 
-test(
-  'a master with a lost store reads the blocks from the feed, and reports its heads in order',
-  skip,
-  async () => {
-    await using pair = await Pair.open()
-    for (let i = 0; i < 40; i++) await pair.mine('m1')
-    await pair.masters.get('m2')?.stop()
-    pair.masters.delete('m2')
-    for (let i = 0; i < 5; i++) await pair.mine('m1')
-    const before = (await recordsOf(pair.log)).length
-    pair.start('m2') // with an empty store
-    await pair.names('m2')
-    const { metrics } = pair.masters.get('m2') as RunningMaster
-    assert.match(metrics, /blocks_imported_total 46$/m)
-    assert.doesNotMatch(metrics, /blocks_executed_total [1-9]/)
-    await pair.mine('m1', 'm2')
-    const heads = (await recordsOf(pair.log))
-      .slice(before)
-      .flatMap(({ producer, body }) =>
-        producer === 'm2' && body.kind === 'headEvent' ? [body.head.number] : [],
-      )
-    assert.deepEqual(
-      heads,
-      heads.toSorted((a, b) => a - b),
+test('a restarted master resumes at the end of the feed, and reports its heads in order', skip, async () => {
+  await using pair = await Pair.open()
+  for (let i = 0; i < 40; i++) await pair.mine('m1')
+  await pair.masters.get('m2')?.stop()
+  pair.masters.delete('m2')
+  for (let i = 0; i < 5; i++) await pair.mine('m1')
+  const before = (await recordsOf(pair.log)).length
+  pair.start('m2')
+  await pair.names('m2')
+  const { metrics } = pair.masters.get('m2') as RunningMaster
+  assert.doesNotMatch(metrics, /blocks_executed_total [1-9]/)
+  await pair.mine('m1', 'm2')
+  const heads = (await recordsOf(pair.log))
+    .slice(before)
+    .flatMap(({ producer, body }) =>
+      producer === 'm2' && body.kind === 'headEvent' ? [body.head.number] : [],
     )
-    assert.equal(heads[0], 46)
-    assert.ok((await pair.published()).every((one) => one.endsWith('by m1')))
-  },
-)
+  assert.deepEqual(
+    heads,
+    heads.toSorted((a, b) => a - b),
+  )
+  assert.equal(heads[0], 46)
+  assert.ok((await pair.published()).every((one) => one.endsWith('by m1')))
+})

@@ -1,14 +1,14 @@
 /** Mutants of the code that follows blocks without rules. The `unknown-forks` scenario must detect each one. */
 import type { Mutant } from './mutants.ts'
 
-const BLOCK_PROVER = 'src/master/block-prover.ts'
+const BLOCK_PROVER = 'src/master/prove/block-prover.ts'
 const TRUST = 'src/chain/fork/trust.ts'
 
 const bugs: readonly Omit<Mutant, 'scenario'>[] = [
   {
     name: 'a failed block that the feed skips does not count against the rules',
     file: BLOCK_PROVER,
-    find: 'failure.header.number <= after',
+    find: 'suspect.header.number <= after',
     replace: 'true',
     caughtBy: ['P2'],
     firstSeed: 1798732752718,
@@ -79,8 +79,8 @@ const bugs: readonly Omit<Mutant, 'scenario'>[] = [
   {
     name: 'a frame from untrusted rules is not marked',
     file: BLOCK_PROVER,
-    find: '...(withoutRules && { withoutRules }),',
-    replace: '',
+    find: "...(rules.kind !== 'trusted' &&",
+    replace: '...(false &&',
     caughtBy: ['P2'],
   },
   {

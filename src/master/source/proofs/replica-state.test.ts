@@ -14,7 +14,7 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { createStateResponder } from '#link/codec/state-sync.ts'
 import { STATE_VERSIONS } from '#net/versions.ts'
-import { type FetchReplicaState, createReplicaStateFetcher, withReplicaFallback } from './replica-state.ts'
+import { type FetchReplicaState, createReplicaStateFetcher, replicaProver } from './replica-state.ts'
 
 const WAIT_MS = 60_000
 const FULL_STATE: Prestate = [{ key: new Uint8Array(20), value: new Uint8Array(0) }]
@@ -71,22 +71,18 @@ test('each block waits a limited time for an unreachable replica', async () => {
   await assert.rejects(request(second, 0), { code: 'master/no-replica' })
 })
 
-test('withReplicaFallback recovers the senders from signatures instead of trusting the client', async () => {
+test('replicaProver recovers the senders from signatures instead of trusting the client', async () => {
   const signer = privateKeyToAccount(`0x${'11'.repeat(32)}`)
   const signed = decodeTransaction(fromHex(await signer.signTransaction({ chainId: 1, type: 'eip1559' })))
   const block = { ...first.block, transactions: [signed], senders: [new Uint8Array(20)] }
-  const strategy = withReplicaFallback(
-    { source: () => 'witness', fetch: assert.fail, execute: async () => 'gap' },
-    {
-      client: undefined as never,
-      fetchReplicaState: (await withReplicas(FULL_STATE)).request,
-      revision: () => 0,
-      log: silent,
-    },
-  )
-  const echo = { request: async (_: string, requested: object) => requested } as never
-  assert.partialDeepStrictEqual(await strategy.execute({ block }, echo), {
-    block: { senders: [fromHex(signer.address)] },
+  const prover = replicaProver(undefined as never, {
+    fetchReplicaState: (await withReplicas(FULL_STATE)).request,
+    revision: () => 0,
+    log: silent,
+  })
+  const echo = { request: async (_: string, requested: object) => ({ frame: requested }) } as never
+  assert.partialDeepStrictEqual(await prover.prove({ block }, echo), {
+    frame: { block: { senders: [fromHex(signer.address)] } },
   })
 })
 

@@ -4,8 +4,7 @@
  * would skip the gap and every replica would lose its synced state, so a master waits some time for an
  * unreachable replica.
  */
-import { decodeRlp } from '#chain/codec/rlp.ts'
-import { blockFromRlp, encodeBlock, type RawBlock } from '#chain/block/block-rlp.ts'
+import { encodeBlock } from '#chain/block/block-rlp.ts'
 import type { Block } from '#chain/block/frame.ts'
 import { recoverSender } from '#chain/transaction/sender.ts'
 import { openExchange } from '#net/exchange.ts'
@@ -14,15 +13,17 @@ import { decodePrestate } from '#evm/stateless/prestate.ts'
 import { Fault } from '#lib/fault.ts'
 import { anySignal } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
-import { type Logger, createProblemLog } from '#io/logger.ts'
+import type { Logger } from '#io/logger.ts'
 import type { Transport } from '#io/net/transport.ts'
 import type { Random } from '#io/random.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchBlock } from '#master/client/fetch.ts'
-import { decodeResponse } from '#master/decode-response.ts'
 import type { DecodedInput } from '#master/execute/messages.ts'
 import { createStateRequester } from '#link/codec/state-sync.ts'
-import type { StateStrategy } from '#master/source/source.ts'
+import { attemptOf, PRUNED, type Prover } from '#master/source/prover.ts'
+
+const FILLING_GAP =
+  "execution client has pruned the state for the next blocks; executing them on a replica's state"
 
 /**
  * Fetches the state that a block reads from a replica. Resolves with undefined if no replica has the full
@@ -32,49 +33,34 @@ import type { StateStrategy } from '#master/source/source.ts'
  */
 export type FetchReplicaState = (input: DecodedInput, revision: number) => Promise<UnprovenState | undefined>
 
-export interface ReplicaFallbackDeps {
-  readonly client: ExecutionClient
+interface ReplicaProverDeps {
   readonly fetchReplicaState: FetchReplicaState
   /** Returns the feed's revision, as far as this master has read it. */
   readonly revision: () => number
   readonly log: Logger
 }
 
-/** Wraps a state strategy so that it falls back to a replica's state at a gap. */
-export function withReplicaFallback(
-  strategy: StateStrategy,
-  { client, fetchReplicaState, revision, log }: ReplicaFallbackDeps,
-): StateStrategy {
-  const gap = createProblemLog(log, {
-    message: "execution client has pruned the state for the next blocks; executing them on a replica's state",
-    resolved: "executing blocks on execution client's state again",
-  })
+export function replicaProver(
+  client: ExecutionClient,
+  { fetchReplicaState, revision, log }: ReplicaProverDeps,
+): Prover {
+  let lastNumber = Number.NEGATIVE_INFINITY
   return {
-    source: strategy.source,
-    async fetch(hash, known) {
-      const fetched = await strategy.fetch(hash, known)
-      if (fetched !== 'gap') return fetched
-      const block = known ?? (await fetchBlock(client, hash))
-      return block === undefined ? 'gap' : { block, source: 'execute' }
+    source: 'execute',
+    basis: 'replica',
+    async fetch(hash, contents) {
+      const block = contents?.frame.block ?? (await fetchBlock(client, hash))
+      return block && { block, source: 'execute' }
     },
-    async execute(fetched, executor) {
-      const result = fetched.source === 'execute' ? 'gap' : await strategy.execute(fetched, executor)
-      if (result !== 'gap') {
-        gap.resolved()
-        return result
-      }
-      if (fetched.withoutRules) return 'gap' // only a state root would prove the result
-      const block = withRecoveredSenders(fetched.block)
-      const unprovenState = await fetchReplicaState({ ...fetched, block }, revision())
-      if (unprovenState === undefined) return 'gap'
-      gap.report({ block: fetched.block.header.number })
-      const outcome = await executor.request('execute', {
-        ...fetched,
-        block,
-        unprovenState,
-        source: 'execute',
-      })
-      if (!('missing' in outcome)) return outcome
+    async prove(input, executor) {
+      const block = withRecoveredSenders(input.block as Block)
+      const unprovenState = await fetchReplicaState({ ...input, block }, revision())
+      if (unprovenState === undefined) return PRUNED
+      const { number } = block.header
+      if (number > lastNumber + 1) log.warn(FILLING_GAP, { block: number })
+      lastNumber = number
+      const outcome = await executor.request('execute', { ...input, block, unprovenState })
+      if (!('missing' in outcome)) return attemptOf(outcome)
       throw new Fault(
         'master/no-replica',
         'a replica returned incomplete state for a block: check that it runs the same release as this master',
@@ -89,9 +75,7 @@ export function withReplicaFallback(
  *
  * @throws Fault master/client-bad-response
  */
-function withRecoveredSenders(given: Block | RawBlock): Block {
-  const { hash } = given.header
-  const block = 'rlp' in given ? decodeResponse(hash, () => blockFromRlp(decodeRlp(given.rlp))) : given
+function withRecoveredSenders(block: Block): Block {
   const senders = block.transactions.flatMap((transaction) => recoverSender(transaction) ?? [])
   if (senders.length === block.transactions.length) return { ...block, senders }
   throw new Fault(

@@ -21,7 +21,10 @@ function lacking(slots: number[]) {
 }
 
 test('executeInRounds completes a block that follows a linked list of 100 slots', async () => {
-  assert.equal(await lacking(Array.from({ length: 100 }, (_, slot) => slot)), PROVEN)
+  assert.deepEqual(await lacking(Array.from({ length: 100 }, (_, slot) => slot)), {
+    kind: 'proven',
+    ...PROVEN,
+  })
 })
 
 test('executeInRounds gives up if the client never returns a slot', async () => {

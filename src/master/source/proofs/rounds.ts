@@ -7,7 +7,8 @@ import type { MissingState } from '#evm/stateless/speculative-state.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
-import type { ExecutionResult, ExecutorClient, ExecutionInput } from '#master/execute/messages.ts'
+import type { ExecutorClient, ExecutionInput } from '#master/execute/messages.ts'
+import { type Attempt, attemptOf } from '#master/source/prover.ts'
 
 /** Repeated requests for the same proofs before the block is restarted. */
 const PROOF_RETRIES_MAX = 16
@@ -29,7 +30,7 @@ export async function executeInRounds(
   fetched: ExecutionInput,
   { executor, clock, log }: RoundDeps,
   fetchMissing: (input: ExecutionInput, missing: MissingState) => Promise<ExecutionInput>,
-): Promise<ExecutionResult> {
+): Promise<Attempt> {
   const { number } = fetched.block.header
   const endMs = clock.nowMs() + PROOF_TIMEOUT_MS
   let input = fetched
@@ -38,7 +39,7 @@ export async function executeInRounds(
     const outcome = await executor.request('execute', input)
     if (!('missing' in outcome)) {
       log.debug('fetched all state for block', { block: number, rounds: round })
-      return outcome
+      return attemptOf(outcome)
     }
     const missingText = textOf(outcome.missing)
     if (missingText === previousMissing) stalled++

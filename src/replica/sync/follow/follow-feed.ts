@@ -4,7 +4,7 @@
  * applier itself is synchronous.
  */
 import type { GenesisSource } from '#chain/fork/genesis.ts'
-import { faultCode, messageOf } from '#lib/fault.ts'
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { anySignal, aborted } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
 import { type Conditions, createConditions } from '#telemetry/conditions.ts'
@@ -76,6 +76,7 @@ export async function followFeed(
   signal: AbortSignal,
 ): Promise<void> {
   const { rpcThreads, sharedStatus, clock, store, genesis } = baseDeps
+  const { isLocalStore = false } = options
   const moved: ApplierDeps['moved'] = (decided, moves) => rpcThreads.post({ kind: 'moved', decided, moves })
   const conditions = createConditions(REPLICA_CONDITIONS, {
     log: baseDeps.log,
@@ -87,7 +88,7 @@ export async function followFeed(
     sharedStatus.settings.setTraceFormat(store.identity()?.traceFormat ?? 'reth')
   shareTraceFormat()
   const settings = new AnnouncedSettings(sharedStatus.settings, deps.log, (formats) => {
-    if (options.isLocalStore) return
+    if (isLocalStore) return
     const isChosen = options.traceFormat !== undefined
     const served = options.traceFormat ?? sharedStatus.settings.learned().traceFormat
     const client = formats.find((format) => format !== served)
@@ -141,7 +142,7 @@ export async function followFeed(
       sharedStatus.setFeedEnd((await current.bounds()).next)
       conditions.set('feed/unreachable', false)
       pauseMs = RECONNECT_MS_MIN
-      await consume(applier, current, { ...deps, forks, onRecords: health.onRecords }, signal)
+      await consume(applier, current, { ...deps, forks, onRecords: health.onRecords, isLocalStore }, signal)
       if (applier.wasReset()) applier = undefined // start over, as after a process restart
     } catch (error) {
       if (signal.aborted) break
@@ -191,7 +192,7 @@ const TRANSIENT_CODES: readonly string[] = [
 async function consume(
   applier: Applier,
   feed: RecordLog,
-  deps: FollowContext & { readonly onRecords: () => void },
+  deps: FollowContext & { readonly onRecords: () => void; readonly isLocalStore: boolean },
   signal: AbortSignal,
 ): Promise<void> {
   const { sharedStatus, conditions } = deps
@@ -215,6 +216,9 @@ async function consume(
         signal,
       )
       if (applier.wasReset()) return
+      // A dev node may change its state without a block. Its master then does without the store, and nobody need act.
+      const halted = deps.isLocalStore && applier.followsDevNode() && applier.halted()
+      if (halted) throw new Fault('store/state-root', halted)
       updateHaltConditions(applier, conditions)
       deps.forks?.updateConditions()
       if (applier.isPermanentlyHalted()) return await aborted(signal)

@@ -82,7 +82,8 @@ const { options, sharedStatus, meterPort, memory, stateSyncPort, backfillPort } 
 
 await runThread('applier', async ({ scope, onCommand }) => {
   // No block waits for a master's store, so its upkeep yields to the node, the executor and any replica beside them.
-  if (options.isLocalStore) lowerOwnPriority()
+  // One that starts at genesis sets the pace of the catch-up.
+  if (options.isLocalStore && options.genesisPath === undefined) lowerOwnPriority()
   installCommittedWasm()
   scope.defer(() => stateSyncPort?.close())
   scope.defer(() => backfillPort?.close())
@@ -210,7 +211,8 @@ function openWriter(path: string, log: Logger): LmdbKeyValue {
     {
       path,
       mode: 'writer',
-      durable: false,
+      // Without a snapshot, nothing can refill a master's store from genesis once the feed is trimmed.
+      durable: options.isLocalStore === true && options.genesisPath !== undefined,
       access: 'random',
       onUnsynced,
       floorBytes: floorOf('blocks', options),

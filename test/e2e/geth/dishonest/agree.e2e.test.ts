@@ -8,7 +8,7 @@ import { startCluster } from '#test/support/cluster.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { startProxy } from './proxy.ts'
+import { AS_ANVIL, startProxy } from './proxy.ts'
 import { LIES, startWorld } from './world.ts'
 
 const WAIT_MS = 90_000
@@ -17,7 +17,8 @@ test('a block falsified by one of two execution clients is never served', needs(
   const { net, pay } = await startWorld()
   t.after(() => net.stop())
   const geth = net.nodes[0]?.http ?? ''
-  const proxy = await startProxy(geth, LIES['changes a sender'])
+  const fixed = {}
+  const proxy = await startProxy(geth, LIES['changes a sender'], fixed)
   t.after(() => proxy.stop())
   const cluster = await startCluster({
     client: [proxy.url, geth],
@@ -31,6 +32,10 @@ test('a block falsified by one of two execution clients is never served', needs(
   const [replica] = cluster.replicas
   const head = async (): Promise<number> => Number(await result(replica?.url ?? '', 'eth_blockNumber'))
   await waitFor('the block that both derive', WAIT_MS, async () => (await head()) === 1 || undefined)
+  // A master that checks the state root would not believe the lie.
+  await cluster.master.stop()
+  Object.assign(fixed, AS_ANVIL)
+  await cluster.master.start()
   await pay()
   await waitFor(
     'the dispute',

@@ -10,7 +10,7 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { result, resultsOf } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { startProxy } from './proxy.ts'
+import { AS_ANVIL, startProxy } from './proxy.ts'
 import { DOUBLE, LIES, PAYER, startWorld } from './world.ts'
 
 const WAIT_MS = 90_000
@@ -29,7 +29,8 @@ test(
     const { net } = world
     t.after(() => net.stop())
     const geth = net.nodes[0]?.http ?? ''
-    const proxy = await startProxy(geth, LIES['changes a sender'])
+    const fixed = {}
+    const proxy = await startProxy(geth, LIES['changes a sender'], fixed)
     t.after(() => proxy.stop())
     const cluster = await startCluster({
       client: [proxy.url, geth],
@@ -50,6 +51,10 @@ test(
     const logs = (process: DroverProcess, text: string) =>
       waitFor(text, WAIT_MS, () => process.log.includes(text) || undefined)
     await Promise.all([reaches(url, 1), logs(honest, 'following')])
+    // Only now, because a feed that a dev node's master has created does not stop at disputes.
+    await liar.stop()
+    Object.assign(fixed, AS_ANVIL)
+    await liar.start()
 
     honest.signal('SIGSTOP')
     await world.pay()
@@ -61,7 +66,7 @@ test(
     await logs(proving.process, 'replica/bad-frame')
     honest.signal('SIGCONT')
 
-    const both = 'm1 (level receipts) and m2 (level receipts) differ about block 2'
+    const both = 'm1 (level receipts) and m2 (level root) differ about block 2'
     const named = `${both}, first in the account ${keccak256(PAYER) < keccak256(DOUBLE) ? PAYER : DOUBLE}`
     await Promise.all([logs(plain.process, both), logs(honest, named), logs(liar, named)])
     await net.produce()

@@ -12,7 +12,7 @@ import type { Devnet } from '#test/e2e/geth/devnet.ts'
 import type { Reply } from '#test/support/rpc-server.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { provenPartOf, startMasters } from './masters.ts'
-import { type Lie, NO_RAW_BLOCKS, startProxy } from './proxy.ts'
+import { AS_ANVIL, type Lie, NO_RAW_BLOCKS, startProxy } from './proxy.ts'
 import { LIES, RAW_BLOCK_LIES, RAW_RECEIPT_LIES, startWorld, WITHOUT_RULES } from './world.ts'
 
 const PAGE = new URL('../../../../docs/internals/change-sources.md', import.meta.url)
@@ -22,19 +22,17 @@ const FALSIFIED_BLOCK = 2
 interface Setup {
   readonly level: string
   readonly source: string
-  readonly store?: 'plain' | 'trie'
+  readonly store?: true
   /** Fixed responses that make a master choose a particular source. */
   readonly fixed?: Readonly<Record<string, Reply>>
   readonly hasRules?: false
 }
 
-const AS_ANVIL = { hardhat_metadata: { result: { instanceId: '0x1' } } }
 const SETUPS: readonly Setup[] = [
   { level: 'receipts', source: 'trace', fixed: AS_ANVIL },
-  { level: 'receipts', source: 'execute', store: 'plain' },
   { level: 'agreed', source: 'trace', fixed: AS_ANVIL },
-  { level: 'agreed', source: 'execute', store: 'plain' },
-  { level: 'root', source: 'execute', store: 'trie' },
+  { level: 'agreed', source: 'execute', store: true },
+  { level: 'root', source: 'execute', store: true },
   { level: 'root', source: 'witness' },
   {
     level: 'root',
@@ -73,7 +71,7 @@ test(
     else assert.equal(TABLE.exec(page)?.[0], table)
 
     // The weakest level, at which no state root would expose a wrong sender.
-    const raw: Setup = { level: 'receipts', source: 'execute', store: 'plain', fixed: {} }
+    const raw: Setup = { level: 'root', source: 'execute', store: true, fixed: {} }
     const truth = (await follow(net, raw, undefined)).frame
     for (const [name, lie] of Object.entries(RAW_BLOCK_LIES)) {
       const { frame, falsified } = await follow(net, raw, lie)
@@ -114,7 +112,7 @@ async function follow(net: Devnet, setup: Setup, lie: Lie = (truth) => truth) {
   const proxies = await Promise.all(lies.map((one) => startProxy(net.nodes[0]?.http ?? '', one, setup.fixed)))
   const edit =
     setup.hasRules === false ? (text: string) => text.replace('"chainId"', '"parlia":{},$&') : undefined
-  const store = setup.store && { genesisFile: net.genesisFile, hasTrie: setup.store === 'trie', edit }
+  const store = setup.store && { genesisFile: net.genesisFile, edit }
   try {
     await using masters = startMasters(
       proxies.map(({ url }) => ({ clientUrl: url, store, hasPeer: setup.source === 'walk' })),

@@ -20,10 +20,10 @@ import { createFeedMachine } from '#feed/fork-choice/machine.ts'
 import { createExecutionClient } from '#master/client/client.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { createInlineFollower } from '#sim/cluster/inline-follower.ts'
-import { openStore } from '#store/open-store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { waitFor } from '#test/support/wait.ts'
+import { genesisStore } from '#test/support/genesis-store.ts'
 
 export interface MasterSetup {
   readonly clientUrl: string
@@ -34,7 +34,6 @@ export interface MasterSetup {
   readonly store?:
     | {
         readonly genesisFile: string
-        readonly hasTrie: boolean
         readonly edit?: ((text: string) => string) | undefined
       }
     | undefined
@@ -122,17 +121,13 @@ async function runMaster(
     { clock, random, http, webSocket: createWebSocketClient(), log },
   )
   const edit = store?.edit ?? ((text: string) => text)
-  const state =
-    store === undefined
-      ? { heavy: client }
-      : {
-          store: openStore(memoryKeyValue(), { compress: stored, trie: store.hasTrie }),
-          genesis: parseGenesis(edit(readFileSync(store.genesisFile, 'utf8'))),
-        }
+  const openLog = async () => ({ ...feed, close: async () => {} })
+  const genesis = store && parseGenesis(edit(readFileSync(store.genesisFile, 'utf8')))
   const master = createInlineFollower(
     { id, datadirKey: 1, clientId: id, cluster: 'lied-to', heartbeatMs: 500, agree, forgeFrom: undefined },
     {
-      ...state,
+      ...(genesis && genesisStore(genesis, memoryKeyValue(), { clock, log, openLog })),
+      heavy: client,
       client,
       trustRulesAt,
       ...(hasPeer && {
@@ -146,7 +141,7 @@ async function runMaster(
       log,
       compress: stored,
       metrics: createMasterMetrics(createMeterRegistry()),
-      openLog: async () => ({ ...feed, close: async () => {} }),
+      openLog,
     },
   )
   await master.run(signal).finally(() => http.close())

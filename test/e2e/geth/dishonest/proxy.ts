@@ -36,3 +36,6 @@ export async function startProxy(
   })
   return { ...server, falsified: () => falsified }
 }
+
+/** Makes a master take the node for a dev node, whose blocks it publishes without a state root. */
+export const AS_ANVIL = { hardhat_metadata: { result: { instanceId: '0x1' } } }

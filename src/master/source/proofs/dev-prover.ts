@@ -1,5 +1,5 @@
 /**
- * State strategy for dev nodes: fetches the state that a block reads without proofs. A dev node can change
+ * The prover for dev nodes: fetches the state that a block reads without proofs. A dev node can change
  * its state without a block, and one that forks another chain has no state root, so there is nothing to
  * verify against. These frames have the level `receipts`.
  */
@@ -12,9 +12,10 @@ import type { Block } from '#chain/block/frame.ts'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { KeySet } from '#chain/proof/state-keys.ts'
 import { assert } from '#lib/assert.ts'
-import type { StateStrategy } from '#master/source/source.ts'
+import type { Prover } from '#master/source/prover.ts'
 import { BEACON_ROOTS, staticKeys } from './static-keys.ts'
 import { executeInRounds, type RoundDeps } from './rounds.ts'
+import type { GenesisBlock } from '#chain/fork/genesis.ts'
 
 /**
  * Dev nodes never make the EIP-4788 system call. Marking the contract as absent makes that call a no-op here
@@ -27,23 +28,29 @@ const INITIAL_STATE: UnprovenState = {
   blockHashes: new Map(),
 }
 
-export function unprovenStrategy(client: ExecutionClient, deps: Omit<RoundDeps, 'executor'>): StateStrategy {
+/** @param deps.genesis set if the feed starts at genesis, so that its replicas fetch no missing code */
+export function devProver(
+  client: ExecutionClient,
+  deps: Omit<RoundDeps, 'executor'> & { readonly genesis?: GenesisBlock | undefined },
+): Prover {
+  const initial = { ...INITIAL_STATE, publishesCodes: deps.genesis !== undefined }
   const serialClient = serializeCalls(client)
   return {
-    source: () => 'trace',
-    async fetch(hash, known) {
-      const block = known ?? (await fetchBlock(client, hash))
+    source: 'trace',
+    basis: 'node',
+    async fetch(hash, contents) {
+      const block = contents?.frame.block ?? (await fetchBlock(client, hash))
       if (block === undefined) return undefined
       const keys = staticKeys(block)
       keys.delete(BEACON_ROOTS)
       const first = { keys, codes: [], removed: new KeySet() }
       return {
         block,
-        unprovenState: await fetchMissing(INITIAL_STATE, first, block, serialClient),
+        unprovenState: await fetchMissing(initial, first, block, serialClient),
         source: 'trace',
       }
     },
-    execute: (fetched, executor) =>
+    prove: (fetched, executor) =>
       executeInRounds(
         fetched,
         { ...deps, executor },
@@ -86,6 +93,7 @@ async function fetchMissing(
   for (const [address, words] of fetched.slots)
     slots.set(address, new Map([...(slots.get(address) ?? []), ...words]))
   return {
+    ...known,
     slots,
     accounts: fetched.accounts,
     codes: [...known.codes, ...fetched.codes],

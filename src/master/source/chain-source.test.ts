@@ -15,12 +15,12 @@ import { blockJson } from '#rpc/encode/encode.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { requireMethods } from '#master/client/required-methods.ts'
-import type { ExecutorClient, StatelessStart } from '#master/execute/messages.ts'
+import type { ExecutorClient, ExecutorStart } from '#master/execute/messages.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
-import type { OpenFeed } from './source.ts'
-import { statelessSource } from './stateless.ts'
+import { type ChainSource, identifyChain } from './chain-source.ts'
+import { PRUNED } from './prover.ts'
 
 const KEPT_STATES = 128
 const CONFIG = { chainId: 31_337, eip158Block: 0, terminalTotalDifficulty: 0, shanghaiTime: 0 }
@@ -95,12 +95,22 @@ function runningNode({ head, finalized }: { head: number; finalized?: number }, 
   }
   const brief = { request: async () => [] }
   const clock = createVirtualClock()
-  const source = statelessSource({ heavy: client, bestEffortCalls: brief, clock, log: silent })
+  const deps = { heavy: client, bestEffortCalls: brief, clock, log: silent }
   /** Advances the clock past the pauses between probes. */
   const settled = async <T>(work: Promise<T>): Promise<T> =>
     (await Promise.all([work, clock.advance(2_000)]))[0]
-  return { client, headers, responses, clock, settled, identify: () => settled(source.identify(client)) }
+  return {
+    client,
+    headers,
+    responses,
+    clock,
+    settled,
+    identify: () => settled(identifyChain(client, deps, new AbortController().signal)),
+  }
 }
+
+/** Fetches the input of the preferred prover. */
+const fetch = (chain: ChainSource, hash: BlockHash) => chain.provers()[0].fetch(hash)
 
 test('newFeed picks the highest proposed start block that is deep enough and whose state is retained', async () => {
   const { identify, headers } = runningNode({ head: 300 })
@@ -126,7 +136,7 @@ async function opened(client: ReturnType<typeof runningNode>) {
     generation: () => ({ body }),
   }
   await chain.open(
-    { readBack } as unknown as OpenFeed,
+    readBack as unknown as ReadBack,
     { request: async () => body.base } as unknown as ExecutorClient,
   )
   return chain
@@ -207,8 +217,8 @@ test('a feed is created for a client without a config, and for a chain without a
 test('identify falls back to proofs without witnesses, if they lead to the latest state root', async () => {
   const proof = (node: string) => () => ({ result: { accountProof: [node] } })
   const byNode = (node: string): Handlers => ({ debug_executionWitness: noMethod, eth_getProof: proof(node) })
-  assert.equal((await runningNode({ head: 5 }).identify()).source(), 'witness')
-  assert.equal((await runningNode({ head: 5 }, byNode(ROOT_NODE)).identify()).source(), 'proofs')
+  assert.equal((await runningNode({ head: 5 }).identify()).provers()[0].source, 'witness')
+  assert.equal((await runningNode({ head: 5 }, byNode(ROOT_NODE)).identify()).provers()[0].source, 'proofs')
   await assert.rejects(runningNode({ head: 5 }, byNode('0x81ff')).identify(), {
     code: 'master/no-state',
     message: /do not lead to the state root/,
@@ -224,10 +234,12 @@ for (const failure of ['too large', 'too slow', 'rejected'])
     }
     const client = runningNode({ head: 5 }, { debug_executionWitness: noWitness })
     const chain = await opened(client)
-    assert.equal(chain.source(), 'witness')
+    assert.equal(chain.provers()[0].source, 'witness')
     now = failure
-    const fetched = await chain.fetch(client.headers[5]?.hash ?? assert.fail())
-    assert(typeof fetched === 'object')
+    const hash = client.headers[5]?.hash ?? assert.fail()
+    assert.partialDeepStrictEqual(await fetch(chain, hash), { kind: 'unavailable' })
+    const fetched = await chain.provers()[1]?.fetch(hash)
+    assert(fetched && 'block' in fetched)
     assert.equal(fetched.source, 'proofs')
     assert.deepEqual(fetched.witness?.state, [fromHex(ROOT_NODE)])
   })
@@ -244,7 +256,7 @@ test('newFeed on a dev node starts deeper, not below its fork point, and finaliz
   const begin = async (forkBlockNumber: number): Promise<Generation> => {
     const hardhat_metadata = forkedAt(forkBlockNumber)
     const chain = await runningNode({ head: 400, finalized: 400 }, { ...others, hardhat_metadata }).identify()
-    assert.equal(chain.source(), 'trace')
+    assert.equal(chain.provers()[0].source, 'trace')
     return chain.newFeed()
   }
   const { base, startBlock } = await begin(0)
@@ -273,16 +285,16 @@ test('fetch returns a block with its witness, or a gap if its state is pruned', 
   const client = runningNode({ head: 300 })
   const chain = await opened(client)
   const hash = (number: number) => client.headers[number]?.hash ?? assert.fail()
-  const fetched = await chain.fetch(hash(174))
-  assert(typeof fetched === 'object')
+  const fetched = await fetch(chain, hash(174))
+  assert(fetched && 'block' in fetched)
   assert.equal(fetched.block.header.number, 174)
   assert.deepEqual(fetched.witness, {
     state: [Uint8Array.of(0x80)],
     codes: [Uint8Array.of(0)],
     headers: [client.headers[173]?.rlp],
   })
-  assert.equal(await chain.fetch(hash(173)), 'gap')
-  assert.equal(await chain.fetch(`0x${'ab'.repeat(32)}` as BlockHash), undefined)
+  assert.equal(await fetch(chain, hash(173)), PRUNED)
+  assert.equal(await fetch(chain, `0x${'ab'.repeat(32)}` as BlockHash), undefined)
 })
 
 test('fetch by proofs treats a client error as a gap only if the state is pruned', async () => {
@@ -290,8 +302,8 @@ test('fetch by proofs treats a client error as a gap only if the state is pruned
   const chain = await opened(client)
   const hash = (number: number) => client.headers[number]?.hash ?? assert.fail()
   client.responses['eth_getProof'] = () => NO_STATE
-  await assert.rejects(chain.fetch(hash(174)), { code: 'master/client-error' })
-  assert.equal(await chain.fetch(hash(173)), 'gap')
+  await assert.rejects(fetch(chain, hash(174)), { code: 'master/client-error' })
+  assert.equal(await fetch(chain, hash(173)), PRUNED)
 })
 
 /** Overrides for a client that has all state, but proofs only at its head. */
@@ -320,13 +332,12 @@ test('newFeed waits for a client that is syncing', async () => {
   assert.equal((await chain.newFeed()).base.number, 0)
 })
 
-test('fetch requests no witness for a feed that was created before the client synced', async () => {
+test('a feed that was created before the node synced is recognised', async () => {
   const client = runningNode({ head: 5 })
   const [chain, hash] = [await opened(client), client.headers[1]?.hash ?? assert.fail()]
-  assert.equal(typeof (await chain.fetch(hash)), 'object')
+  assert.equal(await chain.wasCreatedTooEarly(), false)
   client.responses['eth_getBlockByNumber'] = () => ({ result: { number: '0x16e3600', hash } })
-  client.responses['debug_executionWitness'] = () => assert.fail('it is 24 million blocks deep')
-  assert.equal(await chain.fetch(hash), 'gap')
+  assert.equal(await chain.wasCreatedTooEarly(), true)
 })
 
 test('fetch names the remedy for an oversized witness without proofs, and then reports a gap', async () => {
@@ -335,21 +346,21 @@ test('fetch names the remedy for an oversized witness without proofs, and then r
   client.responses['debug_executionWitness'] = () => ({
     error: { code: -32003, message: 'response too large' },
   })
-  await assert.rejects(chain.fetch(hash), {
+  await assert.rejects(fetch(chain, hash), {
     message: /block 99 \(response too large\).*no proofs.*eth_getProof/,
   })
   await client.clock.advance(15_000)
-  assert.equal(await chain.fetch(hash), 'gap')
+  assert.equal(await fetch(chain, hash), PRUNED)
 })
 
 test('fetch reports no gap if the client has stopped serving witnesses altogether', async () => {
   const client = runningNode({ head: 100 }, PROOFS_AT_HEAD)
   const [chain, hash] = [await opened(client), client.headers[99]?.hash ?? assert.fail()]
   client.responses['debug_executionWitness'] = noMethod
-  await assert.rejects(chain.fetch(hash), { code: 'master/client-error' })
+  await assert.rejects(fetch(chain, hash), { code: 'master/client-error' })
   await client.clock.advance(15_000)
-  await assert.rejects(client.settled(chain.fetch(hash)), { code: 'master/client-error' })
-  await assert.rejects(chain.fetch(hash), { code: 'master/no-state' })
+  await assert.rejects(client.settled(fetch(chain, hash)), { code: 'master/client-error' })
+  await assert.rejects(fetch(chain, hash), { code: 'master/no-state' })
 })
 
 const httpError = (status: number) => (): RpcOutcome => {
@@ -377,7 +388,7 @@ test('a master starts behind a proxy that blocks its optional methods with an HT
   for (const status of [403, 503]) {
     const blocked = ['eth_config', 'eth_call', 'net_version', 'debug_executionWitness']
     const node = runningNode({ head: 5 }, Object.fromEntries(blocked.map((one) => [one, httpError(status)])))
-    assert.equal((await opened(node)).source(), 'proofs')
+    assert.equal((await opened(node)).provers()[0].source, 'proofs')
     node.responses['eth_chainId'] = httpError(status)
     await assert.rejects(node.identify(), { code: 'master/client-lost' })
   }
@@ -394,8 +405,8 @@ test('fetch reports no gap and keeps the profile, however long the client limits
     params[0] === hash ? rateLimited() : witness(params)
   const isBusy = (work: Promise<unknown>) =>
     Promise.all([assert.rejects(work, { code: 'master/client-busy' }), client.clock.advance(16_000)])
-  await isBusy(chain.fetch(hash))
-  await isBusy(chain.fetch(hash))
+  await isBusy(fetch(chain, hash))
+  await isBusy(fetch(chain, hash))
   client.responses['eth_getProof'] = rateLimited
   await isBusy(chain.profile.refresh())
   assert.equal(chain.profile.now(), profile)
@@ -408,8 +419,8 @@ test('fetch changes between witnesses and proofs when the client does', async ()
   for (const witness of [noMethod, client.responses['debug_executionWitness'] ?? assert.fail()]) {
     client.responses['debug_executionWitness'] = witness
     await chain.profile.refresh()
-    const fetched = await chain.fetch(hash)
-    sources.push([chain.source(), typeof fetched === 'object' && fetched.source])
+    const fetched = await fetch(chain, hash)
+    sources.push([chain.provers()[0].source, fetched && 'block' in fetched && fetched.source])
   }
   assert.deepEqual(sources, [
     ['proofs', 'proofs'],
@@ -426,24 +437,20 @@ test('fetch reports a gap once an archive node without old tries keeps rejecting
     { eth_capabilities, eth_getBalance: () => ({ result: '0x0' }) },
   )
   const [chain, hash] = [await opened(client), client.headers[173]?.hash ?? assert.fail()]
-  await assert.rejects(chain.fetch(hash), { code: 'master/client-error' })
+  await assert.rejects(fetch(chain, hash), { code: 'master/client-error' })
   await client.clock.advance(15_000)
-  assert.equal(await chain.fetch(hash), 'gap')
+  assert.equal(await fetch(chain, hash), PRUNED)
   assert.equal((await newFeed(client)).base.number, 236)
 })
 
-test('fetch picks up a fork that an upgraded client schedules, even an unsupported one', async () => {
+test('the rules pick up a fork that an upgraded client schedules, even an unsupported one', async () => {
   let config: object = CONFIG
   const client = runningNode(
     { head: 10 },
     { admin_nodeInfo: () => ({ result: { protocols: { eth: { config } } } }) },
   )
   const chain = await opened(client)
-  const reportedConfig = async (): Promise<unknown> => {
-    const fetched = await chain.fetch(client.headers[10]?.hash ?? assert.fail())
-    assert(typeof fetched === 'object')
-    return JSON.parse(fetched.chainConfig ?? '')
-  }
+  const reportedConfig = async (): Promise<unknown> => JSON.parse((await chain.rules().refresh()).text)
   assert.deepEqual(await reportedConfig(), CONFIG)
   const upgraded = { ...CONFIG, cancunTime: 1_900_000_000 }
   config = upgraded
@@ -459,29 +466,24 @@ test('fetch picks up a fork that an upgraded client schedules, even an unsupport
 test("the executor opens at the end of the cluster's chain, and reopens where other masters have advanced it", async () => {
   const client = runningNode({ head: 200 })
   const [chain, generation] = [await client.identify(), await newFeed(client)]
-  const starts: StatelessStart[] = []
+  const starts: ExecutorStart[] = []
   const executor = {
-    async request(_kind: string, { statelessStart: start }: { statelessStart: StatelessStart }) {
+    async request(_kind: string, start: ExecutorStart) {
       starts.push(start)
       return start.chain.at(-1)
     },
   } as unknown as ExecutorClient
   const canonical: BlockRef[] = [generation.base]
   const feed = {
-    readBack: {
-      canonical: () => canonical,
-      base: () => generation,
-      rulesRecords: () => ({ own: undefined, others: [] }),
-      generation: () => ({ body: generation }),
-    } as unknown as ReadBack,
-  } as OpenFeed
+    canonical: () => canonical,
+    base: () => generation,
+    rulesRecords: () => ({ own: undefined, others: [] }),
+    generation: () => ({ body: generation }),
+  } as unknown as ReadBack
   assert.deepEqual(await chain.open(feed, executor), generation.base)
   assert.deepEqual(starts[0]?.chain, [generation.base])
-  const deps = { ...feed, executor } as Parameters<typeof chain.applyFromFeed>[2]
-  const { signal } = new AbortController()
-  assert.deepEqual(await chain.applyFromFeed(generation.base, 200, deps, signal), generation.base)
   canonical.push(...client.headers.slice(137, 190).map(refOf))
-  assert.equal((await chain.applyFromFeed(generation.base, 180, deps, signal)).number, 180)
+  assert.equal((await chain.open(feed, executor, 180)).number, 180)
 })
 
 test('requireMethods rejects a client that is up without a basic method, and waits for one that is starting', async () => {

@@ -1,5 +1,5 @@
 /**
- * State strategy that fetches the state that a block reads as Merkle proofs (`eth_getProof`). It uses only
+ * The prover that fetches the state that a block reads as Merkle proofs (`eth_getProof`). It uses only
  * standard methods, but needs proofs at the parent of each block.
  *
  * The first proofs cover the block access list. Without one, they cover the keys that appear in the block and
@@ -19,7 +19,7 @@ import type { EngineClient } from '#master/client/engine-client.ts'
 import { fetchBlock, fetchHeader, fetchHeaderAt } from '#master/client/fetch.ts'
 import { fetchCodes, fetchProofs, mapInBatches } from '#master/client/fetch-proofs.ts'
 import type { StateRetention } from '#master/source/state-retention.ts'
-import type { StateStrategy } from '#master/source/source.ts'
+import type { Prover } from '#master/source/prover.ts'
 import { createCodeCache, type CodeCache } from './code-cache.ts'
 import { fetchAccessListKeys } from './access-list-keys.ts'
 import { executeInRounds, type RoundDeps } from './rounds.ts'
@@ -37,20 +37,21 @@ export interface ProofDeps extends Omit<RoundDeps, 'executor'> {
 }
 
 /**
- * Creates the proofs strategy.
+ * Creates the prover.
  *
  * @param source `bal` if the client serves access lists for its newest blocks
  */
-export function proofsStrategy(
+export function proofsProver(
   client: ExecutionClient,
   source: 'bal' | 'proofs',
   { bestEffortCalls, engine, retention, ...deps }: ProofDeps & { readonly retention: StateRetention },
-): StateStrategy {
+): Prover {
   const codes = createCodeCache()
   return {
-    source: () => source,
-    async fetch(hash, known) {
-      const block = known ?? (await fetchBlock(client, hash))
+    source,
+    basis: 'node',
+    async fetch(hash, contents) {
+      const block = contents?.frame.block ?? (await fetchBlock(client, hash))
       const parent = block && (await fetchHeader(client, block.header.parentHash))
       if (block === undefined || parent === undefined) return undefined
       const listed = await fetchAccessListKeys({ client, engine }, block.header)
@@ -66,7 +67,7 @@ export function proofsStrategy(
         source: listed === undefined ? 'proofs' : 'bal',
       }))
     },
-    execute: (fetched, executor) =>
+    prove: (fetched, executor) =>
       retention.orGap(fetched.block.header, () =>
         executeInRounds(fetched, { ...deps, executor }, async ({ block, witness, ...requested }, missing) => {
           assert(witness !== undefined, 'a block comes with its first proofs')

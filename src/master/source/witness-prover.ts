@@ -1,6 +1,6 @@
 /**
- * State strategy that fetches the state that a block reads as a single witness (`debug_executionWitness`). It
- * falls back to `eth_getProof` if the witness exceeds the response limit, as for a block that reads many
+ * The prover that fetches the state that a block reads as a single witness (`debug_executionWitness`). It
+ * leaves a block to `eth_getProof` if the witness exceeds the response limit, as for a block that reads many
  * large contracts. Proofs also complete a partial witness: op-geth's witnesses do not prove that an account
  * is absent. If the client has no proofs at the parent either, the block becomes a gap.
  */
@@ -14,11 +14,11 @@ import { isTimeout } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchBlock } from '#master/client/fetch.ts'
 import { fetchWitness, type WitnessOutcome } from '#master/client/fetch-witness.ts'
-import { executeComplete } from '#master/execute/messages.ts'
+import { assert } from '#lib/assert.ts'
 import { remedyFor } from '#master/profile/remedies.ts'
 import type { ProfileTracker } from '#master/profile/tracker.ts'
 import type { StateRetention } from './state-retention.ts'
-import type { StateStrategy } from './source.ts'
+import { attemptOf, type Prover, unavailable } from './prover.ts'
 
 /**
  * An oversized witness fails the others on its connection, and slow ones delay each other. Without proofs to fall
@@ -30,18 +30,15 @@ const TIMED_OUT: WitnessOutcome = { error: { code: CODE.tooLarge, message: 'the 
 export interface WitnessDeps {
   /** A dedicated connection for witnesses, so that small calls do not queue behind megabytes. */
   readonly heavy: ExecutionClient
-  /** The fallback for blocks whose witness is rejected, too large, too slow or incomplete. */
-  readonly proofs: StateStrategy
   readonly profile: ProfileTracker
   readonly retention: StateRetention
   readonly clock: Clock
   readonly log: Logger
 }
 
-export function witnessStrategy(
-  client: ExecutionClient,
-  { heavy, proofs, profile, retention, clock, log }: WitnessDeps,
-): StateStrategy {
+/** @param proofs completes a partial witness */
+export function witnessProver(client: ExecutionClient, proofs: Prover, deps: WitnessDeps): Prover {
+  const { heavy, profile, retention, clock, log } = deps
   const noWitness = createProblemLog(log, {
     message: 'execution client returned no witness for a block; falling back to eth_getProof',
     resolved: 'execution client serves witnesses again',
@@ -63,8 +60,10 @@ export function witnessStrategy(
     }
   }
   return {
-    source: () => 'witness',
-    async fetch(hash, known) {
+    source: 'witness',
+    basis: 'node',
+    async fetch(hash, contents) {
+      const known = contents?.frame.block
       const [block, outcome] = await Promise.all([known ?? fetchBlock(client, hash), requestWitness(hash)])
       if (block === undefined) return undefined
       if ('witness' in outcome) {
@@ -76,20 +75,20 @@ export function witnessStrategy(
       if (header.number > (await retention.oldest()).withProofs) {
         if (code !== CODE.tooLarge) profile.doubt()
         noWitness.report({ block: header.number, reason })
-        return proofs.fetch(hash, block)
+        return unavailable(reason)
       }
       if (code === CODE.tooLarge) oneAtATimeUntilMs = clock.nowMs() + ONE_AT_A_TIME_MS
       const remedy = code === CODE.tooLarge ? `: ${remedyFor('proofs', profile.now())}` : ''
       const message = `the execution client returned no witness for block ${header.number} (${reason}), and has no proofs at its parent${remedy}`
       return retention.gapOrThrow(header, new Fault('master/client-error', message))
     },
-    async execute(fetched, executor) {
-      if (fetched.source !== undefined) return proofs.execute(fetched, executor)
-      const outcome = await executeComplete(fetched, executor)
-      if (!('rejection' in outcome) || outcome.rejection.field !== 'witness') return outcome
+    async prove(input, executor) {
+      const outcome = await executor.request('execute', input)
+      assert(!('missing' in outcome), 'only a block that comes with proofs can have missing state')
+      if (!('rejection' in outcome) || outcome.rejection.field !== 'witness') return attemptOf(outcome)
       const { block, expected } = outcome.rejection
       log.debug('completing witness with eth_getProof', { block: block.number, missing: expected })
-      return proofs.execute({ ...fetched, source: 'proofs' }, executor)
+      return proofs.prove({ ...input, source: 'proofs' }, executor)
     },
   }
 }

@@ -1,0 +1,144 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import '#test/support/wasm.ts'
+import { encodeBlock, type RawBlock } from '#chain/block/block-rlp.ts'
+import { type Block, refOf } from '#chain/block/frame.ts'
+import { headerFromFields } from '#chain/header/header-rlp.ts'
+import { recoverSender } from '#chain/transaction/sender.ts'
+import { decodeTransaction, encodeTransaction } from '#chain/transaction/transaction-rlp.ts'
+import { sealBlock } from '#evm/testing/witness.ts'
+import { address, createWorld, nextBlock } from '#evm/testing/world.ts'
+import { fromHex, toHex } from '#lib/bytes.ts'
+import { silent } from '#io/logger.ts'
+import { mailboxPair } from '#io/mailbox.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createMasterMetrics } from '#master/metrics.ts'
+import { openStore } from '#store/open-store.ts'
+import { inSnapshot } from '#store/store.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import { createExecutor } from './executor.ts'
+import { createExecutorClient, type ExecutorReply, type ExecutorRequest } from './messages.ts'
+import { type PrefetchBlock, runPrefetch } from './prefetch.ts'
+import { configText } from '#chain/fork/later-forks.ts'
+
+async function start(
+  { header, config, view }: ReturnType<typeof createWorld>,
+  prefetch: PrefetchBlock = () => {},
+) {
+  const memory = memoryKeyValue()
+  const store = openStore({ ...memory, read: () => memory.read() }, { compress: stored, trie: true })
+  const identity = { cluster: 'test', chainId: 1n, genesisHash: header.hash, generation: 1, feed: 'test' }
+  store.initialise(identity, {
+    header,
+    config,
+    ...view.contents(),
+    codes: [...view.codes].map(([hash, code]) => ({ hash: fromHex(hash), code })),
+  })
+  const [mine, theirs] = mailboxPair<ExecutorRequest, ExecutorReply>()
+  createExecutor(theirs, {
+    openStore: () => ({ store, prefetch, close() {} }),
+    compress: stored,
+    clock: createVirtualClock(),
+    log: silent,
+    metrics: createMasterMetrics(createMeterRegistry()),
+  })
+  const executor = createExecutorClient(mine)
+  await executor.request('open', { chainConfig: configText(config.json), chain: [refOf(header)] })
+  assert.equal(await executor.request('checkStore', undefined), undefined)
+  return {
+    executor,
+    store,
+    memory,
+    /** Resolves with the level of the block's frame, or with the field for which it was rejected. */
+    async execute(block: Block | RawBlock): Promise<string> {
+      const outcome = await executor.request('prove', { block })
+      assert.ok(!('obstacle' in outcome))
+      return 'frame' in outcome ? outcome.frame.level : outcome.rejection.field
+    },
+  }
+}
+
+/** Returns a block of transactions that cost nothing, so that any signature's sender can send them. */
+function signedBlock(s = 1n) {
+  const createCounter = () => {
+    const world = createWorld({ 1: { code: fromHex('0x6001335500'), storage: { 7: 7n } } }) // stores 1 at the caller
+    return { ...world, header: headerFromFields({ ...world.header, baseFeePerGas: 0n }) }
+  }
+  const world = createCounter()
+  const fields = {
+    type: 0,
+    nonce: 0n,
+    gasPrice: 0n,
+    gasLimit: 100_000n,
+    to: address(1),
+    value: 0n,
+    v: 27n,
+  } as const
+  const transactions = [1, 2, 3].map((byte) =>
+    decodeTransaction(encodeTransaction({ ...fields, data: Uint8Array.of(byte), r: 1n, s })),
+  )
+  const senders = transactions.map((transaction, i) => recoverSender(transaction) ?? address(10 + i))
+  const block = sealBlock({ ...nextBlock(world, []), transactions, senders }, world)
+  return { world: createCounter(), block, raw: { header: block.header, rlp: encodeBlock(block) } }
+}
+
+test('the executor makes the same frame of a raw block, whatever prefetch threads have done for it', async () => {
+  const { world, block, raw } = signedBlock()
+  const expected = await (await start(world)).executor.request('prove', { block })
+  assert.ok('frame' in expected)
+  for (const work of ['nothing', 'senders', 'pages']) {
+    const { executor, store } = await start(world, ({ memory }) => {
+      const request = { block: raw, rules: world.rules, memory }
+      if (work !== 'nothing')
+        inSnapshot(store, (head) => runPrefetch(request, work === 'pages' ? head : undefined))
+    })
+    assert.deepEqual(await executor.request('prove', { block: raw }), expected, work)
+  }
+})
+
+test('prefetching reads every trie row and storage slot that the executor then reads', async () => {
+  const { world, raw } = signedBlock()
+  const [prefetched, needed] = [new Set<string>(), new Set<string>()]
+  let reads = new Set<string>()
+  const { execute, memory } = await start(world, (given) => {
+    reads = prefetched
+    // Its own instance of the store, as in another thread, so that the executor's cache stays empty.
+    const own = openStore(memory, { compress: stored })
+    inSnapshot(own, (head) => runPrefetch({ block: raw, rules: world.rules, memory: given.memory }, head))
+    reads = needed
+  })
+  const { read } = memory
+  memory.read = () => {
+    const tx = read()
+    const get: typeof tx.get = (table, key) => {
+      if (table === 'trie' || table === 'storage') reads.add(`${table} ${toHex(key)}`)
+      return tx.get(table, key)
+    }
+    return {
+      get,
+      seek: tx.seek.bind(tx),
+      seekBefore: tx.seekBefore.bind(tx),
+      next: tx.next.bind(tx),
+      release: () => tx.release(),
+    }
+  }
+  assert.equal(await execute(raw), 'root')
+  assert.ok(needed.size >= 6)
+  assert.deepEqual(
+    [...needed].filter((key) => !prefetched.has(key)),
+    [],
+  )
+})
+
+test('the executor rejects a raw block with an invalid signature, another body or a malformed one', async () => {
+  const { world, raw, block } = signedBlock(2n ** 256n - 1n)
+  const { execute } = await start(world)
+  assert.equal(await execute(raw), 'transactions')
+  assert.equal(
+    await execute({ ...raw, rlp: encodeBlock({ ...block, transactions: [] }) }),
+    'transactionsRoot',
+  )
+  await assert.rejects(execute({ ...raw, rlp: raw.rlp.subarray(1) }), { code: 'master/client-bad-response' })
+})

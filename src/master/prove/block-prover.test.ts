@@ -1,0 +1,70 @@
+import '#test/support/wasm.ts'
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { createWorld, nextBlock } from '#evm/testing/world.ts'
+import { silent } from '#io/logger.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { BlockRejection, EncodedFrame } from '#master/execute/messages.ts'
+import { createMasterMetrics } from '#master/metrics.ts'
+import type { ChainSource } from '#master/source/chain-source.ts'
+import { type Attempt, type Contents, mismatch, PRUNED, type Prover } from '#master/source/prover.ts'
+import { headerJson } from '#rpc/encode/encode.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { BlockProver, type BlockProverDeps } from './block-prover.ts'
+import { headerFromFields } from '#chain/header/header-rlp.ts'
+
+const FRAME = { deltaHash: '0x01' } as unknown as EncodedFrame
+const PROVEN: Attempt = { kind: 'proven', frame: FRAME }
+const WRONG = mismatch({ field: 'stateRoot' } as BlockRejection)
+
+/** Proves a block with provers that have these outcomes in turn. Returns the result and what was reported. */
+async function prove(outcomes: Partial<Record<Prover['basis'], Attempt[]>>) {
+  const empty = createWorld({})
+  // A base fee of zero follows from its parent's, so the header keeps the rules.
+  const world = { ...empty, header: headerFromFields({ ...empty.header, baseFeePerGas: 0n }) }
+  const block = nextBlock(world, [])
+  const reports: string[] = []
+  const provers = Object.entries(outcomes).map(([basis, list]) => ({
+    basis,
+    fetch: async () => ({ block }),
+    prove: async () => list.shift() ?? assert.fail(`${basis} is tried too often`),
+  }))
+  const chain = {
+    provers: () => provers,
+    profile: { now: () => ({}), servesState: () => true, servesChanges: () => false, observeChanges() {} },
+    store: { isExpected: () => true, reason: () => '', reportWrongState: () => reports.push('wrong store') },
+    rules: () => ({
+      rulesFor: () => ({ kind: 'trusted', nearest: world.rules }),
+      report: (_: unknown, outcome: string) => reports.push(outcome),
+    }),
+  } as unknown as ChainSource
+  const call = async (_: string, [at]: string[]) => headerJson(at === '0x1' ? block.header : world.header)
+  const deps = {
+    client: {
+      call,
+      request: async (method: string, params: string[]) => ({ result: await call(method, params) }),
+    },
+    clock: createVirtualClock(),
+    log: silent,
+    metrics: createMasterMetrics(createMeterRegistry()),
+    onStop() {},
+  } as unknown as BlockProverDeps
+  const prefetchedContents = Promise.resolve({
+    frame: { block, receipts: [] },
+    ignored: [],
+  } as unknown as Contents)
+  const fetched = { header: block.header, inputs: new Map(), staleRules: undefined, prefetchedContents }
+  return [await new BlockProver(chain, deps).prove(fetched), ...reports]
+}
+
+test("BlockProver blames the store only for a block that succeeds on the node's state", async () => {
+  assert.deepEqual(await prove({ store: [WRONG, WRONG], node: [PROVEN] }), [FRAME, 'matched', 'wrong store'])
+  assert.deepEqual(await prove({ store: [WRONG, PROVEN], node: [] }), [FRAME, 'matched'], 'a wrong response')
+  assert.deepEqual(await prove({ store: [WRONG, WRONG], node: [PRUNED], replica: [] }), ['rejected'])
+})
+
+test('BlockProver blames the rules only for a block whose changes are proven', async () => {
+  const failing = () => ({ store: [WRONG, WRONG], node: [WRONG] })
+  assert.deepEqual(await prove({ ...failing(), changes: [PROVEN] }), [FRAME, 'failed'])
+  assert.deepEqual(await prove({ ...failing(), changes: [PRUNED] }), ['rejected'])
+})
