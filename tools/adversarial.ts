@@ -1,5 +1,5 @@
 /**
- * `npm run adversarial -- --blocks 1000 [--seed N] [--fork osaka|amsterdam] [--out DIR]`: a randomised test
+ * `npm run adversarial -- --blocks 1000 [--seed N] [--fork FORK] [--out DIR]`: a randomised test
  * of block execution.
  *
  * It builds a random chain on its own geth, mixing all the difficult kinds of state change. Drover executes
@@ -9,7 +9,8 @@
  * chain as chain.rlp and genesis.json.
  */
 import { runAdversarial } from '#test/e2e/geth/adversarial/run.ts'
-import { readFlags, exitWithError, integerFlag } from './flags.ts'
+import { DEVNET_FORKS } from '#test/e2e/geth/devnet.ts'
+import { choiceFlag, readFlags, integerFlag } from './flags.ts'
 
 const values = readFlags('adversarial', {
   blocks: { type: 'string', default: '1000' },
@@ -17,9 +18,7 @@ const values = readFlags('adversarial', {
   fork: { type: 'string', default: 'osaka' },
   out: { type: 'string' },
 })
-const { fork } = values
-if (fork !== 'osaka' && fork !== 'amsterdam')
-  exitWithError('adversarial', '--fork must be osaka or amsterdam')
+const fork = choiceFlag(values, 'fork', DEVNET_FORKS) ?? 'osaka'
 const outcome = await runAdversarial({
   blocks: integerFlag(values, 'blocks', 1_000),
   seed: integerFlag(values, 'seed', 1, 0),

@@ -6,7 +6,7 @@
  *   --node NAME         only this set of geth's flags: default or provider
  *   --setup NAME        only this set of Drover's options (test/differential/matrix/setups.ts)
  *   --sequences N       sequences of sends, filters and lookups in each cell; default: one for 250 requests
- *   --fork FORK         osaka or amsterdam
+ *   --fork FORK         osaka or a later one
  *   --only TEXT         only methods whose name contains it
  *   --keep              leaves the nodes running until ctrl-C, to inspect differences
  *   --from-genesis      instead compares a replica that has executed the whole chain, directly and through a
@@ -50,6 +50,7 @@ import { compareWithAnvil } from '#test/differential/parity/anvil.ts'
 import { runDifferential } from '#test/differential/run.ts'
 import { compareStackEdges } from '#test/differential/stack-edges.ts'
 import { compareTraceEdges } from '#test/differential/trace-edges.ts'
+import { DEVNET_FORKS } from '#test/e2e/geth/devnet.ts'
 import { readFlags, exitWithError, integerFlag, choiceFlag } from './flags.ts'
 
 process.env['DROVER_FOLLOW_NODE'] ??= 'never' // a node must not answer for the replicas
@@ -190,7 +191,7 @@ async function compareMatrix(): Promise<number> {
       requests,
       seed: values.seed,
       only: values.only,
-      fork: choiceFlag(values, 'fork', ['osaka', 'amsterdam'] as const) ?? 'osaka',
+      fork: choiceFlag(values, 'fork', DEVNET_FORKS) ?? 'osaka',
       nodes: selected('node', Object.keys(NODES) as NodeName[]),
       setups: selected('setup', Object.keys(SETUPS) as SetupName[]),
       ...(values.sequences !== undefined && { sequences: integerFlag(values, 'sequences', 0, 0) }),
@@ -223,9 +224,8 @@ function report(all: readonly Judged[], what: string): void {
 }
 
 async function openCluster(): Promise<JudgedCluster> {
-  const { fork, url, replica, gateway = replica } = values
-  if (fork !== 'osaka' && fork !== 'amsterdam' && fork !== 'op-stack')
-    exitWithError('differential', '--fork must be osaka, amsterdam or op-stack')
+  const { url, replica, gateway = replica } = values
+  const fork = choiceFlag(values, 'fork', [...DEVNET_FORKS, 'op-stack']) ?? 'osaka'
   if (values.suite !== undefined) return startJudgedSuite(resolve(values.suite))
   if (url === undefined)
     return startJudgedCluster({

@@ -4,29 +4,16 @@ import type { Header } from '#chain/header/header.ts'
 import { type Fork, isActive, type Rules } from '#chain/fork/rules.ts'
 import { type EvmEnvironment, SPEC, type Spec } from '#wasm/evm-values.ts'
 
+/** A fork has the revm spec of the same name, or else that of the fork with the same EVM. */
 const SPEC_OF: Record<Fork, Spec> = {
-  frontier: SPEC.frontier,
-  homestead: SPEC.homestead,
+  ...SPEC,
   dao: SPEC.homestead,
-  tangerine: SPEC.tangerine,
-  spuriousDragon: SPEC.spuriousDragon,
-  byzantium: SPEC.byzantium,
   // revm has no Constantinople spec, because EIP-1283 was live only on testnets, for a few weeks. Petersburg
   // is Constantinople without it.
   constantinople: SPEC.petersburg,
-  petersburg: SPEC.petersburg,
-  istanbul: SPEC.istanbul,
   muirGlacier: SPEC.istanbul,
-  berlin: SPEC.berlin,
-  london: SPEC.london,
   arrowGlacier: SPEC.london,
   grayGlacier: SPEC.london,
-  merge: SPEC.merge,
-  shanghai: SPEC.shanghai,
-  cancun: SPEC.cancun,
-  prague: SPEC.prague,
-  osaka: SPEC.osaka,
-  amsterdam: SPEC.amsterdam,
 }
 
 /** Maximum blobs per transaction from Osaka on (EIP-7594). */

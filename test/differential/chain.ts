@@ -1,7 +1,7 @@
 /** Starts a geth devnet with a random chain, and a Drover cluster that follows it to the same head. */
 import { nextKey } from '#test/e2e/geth/compare.ts'
 import { createMixedChain } from '#test/e2e/geth/mixed-chain.ts'
-import { Devnet, type Hex } from '#test/e2e/geth/devnet.ts'
+import { Devnet, type Hex, type DevnetFork, hasFork } from '#test/e2e/geth/devnet.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'
 import { Wallet } from '#test/e2e/geth/wallet.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
@@ -33,13 +33,13 @@ export interface JudgedCluster {
 export async function startJudgedCluster(options: {
   readonly seed: number | string
   readonly blocks: number
-  readonly fork: 'osaka' | 'amsterdam' | 'op-stack'
+  readonly fork: DevnetFork | 'op-stack'
   /** If true, no block is ever marked safe or finalized. */
   readonly isYoung?: boolean
   /** For `op-stack`: the cluster attaches before the chain grows, and has no rules. */
   readonly isWithoutRules?: boolean
 }): Promise<JudgedCluster> {
-  Wallet.gasScale = options.fork === 'amsterdam' ? 5n : 1n
+  Wallet.gasScale = options.fork !== 'op-stack' && hasFork(options.fork, 'amsterdam') ? 5n : 1n
   const { fork, seed } = options
   const mixed = createMixedChain(seed, { ...options, hasBlobs: fork !== 'op-stack' })
   const net = await (fork === 'op-stack'

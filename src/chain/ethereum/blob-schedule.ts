@@ -5,13 +5,20 @@
 import { Fault } from '#lib/fault.ts'
 import { jsonBigint, jsonNumber, type JsonObject, withKeysOf } from '#chain/codec/json-fields.ts'
 import { activationOf } from '#chain/fork/activation.ts'
-import type { BlobParameters } from '#chain/fork/rules.ts'
+import { type BlobParameters, type Fork, isActive, TIME_FORKS } from '#chain/fork/rules.ts'
+
+/** Keys of the blob-parameter forks (EIP-7892), by the fork that they follow. */
+const BPO_AFTER: Partial<Record<Fork, readonly string[]>> = {
+  osaka: ['bpo1Time', 'bpo2Time'],
+  amsterdam: ['bpo3Time', 'bpo4Time', 'bpo5Time'],
+}
+export const BPO_FORKS = Object.values(BPO_AFTER).flat()
 
 /** Keys of forks that may set blob parameters, oldest first. */
-export const BLOB_FORKS = [
-  'cancunTime', 'pragueTime', 'osakaTime', 'bpo1Time', 'bpo2Time', 'amsterdamTime',
-  'bpo3Time', 'bpo4Time', 'bpo5Time',
-] // biome-ignore format: one table
+export const BLOB_FORKS = TIME_FORKS.filter((fork) => isActive({ fork }, 'cancun')).flatMap((fork) => [
+  `${fork}Time`,
+  ...(BPO_AFTER[fork] ?? []),
+])
 
 /**
  * Defaults from the EIPs of the forks (EIP-4844, EIP-7691). A blob-parameter fork has no default, because it
@@ -41,8 +48,8 @@ export function parseBlobSchedule(
     if (at === undefined) return []
     const name = key.slice(0, -'Time'.length)
     const parameters = parametersOf(name)
-    // Amsterdam keeps the previous parameters unless the config sets new ones.
-    if (parameters === undefined && name === 'amsterdam') return []
+    // From Amsterdam on, a named fork keeps the previous parameters unless the config sets new ones.
+    if (parameters === undefined && !BPO_FORKS.includes(key)) return []
     if (parameters === undefined) {
       throw new Fault(
         'chain/malformed',

@@ -4,17 +4,18 @@
  */
 import { Fault } from '#lib/fault.ts'
 import { activationOf } from '#chain/fork/activation.ts'
-import { BLOB_FORKS, parseBlobSchedule } from './blob-schedule.ts'
+import { BLOB_FORKS, BPO_FORKS, parseBlobSchedule } from './blob-schedule.ts'
 import { jsonBigint, jsonFixed, type JsonObject, withKeysOf } from '#chain/codec/json-fields.ts'
-import type {
-  BlobParameters,
-  ChainConfig,
-  ChainFamily,
-  Fork,
-  Rules,
-  Schedule,
-  ScheduledFork,
-  TimeFork,
+import {
+  type BlobParameters,
+  type ChainConfig,
+  type ChainFamily,
+  type Fork,
+  type Rules,
+  type Schedule,
+  type ScheduledFork,
+  TIME_FORKS,
+  type TimeFork,
 } from '#chain/fork/rules.ts'
 import { BEFORE_UNKNOWN_MERGE, CLIQUE, ETHEREUM } from './rule-set.ts'
 
@@ -32,21 +33,19 @@ const BLOCK_FORKS: readonly ForkKey[] = [
  * Forks that activate by timestamp. Blob-parameter forks (EIP-7892) are not listed, because they only change
  * values.
  */
-const TIME_FORKS: readonly ForkKey[] = [
-  ['shanghaiTime', 'shanghai'], ['cancunTime', 'cancun'], ['pragueTime', 'prague'], ['osakaTime', 'osaka'], ['amsterdamTime', 'amsterdam'],
-] // biome-ignore format: one table
+const TIME_FORK_KEYS = TIME_FORKS.map((fork): ForkKey => [`${fork}Time`, fork])
 
 /** A chain may skip these forks and still have later ones. */
 const OPTIONAL = new Set([
-  'daoForkBlock', 'eip155Block', 'petersburgBlock', 'muirGlacierBlock', 'arrowGlacierBlock', 'grayGlacierBlock', 'bpo1Time', 'bpo2Time',
-  'bpo3Time', 'bpo4Time', 'bpo5Time',
+  'daoForkBlock', 'eip155Block', 'petersburgBlock', 'muirGlacierBlock', 'arrowGlacierBlock', 'grayGlacierBlock',
+  ...BPO_FORKS,
 ]) // biome-ignore format: one table
 
 const LATE_BPO_FORKS = ['bpo3Time', 'bpo4Time', 'bpo5Time']
 
 /** Keys that look like forks but do not change the rules of execution. For EIP-170, see `separateEip170`. */
 const OTHER_KEYS = ['mergeNetsplitBlock', 'eip170Block', 'eip170Time']
-const FORK_KEYS = [...BLOCK_FORKS, ...TIME_FORKS].map(([key]) => key)
+const FORK_KEYS = [...BLOCK_FORKS, ...TIME_FORK_KEYS].map(([key]) => key)
 const KNOWN = [...new Set([...FORK_KEYS, ...BLOB_FORKS, ...OTHER_KEYS])]
 const ALL_KEYS = [
   ...KNOWN, 'chainId', 'blobSchedule', 'daoForkSupport', 'depositContractAddress', 'terminalTotalDifficulty',
@@ -70,7 +69,7 @@ export function normalizeConfig(value: unknown): JsonObject {
 function read(config: JsonObject): ChainConfig {
   const chainId = jsonBigint(config['chainId'], 'config.chainId')
   const blockForks = scheduled(config, BLOCK_FORKS)
-  const timeForks = scheduled(config, TIME_FORKS)
+  const timeForks = scheduled(config, TIME_FORK_KEYS)
   const blobs = parseBlobSchedule(config)
   const daoBlock = blockForks.find(({ fork }) => fork === 'dao')?.at
   const mergeBlock = mergeNumber(config, chainId)
@@ -204,7 +203,7 @@ function mergeNumber(config: JsonObject, chainId: bigint): number | undefined {
   const at = known ?? activationOf(config, 'mergeNetsplitBlock')
   if (at !== undefined) return at
   if (config['terminalTotalDifficultyPassed'] === true) return 0
-  const [after] = TIME_FORKS.map(([key]) => key).filter((key) => activationOf(config, key) !== undefined)
+  const [after] = TIME_FORK_KEYS.map(([key]) => key).filter((key) => activationOf(config, key) !== undefined)
   if (after === undefined || schedulesMerge(config)) return undefined
   throw new Fault(
     'chain/malformed',

@@ -16,7 +16,7 @@ import { forkId, forkIdAfter } from './fork-id.ts'
 import { forksIn } from './fork-keys.ts'
 import { parseChainConfig } from './fork-schedule.ts'
 import { forksAfter, isSameBlob, isUnnamed, NEVER, UNNAMED_FORK_KEYS, withForks } from './later-forks.ts'
-import { forksUpTo, type Report, type ReportEntry, reportedSince } from './reported-rules.ts'
+import { forksUpTo, isReportedAs, type Report, type ReportEntry, reportedSince } from './reported-rules.ts'
 import { type ChainConfig, isActive, isTimeFork, type Rules, type ScheduledFork } from './rules.ts'
 
 export type Agreement =
@@ -145,7 +145,7 @@ function withEntry(
       ? 'eth_config has precompiles or system contracts that match no fork of this release'
       : unknown()
   const missing = forksUpTo(fork).filter((name) => !isActive(before, name))
-  if (!isActive(before, 'merge') || (missing.length === 0 && before.fork !== fork))
+  if (!isActive(before, 'merge') || (missing.length === 0 && !isReportedAs(before, fork)))
     return `it is at ${before.fork}, but eth_config is at ${fork}`
 
   const named = withForks(
@@ -157,7 +157,7 @@ function withEntry(
   if (blob === undefined || isSameBlob(blob, rulesAt(named, at).blob))
     return isNew ? unknown() : withDepositContract(named, entry)
   const earlier = position === 'later' ? rulesAt(named, at - 1) : undefined
-  if (earlier?.fork === fork && isSameBlob(blob, earlier.blob))
+  if (earlier && isReportedAs(earlier, fork) && isSameBlob(blob, earlier.blob))
     return `its fork at ${at} changes blob parameters, but the one in eth_config does not`
   const carrier = isNew ? { key: UNNAMED_FORK_KEYS.blobs, at } : lastBlobFork(named, at)
   return withDepositContract(withForks(named, [{ ...carrier, blob }]), entry)

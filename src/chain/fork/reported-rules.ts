@@ -6,11 +6,17 @@ import { jsonBigint, jsonFixed, jsonNumber, type JsonObject, jsonObject } from '
 import { toHex } from '#lib/bytes.ts'
 import { PRECOMPILES, SYSTEM_CONTRACTS } from '#chain/ethereum/reported-names.ts'
 import { blobParameters } from '#chain/ethereum/blob-schedule.ts'
-import { type BlobParameters, type ChainConfig, type Fork, isActive, type Rules } from './rules.ts'
+import {
+  type BlobParameters,
+  type ChainConfig,
+  type Fork,
+  isActive,
+  type Rules,
+  TIME_FORKS,
+} from './rules.ts'
 
-/** The forks that `eth_config` can describe, oldest first. */
-const REPORTED_FORKS = ['shanghai', 'cancun', 'prague', 'osaka', 'amsterdam'] as const satisfies Fork[]
-export type ReportedFork = (typeof REPORTED_FORKS)[number]
+/** The forks that `eth_config` can describe. */
+export type ReportedFork = (typeof TIME_FORKS)[number]
 
 export interface Report {
   readonly current: ReportEntry
@@ -53,8 +59,8 @@ function parseEntry(value: unknown, what: string): ReportEntry {
   const precompiles = jsonObject(json['precompiles'], 'precompiles')
   const reported = new Set([...Object.values(precompiles), ...Object.values(contracts)].map(address))
   const countReported = (fork: Fork): number => addressesAt(fork).filter((one) => reported.has(one)).length
-  const countMax = Math.max(...REPORTED_FORKS.map(countReported))
-  const closestFork = REPORTED_FORKS.find((fork) => countReported(fork) === countMax) as ReportedFork
+  const countMax = Math.max(...TIME_FORKS.map(countReported))
+  const closestFork = TIME_FORKS.find((fork) => countReported(fork) === countMax) as ReportedFork
   const isExact = reported.size === countMax && addressesAt(closestFork).length === countMax
   const hasBlobs = closestFork !== 'shanghai' && json['blobSchedule'] // reth reports Cancun's for Shanghai
   return {
@@ -66,6 +72,11 @@ function parseEntry(value: unknown, what: string): ReportEntry {
     blob: hasBlobs ? blobParameters(json['blobSchedule'], what) : undefined,
     depositContract: deposits ? address(deposits) : undefined,
   }
+}
+
+/** Returns whether `eth_config` shows `rules` as `fork`. A fork that adds no address looks like the one before it. */
+export function isReportedAs(rules: Pick<Rules, 'fork'>, fork: ReportedFork): boolean {
+  return isActive(rules, fork) && addressesAt(rules.fork).length === addressesAt(fork).length
 }
 
 function addressesAt(fork: Fork): string[] {
@@ -97,7 +108,7 @@ const FROM_GENESIS: JsonObject = {
 
 /** Lists `fork` and the timestamp forks before it. */
 export function forksUpTo(fork: ReportedFork): readonly ReportedFork[] {
-  return REPORTED_FORKS.slice(0, REPORTED_FORKS.indexOf(fork) + 1)
+  return TIME_FORKS.slice(0, TIME_FORKS.indexOf(fork) + 1)
 }
 
 /** Builds the config of a chain on which `fork` and all earlier forks are active from genesis. */

@@ -2,10 +2,16 @@
 import type { JsonObject } from '#chain/codec/json-fields.ts'
 import type { RuleSet } from './rule-set.ts'
 
+/**
+ * Ethereum's forks that activate by timestamp, oldest first. The config key of each is its name followed by `Time`.
+ * The schedule, the blob schedule and `eth_config` all derive their forks from this list.
+ */
+export const TIME_FORKS = ['shanghai', 'cancun', 'prague', 'osaka', 'amsterdam'] as const
+
 /** Forks that change execution, oldest first. Blob-parameter forks (EIP-7892) are values, not forks. */
 export const FORKS = [
   'frontier', 'homestead', 'dao', 'tangerine', 'spuriousDragon', 'byzantium', 'constantinople', 'petersburg', 'istanbul',
-  'muirGlacier', 'berlin', 'london', 'arrowGlacier', 'grayGlacier', 'merge', 'shanghai', 'cancun', 'prague', 'osaka', 'amsterdam',
+  'muirGlacier', 'berlin', 'london', 'arrowGlacier', 'grayGlacier', 'merge', ...TIME_FORKS,
 ] as const // biome-ignore format: one table
 export type Fork = (typeof FORKS)[number]
 const FORK_INDEX = Object.fromEntries(FORKS.map((fork, i) => [fork, i])) as Record<Fork, number>

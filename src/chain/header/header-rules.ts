@@ -10,12 +10,12 @@ import { ommersHash } from '#chain/block/roots.ts'
 import { type Fork, isActive, type Rules } from '#chain/fork/rules.ts'
 import { type Difference, compareField } from '#chain/block/difference.ts'
 
-/** Fields that exist only from a fork on. */
-const SINCE: readonly (readonly [field: keyof Header, fork: Fork])[] = [
+/** Fields that exist only from a fork on. The first field of each fork shows whether a node's block has that fork. */
+export const FORK_FIELDS: readonly (readonly [field: keyof Header, fork: Fork])[] = [
   ['baseFeePerGas', 'london'],
   ['withdrawalsRoot', 'shanghai'],
-  ['blobGasUsed', 'cancun'],
   ['excessBlobGas', 'cancun'],
+  ['blobGasUsed', 'cancun'],
   ['parentBeaconBlockRoot', 'cancun'],
   ['requestsHash', 'prague'],
   ['blockAccessListHash', 'amsterdam'],
@@ -55,7 +55,7 @@ export function feeMarketDifference(header: Header, parent: Header, rules: Rules
 }
 
 function fieldDifference(header: Header, rules: Rules): Difference | undefined {
-  for (const [field, fork] of SINCE) {
+  for (const [field, fork] of FORK_FIELDS) {
     const isPresent = header[field] !== undefined
     if (rules.set.absentFields.includes(field)) {
       if (isPresent) return compareField(field, 'absent on this chain', 'present')

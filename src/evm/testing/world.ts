@@ -3,7 +3,7 @@ import type { Block, Withdrawal } from '#chain/block/frame.ts'
 import { parseGenesis } from '#chain/fork/genesis-file.ts'
 import type { Header } from '#chain/header/header.ts'
 import { headerFromFields } from '#chain/header/header-rlp.ts'
-import type { ChainConfig, Fork, Rules } from '#chain/fork/rules.ts'
+import { type ChainConfig, type Fork, type Rules, TIME_FORKS } from '#chain/fork/rules.ts'
 import type { SetCodeTransaction, Transaction } from '#chain/transaction/transaction.ts'
 import { toHex } from '#lib/bytes.ts'
 import { MapState } from './map-state.ts'
@@ -27,8 +27,7 @@ export interface World {
 const SCHEDULE: readonly (readonly [fork: Fork, key: string])[] = [
   ['homestead', 'homesteadBlock'], ['tangerine', 'eip150Block'], ['spuriousDragon', 'eip155Block'], ['spuriousDragon', 'eip158Block'], ['byzantium', 'byzantiumBlock'],
   ['constantinople', 'constantinopleBlock'], ['petersburg', 'petersburgBlock'], ['istanbul', 'istanbulBlock'], ['berlin', 'berlinBlock'],
-  ['london', 'londonBlock'], ['merge', 'terminalTotalDifficulty'], ['shanghai', 'shanghaiTime'], ['cancun', 'cancunTime'],
-  ['prague', 'pragueTime'], ['osaka', 'osakaTime'], ['amsterdam', 'amsterdamTime'],
+  ['london', 'londonBlock'], ['merge', 'terminalTotalDifficulty'], ...TIME_FORKS.map((fork) => [fork, `${fork}Time`] as const),
 ] // biome-ignore format: one table
 
 /** Returns a test address that starts with `0x10` and ends in `n`, so it is never a precompile. */

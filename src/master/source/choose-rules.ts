@@ -22,6 +22,7 @@ import { type ChainConfig, isActive, isTimeFork, type Rules, type ScheduledFork 
 import { ethereumFamily, normalizeConfig, separateEip170 } from '#chain/ethereum/schedule.ts'
 import type { Header } from '#chain/header/header.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import { FORK_FIELDS } from '#chain/header/header-rules.ts'
 import { type RulesEvidence, unlessMalformed } from './rules-evidence.ts'
 
 export type RulesSource =
@@ -62,11 +63,8 @@ export interface RulesVerdict extends Candidate {
   readonly uncertainFrom?: number | undefined
 }
 
-/** The header fields that forks have added. */
-const HEADER_FIELDS = [
-  ['london', 'baseFeePerGas'], ['shanghai', 'withdrawalsRoot'], ['cancun', 'excessBlobGas'], ['prague', 'requestsHash'],
-  ['amsterdam', 'blockAccessListHash'],
-] as const // biome-ignore format: one table
+/** One header field for each fork that has added any. */
+const HEADER_FIELDS = FORK_FIELDS.filter(([, fork], i) => fork !== FORK_FIELDS[i - 1]?.[1])
 
 /**
  * Chooses the rules for a client.
@@ -263,7 +261,7 @@ export async function differenceAtHead(
 function differenceInHeader(config: ChainConfig, head: RulesEvidence['head']): string | undefined {
   const rules = rulesOf(config, head)
   if (rules === undefined || !isEthereumConfig(config.json)) return undefined
-  for (const [fork, field] of HEADER_FIELDS) {
+  for (const [field, fork] of HEADER_FIELDS) {
     const isPresent = (head.json[field] ?? undefined) !== undefined
     if (isPresent !== isActive(rules, fork))
       return `it is at ${rules.fork} in block ${head.number}, but that block ${isPresent ? 'has' : 'lacks'} ${field}`

@@ -4,7 +4,7 @@
  */
 import type { GatewayStatus, ReplicaSummary } from '#gateway/status/status.ts'
 import { waitUntilInSync } from '#test/differential/chain.ts'
-import { Devnet, type Hex } from '#test/e2e/geth/devnet.ts'
+import { Devnet, type Hex, type DevnetFork, hasFork } from '#test/e2e/geth/devnet.ts'
 import { createMixedChain, type MixedChain } from '#test/e2e/geth/mixed-chain.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'
 import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
@@ -36,10 +36,10 @@ const SYNC_MS = 120_000
 /** Starts both nodes and builds the history that precedes every feed. */
 export async function startBed(
   profile: NodeProfile,
-  options: { readonly seed: number | string; readonly fork: 'osaka' | 'amsterdam'; readonly wallets: number },
+  options: { readonly seed: number | string; readonly fork: DevnetFork; readonly wallets: number },
 ): Promise<Bed> {
   const { seed, fork } = options
-  Wallet.gasScale = fork === 'amsterdam' ? 5n : 1n
+  Wallet.gasScale = hasFork(fork, 'amsterdam') ? 5n : 1n
   const mixed = createMixedChain(seed)
   const wallets = Array.from({ length: options.wallets }, (_, i) => new Wallet(`sequence ${i}`))
   const net = await Devnet.start({ alloc: { ...mixed.alloc, ...fund(...wallets) }, fork, nodes: 0 })

@@ -9,6 +9,7 @@ import { readFacts } from '#test/differential/facts.ts'
 import { createNodePair } from '#test/differential/node-pair.ts'
 import { batchText, type Request } from '#test/differential/requests.ts'
 import { runDifferential } from '#test/differential/run.ts'
+import type { DevnetFork } from '#test/e2e/geth/devnet.ts'
 import { attachCluster, type Bed, startBed } from './bed.ts'
 import { limitRequests } from './limits.ts'
 import { compareSequence } from './sequences.ts'
@@ -18,7 +19,7 @@ export interface MatrixOptions {
   /** The number of random requests, which are divided among the cells. */
   readonly requests: number
   readonly seed: number | string
-  readonly fork: 'osaka' | 'amsterdam'
+  readonly fork: DevnetFork
   readonly nodes: readonly NodeName[]
   readonly setups: readonly SetupName[]
   /** Restricts the run to random requests whose method contains this text. */

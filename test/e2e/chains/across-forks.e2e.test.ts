@@ -10,10 +10,10 @@ import { createAttachedRunner } from '#test/differential/attached/run.ts'
 import { accountsAtHead, waitUntilInSync } from '#test/differential/chain.ts'
 import { readFacts } from '#test/differential/facts.ts'
 import { runDifferential } from '#test/differential/run.ts'
-import { makeReleaseBefore, type RemovableFork } from '#test/e2e/cluster/later-release.ts'
+import { makeReleaseBefore } from '#test/e2e/cluster/later-release.ts'
 import { type AttachedRig, startAttachedRig } from '#test/e2e/geth/attached/rig.ts'
 import { compareChains, compareStates } from '#test/e2e/geth/compare.ts'
-import { toHex } from '#test/e2e/geth/devnet.ts'
+import { toHex, type DevnetFork } from '#test/e2e/geth/devnet.ts'
 import type { Json } from '#test/e2e/geth/node.ts'
 import { Wallet } from '#test/e2e/geth/wallet.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
@@ -65,7 +65,7 @@ for (const fork of ['osaka', 'amsterdam'] as const)
   })
 
 /** r1 syncs the state from geth. r2 copies it from r1 and checks every root, and m1 proves blocks on a copy too. */
-async function startEarlierRelease(rig: AttachedRig, fork: RemovableFork): Promise<Cluster> {
+async function startEarlierRelease(rig: AttachedRig, fork: DevnetFork): Promise<Cluster> {
   const { dir } = rig.network.net
   const fromFirst = ['--state-from', `unix:${join(dir, 'r1.sock')}`]
   return startCluster({

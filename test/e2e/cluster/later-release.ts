@@ -4,6 +4,7 @@
 import { cpSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { bundle, ROOT } from '#tools/release/bundle.ts'
+import { DEVNET_FORKS, type DevnetFork } from '#test/e2e/geth/devnet.ts'
 
 /** Matches the table of the newest versions in src/net/versions.ts. */
 const NEWEST = /(?<=const NEWEST = \{)[^}]*/
@@ -22,33 +23,21 @@ export function makeLaterRelease(folder: string, releases: number): Promise<stri
 /** For each file below src/, the text that a fork has added to it. */
 type Additions = Readonly<Record<string, RegExp>>
 
-/** The keys of each fork, its rules, its addresses in `eth_config` and its header fields. The newest fork is first. */
-const FORK_ADDITIONS = {
+/** The header fields of each fork that has added any, in the files that list them without naming the fork. */
+const HEADER_ADDITIONS: Partial<Record<DevnetFork, Additions>> = {
   amsterdam: {
-    'chain/ethereum/schedule.ts': /\['amsterdamTime', 'amsterdam'\],/,
-    'chain/ethereum/blob-schedule.ts': /'amsterdamTime',/,
-    'chain/ethereum/reported-names.ts': /\['amsterdam',.*/g,
-    'chain/fork/reported-rules.ts': /, 'amsterdam'/,
-    'evm/environment.ts': /amsterdam: SPEC.*/,
     'chain/header/header-rlp.ts': /\{ name: '(blockAccessListHash|slotNumber)'.*/g,
     'chain/header/header-json.ts': /, '(blockAccessListHash|slotNumber)'/g,
+    'chain/header/header-rules.ts': /\['(blockAccessListHash|slotNumber)'.*/g,
     'rpc/encode/new-head.ts': /, '(blockAccessListHash|slotNumber)'/g,
-    'master/source/choose-rules.ts': /\['amsterdam', 'blockAccessListHash'\],/,
   },
-  osaka: {
-    'chain/ethereum/schedule.ts': /\['osakaTime', 'osaka'\],/,
-    'chain/ethereum/blob-schedule.ts': /'(osaka|bpo\d)Time',/g,
-    'chain/ethereum/reported-names.ts': /\['osaka',.*/,
-    'chain/fork/reported-rules.ts': /, 'osaka'/,
-    'evm/environment.ts': /osaka: SPEC.*/,
-  },
-} satisfies Record<string, Additions>
-export type RemovableFork = keyof typeof FORK_ADDITIONS
+}
 
 /** Writes a release that knows neither `fork` nor any later one into `folder`, which must not exist. */
-export function makeReleaseBefore(fork: RemovableFork, folder: string): Promise<string> {
-  const count = Object.keys(FORK_ADDITIONS).indexOf(fork) + 1
-  const forks: Additions[] = Object.values(FORK_ADDITIONS).slice(0, count)
+export function makeReleaseBefore(fork: DevnetFork, folder: string): Promise<string> {
+  const forks = DEVNET_FORKS.slice(DEVNET_FORKS.indexOf(fork)).map(
+    (name): Additions => ({ 'chain/fork/rules.ts': new RegExp(`,\\s+'${name}'`), ...HEADER_ADDITIONS[name] }),
+  )
   return makeRelease(
     folder,
     forks.flatMap((additions) =>

@@ -8,6 +8,8 @@ import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { GETH } from '#test/support/prerequisites.ts'
+import { type Fork, isActive, TIME_FORKS } from '#chain/fork/rules.ts'
+import { forksUpTo } from '#chain/fork/reported-rules.ts'
 import { GethNode, type Json, type NodeSettings } from './node.ts'
 
 export type Hex = `0x${string}`
@@ -56,6 +58,15 @@ const SLOT_SECONDS = 12
 const GAS_LIMIT = 60_000_000
 export const DEVNET_CHAIN_ID = 1_337
 
+export type DevnetFork = Exclude<(typeof TIME_FORKS)[number], 'shanghai' | 'cancun' | 'prague'>
+/** The forks that a devnet can run, which are the values of `--fork` in the tools. */
+export const DEVNET_FORKS = TIME_FORKS.filter((fork): fork is DevnetFork => hasFork(fork, 'osaka'))
+
+/** Returns whether a chain at `fork` has activated `other`. */
+export function hasFork(fork: Fork, other: Fork): boolean {
+  return isActive({ fork }, other)
+}
+
 export const toHex = (n: number | bigint): Hex => `0x${n.toString(16)}`
 const sha256 = (text: string | Buffer): Hex => `0x${createHash('sha256').update(text).digest('hex')}`
 
@@ -69,7 +80,7 @@ export interface BlockProducer {
 export type PayloadStatus = 'VALID' | 'INVALID' | 'SYNCING' | 'ACCEPTED'
 
 export interface GenesisOptions {
-  readonly fork?: 'osaka' | 'amsterdam'
+  readonly fork?: DevnetFork
   /** Replaces entries of the genesis config, for example to postpone `fork`. */
   readonly config?: Json
   /** Replaces other fields of the genesis. */
@@ -80,7 +91,7 @@ export class Devnet implements BlockProducer {
   readonly dir: string
   readonly genesisFile: string
   readonly nodes: GethNode[] = []
-  fork: 'osaka' | 'amsterdam' = 'osaka'
+  fork: DevnetFork = 'osaka'
   /** The lowest default timestamp of a new block. Raise it to activate a fork that is scheduled far ahead. */
   earliestTime = 0
   #amsterdamTime = 0
@@ -216,7 +227,7 @@ export class Devnet implements BlockProducer {
       finalizedBlockHash: finality.finalized ?? ZERO32,
     }
     const response = await node.engine(
-      this.fork === 'amsterdam' ? 'engine_forkchoiceUpdatedV4' : 'engine_forkchoiceUpdatedV3',
+      hasFork(this.fork, 'amsterdam') ? 'engine_forkchoiceUpdatedV4' : 'engine_forkchoiceUpdatedV3',
       state,
       null,
     )
@@ -245,7 +256,7 @@ export class Devnet implements BlockProducer {
   }
 
   #isAmsterdam(timestamp: number): boolean {
-    return this.fork === 'amsterdam' && timestamp >= this.#amsterdamTime
+    return hasFork(this.fork, 'amsterdam') && timestamp >= this.#amsterdamTime
   }
 
   async #time(node: GethNode, hash: Hex): Promise<number> {
@@ -266,26 +277,20 @@ function versionedHash(commitment: Hex): Hex {
   return `0x01${sha256(Buffer.from(commitment.slice(2), 'hex')).slice(4)}`
 }
 
-/** Returns a genesis in geth's format, with Osaka active from the first block and all system contracts. */
-export function genesisJson(alloc: Alloc, fork: 'osaka' | 'amsterdam' = 'osaka'): Json {
+/** Returns a genesis in geth's format, with `fork` active from the first block and all system contracts. */
+export function genesisJson(alloc: Alloc, fork: DevnetFork = 'osaka'): Json {
   const blocks =
     'homestead,eip150,eip155,eip158,byzantium,constantinople,petersburg,istanbul,berlin,london'.split(',')
   const blobs = { target: 6, max: 9, baseFeeUpdateFraction: 5_007_716 }
   const file = readFileSync(new URL('./system-contracts.json', import.meta.url), 'utf8')
-  const contracts = JSON.parse(file) as Record<string, { fork: string; code: string }>
-  const system = Object.entries(contracts).filter(
-    ([, contract]) => contract.fork === 'prague' || contract.fork === fork,
-  )
+  const contracts = JSON.parse(file) as Record<string, { fork: Fork; code: string }>
+  const system = Object.entries(contracts).filter(([, contract]) => hasFork(fork, contract.fork))
   return {
     config: {
       chainId: DEVNET_CHAIN_ID,
       ...Object.fromEntries(blocks.map((name) => [`${name}Block`, 0])),
       terminalTotalDifficulty: 0,
-      shanghaiTime: 0,
-      cancunTime: 0,
-      pragueTime: 0,
-      osakaTime: 0,
-      ...(fork === 'amsterdam' ? { amsterdamTime: 0 } : {}),
+      ...Object.fromEntries(forksUpTo(fork).map((name) => [`${name}Time`, 0])),
       depositContractAddress: '0x00000000219ab540356cBB839Cbe05303d7705Fa',
       blobSchedule: {
         cancun: { target: 3, max: 6, baseFeeUpdateFraction: 3_338_477 },

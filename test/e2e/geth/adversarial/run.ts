@@ -9,7 +9,7 @@ import { headerFromJson } from '#chain/header/header-json.ts'
 import { createPrng } from '#lib/prng.ts'
 import { toHex as hexOf } from '#lib/bytes.ts'
 import { fromHex } from '#lib/bytes.ts'
-import { Devnet, type Hex, toHex } from '#test/e2e/geth/devnet.ts'
+import { Devnet, type Hex, toHex, type DevnetFork, hasFork } from '#test/e2e/geth/devnet.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'
 import { type ClaimTally, compareClaims } from './claim-sources.ts'
 import { mixture, combineVectors } from './mixture.ts'
@@ -41,7 +41,7 @@ const TAMPER_EVERY_BLOCKS = 16
 export async function runAdversarial(options: {
   readonly blocks: number
   readonly seed: number
-  readonly fork: 'osaka' | 'amsterdam'
+  readonly fork: DevnetFork
   /** Also gives each block to reth, and compares the changes that it claims. */
   readonly withReth?: boolean
   readonly onBlock?: (number: number) => void
@@ -49,7 +49,7 @@ export async function runAdversarial(options: {
   readonly out?: string
 }): Promise<Outcome> {
   const prng = createPrng(options.seed)
-  Wallet.gasScale = options.fork === 'amsterdam' ? 5n : 1n
+  Wallet.gasScale = hasFork(options.fork, 'amsterdam') ? 5n : 1n
   let node: GethNode | undefined
   const rpc = (method: string, ...params: unknown[]): Promise<unknown> =>
     (node as GethNode).rpc(method, ...params)
@@ -65,7 +65,7 @@ export async function runAdversarial(options: {
     const ordinary = await net.addNode({ kind: 'ordinary', args: ['--maxpeers', '0', '--nat', 'none'] })
     await using sources = new TrieSources(`ipc:${ordinary.ipc}`)
     // geth has access lists from Amsterdam on, whereas reth builds one for any block.
-    const claimants = options.fork === 'amsterdam' ? [ordinary] : []
+    const claimants = hasFork(options.fork, 'amsterdam') ? [ordinary] : []
     if (options.withReth) claimants.push(await net.addNode({ kind: 'reth' }))
     const claims = new Map<string, ClaimTally>()
     let parent = headerFromJson(await rpc('eth_getBlockByNumber', '0x0', false))
