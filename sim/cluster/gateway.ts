@@ -11,6 +11,7 @@ import type { Incarnation, Program } from '#sim/world/incarnation.ts'
 import { GATEWAY_PORT, linkAddress, masterLinkAddress, SECRET } from './addresses.ts'
 import { aborted } from '#lib/abort.ts'
 import type { FollowPolicy } from '#gateway/head/machine/follow-node.ts'
+import { GATEWAY_DEFAULTS } from '#gateway/testing/defaults.ts'
 
 export interface GatewayDeps {
   readonly replicas: readonly string[]
@@ -61,6 +62,7 @@ export function gatewayProgram({
     const scope = openScope('gateway')
     const gateway = startGateway(
       {
+        ...GATEWAY_DEFAULTS,
         id: incarnation.name,
         secret: SECRET,
         followNode,

@@ -32,6 +32,7 @@ import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 import { FEED } from './addresses.ts'
 
 /** A master's local store as it survives restarts, and its current faults. */
@@ -161,6 +162,7 @@ function startStore(incarnation: Incarnation, deps: LocalStoreDeps): RunningStor
     append: (records) => feed.append(records),
   })
   const options = {
+    ...REPLICA_DEFAULTS,
     horizon: { kind: 'blocks', blocks: deps.horizonBlocks },
     staleAfterMs: 300_000,
     verify: 'digest',

@@ -32,6 +32,7 @@ import { createInlineFollower } from './inline-follower.ts'
 import { hostLocalStore, type LocalStoreDeps, replaceCorruptStore } from './local-store.ts'
 import type { MemberHealth } from './health.ts'
 import { describeMaster } from '#master/report.ts'
+import { MASTER_DEFAULTS } from '#master/testing/defaults.ts'
 
 /** What operators, faults and checkers may change. A master reads all but `onNextFrame` when it starts. */
 export interface MasterSettings {
@@ -109,6 +110,7 @@ export function masterProgram(deps: MasterDeps): Program {
     scope.defer(() => listener.close({ graceMs: 0 }))
     const openFeed = createFeedConnector(FEED, 'master', { incarnation, network })
     const options = {
+      ...MASTER_DEFAULTS,
       id,
       cluster: undefined,
       heartbeatMs: deps.heartbeatMs,

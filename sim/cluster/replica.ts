@@ -31,6 +31,7 @@ import { threadAddress } from '#io/net/transport.ts'
 import { FEED, linkAddress, SECRET } from './addresses.ts'
 import { startStateFetch } from './state-fetch.ts'
 import { aborted } from '#lib/abort.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 import { type Corruption, corruptingTransport } from './faulty-replica.ts'
 import type { MemberHealth } from './health.ts'
 
@@ -85,6 +86,7 @@ export function replicaProgram(deps: ReplicaDeps): Program {
     scope.spawn('follow the feed', (signal) =>
       followFeed(
         {
+          ...REPLICA_DEFAULTS,
           horizon: { kind: 'blocks', blocks: deps.horizonBlocks },
           staleAfterMs: 300_000,
           verify: 'strict',
@@ -109,6 +111,7 @@ export function replicaProgram(deps: ReplicaDeps): Program {
       rpcThreads.add(applierEnd)
       return startRpcService(
         {
+          ...REPLICA_DEFAULTS,
           id,
           link: threadAddress(linkAddress(id), thread),
           streams: deps.streams,

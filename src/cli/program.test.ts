@@ -6,9 +6,10 @@ import { registry } from './commands.ts'
 import { helpOrVersion, requireCommand } from './program.ts'
 import { loadCommands, readSources } from './command.ts'
 import { configOption, machineOption, readsDefaultFile, REMOVED_FLAGS } from '#options/flags.ts'
-import { environmentName, parseOptions } from '#options/parse.ts'
+import { environmentName, parseOptions, resolveOptions } from '#options/parse.ts'
 import { ownRelease } from '#runtime/release.ts'
 import { readDocument } from '#cluster-file/document.ts'
+import { defaultsOf } from '#lib/testing/option-defaults.ts'
 
 const commands = await loadCommands(registry)
 const output = async (line: string, from = registry): Promise<string> =>
@@ -149,5 +150,24 @@ test('a removed option names its replacement as a flag, a variable and a key', a
       reported.push({ message }),
     )
     assert.ok(reported.some(isExplained), flag)
+  }
+})
+
+test('every option of a role has a key in the cluster file, or is derived from the file', () => {
+  const { tls, feed, control } = SECTIONS
+  for (const role of ['master', 'replica', 'gateway', 'dashboard', 'feed'] as const) {
+    const { options } = commands.find(({ name }) => name.replace(' serve', '') === role) ?? assert.fail(role)
+    const keys = [TOP_KEYS, tls, feed, control, SECTIONS[role]].flatMap((table) =>
+      Object.values<OptionSpec>(table),
+    )
+    const known = [...keys.map(({ flag }) => flag), 'feed', 'control', 'control-cache-dir']
+    for (const { flag } of Object.values(options)) assert.ok(known.includes(flag), `${role} --${flag}`)
+  }
+})
+
+test('the simulator and fixtures get the same defaults as the roles', () => {
+  for (const { name, options } of commands.filter((one) => /^(master|replica|gateway)$/.test(one.name))) {
+    const table = Object.fromEntries(Object.entries(options).filter(([, { required }]) => !required))
+    assert.deepEqual(defaultsOf(table), resolveOptions(table, { args: [], environment: {} }).values, name)
   }
 })

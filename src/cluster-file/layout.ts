@@ -3,27 +3,23 @@
  * derive from the same tables. This file imports the tables and not the commands, which take 50 MB to load.
  */
 import { controlOptions } from '#options/roles/control.ts'
-import { accessOptions } from '#options/roles/dashboard.ts'
+import { dashboardCommandOptions } from '#options/roles/dashboard.ts'
 import { commandOptions as gatewayOptions } from '#options/roles/gateway.ts'
-import { localStoreOptions, masterSnapshotOptions } from '#options/roles/master.ts'
+import { masterCommandOptions } from '#options/roles/master.ts'
+import { replicaCommandOptions } from '#options/roles/replica.ts'
+import { feedCommandOptions } from '#options/roles/feed.ts'
 import { feedOptions } from '#runtime/feed.ts'
 import { logOptions } from '#runtime/logging.ts'
-import { secretOptions, trimSecretOptions } from '#runtime/secret.ts'
+import { secretOptions } from '#runtime/secret.ts'
 import { tlsOptions } from '#runtime/tls.ts'
-import { traceOptions } from '#runtime/traces.ts'
 import { keepOption, scheduleOptions } from '#options/roles/snapshot.ts'
 import { embeddedMemberOptions } from '#control/server/options.ts'
-import { dashboardOptions } from '#dashboard/options.ts'
-import { feedHostOptions } from '#feed/server/options.ts'
 import { gossipOptions } from '#gossip/options.ts'
 import type { OptionSpec, OptionTable } from '#lib/options.ts'
 import { floorOptions } from '#io/storage/disk-floor.ts'
 import { masterOptions } from '#master/options.ts'
 import { listenOptions } from '#net/options.ts'
-import { replicaOptions } from '#replica/rpc/options.ts'
-import { stateSyncOptions } from '#replica/state-sync/options.ts'
-import { backfillOptions } from '#replica/sync/backfill/options.ts'
-import { baseOptions, repositoryOptions } from '#snapshot/options.ts'
+import { repositoryOptions } from '#snapshot/options.ts'
 import { responseSizeOptions } from '#io/storage/spools.ts'
 
 /** The roles that a machine may list. */
@@ -37,24 +33,17 @@ export const DEFAULT_DATADIR = '/var/lib/drover'
 
 /** The flags that are the same for all processes, and therefore have no key in a role's section. */
 const CLUSTER_WIDE =
-  /^(cluster|chain|feed|join|control|generation|log-format|secret(-file)?|(tls|kafka|etcd)-.*)$/
+  /^(cluster|chain|feed|join|control|generation|accept-history-loss|log-format|secret(-file)?|(tls|kafka|etcd)-.*)$/
 
 const internalPort = listenOptions('0.0.0.0:PORT')
 
-/** The options of each process, apart from those that connect it to the cluster. */
+/** The options of each process. */
 export const PROCESS_OPTIONS = {
-  master: { ...masterOptions, ...localStoreOptions, ...masterSnapshotOptions, ...internalPort },
-  replica: {
-    ...replicaOptions,
-    ...stateSyncOptions,
-    ...baseOptions,
-    ...backfillOptions,
-    ...traceOptions,
-    ...internalPort,
-  },
+  master: { ...masterCommandOptions, ...internalPort },
+  replica: { ...replicaCommandOptions, ...internalPort },
   gateway: { ...gatewayOptions, ...embeddedMemberOptions, controlCachePath: controlOptions.controlCachePath },
-  dashboard: { ...dashboardOptions, ...accessOptions, ...internalPort },
-  feed: { ...feedHostOptions, ...trimSecretOptions, ...internalPort },
+  dashboard: { ...dashboardCommandOptions, ...internalPort },
+  feed: { ...feedCommandOptions, ...internalPort },
   control: { ...embeddedMemberOptions, ...internalPort },
 } as const satisfies Record<Role | 'feed' | 'control', OptionTable>
 
@@ -124,6 +113,7 @@ export const SECTIONS = {
       help: "Machine that hosts the embedded feed or, in a file without machines, the feed host's HOST:PORT",
     },
     ...sectionOf(PROCESS_OPTIONS.feed),
+    acceptHistoryLoss: feedCommandOptions.acceptHistoryLoss,
   },
   control: {
     etcd: { flag: 'etcd', type: 'list', help: 'Client URLs of the etcd members' },

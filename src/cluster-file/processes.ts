@@ -11,7 +11,7 @@ import type { FileOption, FileOptions } from '#options/parse.ts'
 import { generationPath } from '#options/datadir.ts'
 import { USUAL_PORTS } from '#net/options.ts'
 import { DEFAULT_DATADIR, PROCESS_OPTIONS, type Role, SECTIONS } from './layout.ts'
-import { parseDuration } from '#options/units.ts'
+import { parseDuration } from '#lib/units.ts'
 import { type Host, isLoopback, optionsIn, splitAddress, type Topology } from './topology.ts'
 
 /** A process with an internal port. */

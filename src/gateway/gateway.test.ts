@@ -16,6 +16,7 @@ import { type StubMaster, startStubMaster } from './testing/stub-master.ts'
 import { resultText } from '#rpc/errors.ts'
 import { sessionDeps, SocketSession } from '#rpc/subscriptions/socket/socket-session.ts'
 import { createTestSocket, UPGRADE } from '#rpc/subscriptions/testing/test-socket.ts'
+import { GATEWAY_DEFAULTS } from '#gateway/testing/defaults.ts'
 import { block, echoHead, headAt, SECRET, startStubReplica } from './testing/stub-replica.ts'
 
 type Master = StubMaster['respond']
@@ -54,6 +55,7 @@ async function rig(
   const meter = createMeterRegistry()
   const gateway = startGateway(
     {
+      ...GATEWAY_DEFAULTS,
       id: 'test',
       secret: SECRET,
       bodyBytesMax: 10_000,

@@ -181,23 +181,7 @@ export interface Gateway {
   answerWaiting(): Promise<void>
 }
 
-export interface GatewaySettings
-  extends Omit<
-      GatewayOptions,
-      | 'id'
-      | 'host'
-      | 'port'
-      | 'processes'
-      | 'memoryMaxBytes'
-      | 'replicas'
-      | 'masters'
-      | 'trustedProxies'
-      | 'lenientParams'
-      | 'followNode'
-      | 'messageBytesMax'
-    >,
-    ForwardLists,
-    SendOptions {
+export interface GatewaySettings extends GatewayOptions, ForwardLists, SendOptions {
   readonly id: string
   /** This process's share of `gatewayLimits.requestsQueuedMax`. */
   readonly requestsQueuedMax: number
@@ -205,10 +189,6 @@ export interface GatewaySettings
   readonly cacheBytes?: number
   /** The lag beyond which `/ready` fails. */
   readonly maxLag?: MaxLag | undefined
-  readonly lenientParams?: boolean
-  /** Default: `auto`. */
-  readonly followNode?: string | undefined
-  readonly trustedProxies?: readonly string[]
   /** The cluster's secret; undefined if all members are on this machine. */
   readonly secret: string | undefined
 }
@@ -295,7 +275,7 @@ function createCluster({ options, deps, monitoring: { metrics, conditions }, sco
   const { usesGossip = false } = deps
   const load = new NodeLoad()
   const headDeps: HeadDeps = {
-    followNode: (options.followNode ?? 'auto') as HeadDeps['followNode'],
+    followNode: options.followNode as HeadDeps['followNode'],
     nodes: (feed) => nodeReports({ links, clock, usesGossip }, feed),
     load: () => load.sample(clock.nowMs()),
     clock,

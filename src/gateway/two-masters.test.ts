@@ -15,6 +15,7 @@ import type { ResponseItem } from '#rpc/response.ts'
 import { startMasterLink } from '#master/forwarding/master-link.ts'
 import { watchClient } from '#master/forwarding/watched-client.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
+import { GATEWAY_DEFAULTS } from '#gateway/testing/defaults.ts'
 import { startGateway } from './gateway.ts'
 import { createPoolClient, PoolChain, type PoolClient, rawTransaction } from './testing/pool-client.ts'
 import { block, headAt, SECRET, startStubReplica } from './testing/stub-replica.ts'
@@ -40,6 +41,7 @@ async function rig() {
   replica.respond = (body, { head }) => respondAt(chain, fromUtf8(body), head)
   const gateway = startGateway(
     {
+      ...GATEWAY_DEFAULTS,
       id: 'test',
       secret: SECRET,
       bodyBytesMax: 10_000,

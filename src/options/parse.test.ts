@@ -4,7 +4,7 @@ import { Fault } from '#lib/fault.ts'
 import type { OptionTable } from '#lib/options.ts'
 import { parseOptions, type OptionSources } from './parse.ts'
 import { formatValue } from './format.ts'
-import { parseHorizon } from './units.ts'
+import { parseHorizon } from '#lib/units.ts'
 
 const table = {
   port: { flag: 'port', type: 'integer', default: '8545', min: 1, max: 65_535, help: 'where to listen' },

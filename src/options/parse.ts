@@ -6,7 +6,7 @@ import { Fault } from '#lib/fault.ts'
 import type { OptionSpec, OptionTable, OptionValues } from '#lib/options.ts'
 import { flagUsage, parseCommandLine } from './flags.ts'
 import { formatValue } from './format.ts'
-import { parseBytes, parseDuration, parseHorizon } from './units.ts'
+import { parseBytes, parseDuration, parseHorizon } from '#lib/units.ts'
 import { normalizeAddress } from './address.ts'
 
 export type Origin = 'flag' | 'environment' | 'cluster file' | 'control store' | 'default' | 'absent'

@@ -20,6 +20,7 @@ import { createMeters } from './m1/cpu.ts'
 import { genesis, identity, preloadedStores, removeStores } from './m1/preload.ts'
 import { addressOf, createWorld, slotKey } from './m1/world.ts'
 import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 
 /** A small state is enough, because logs have their own tables. */
 const SLOTS = 10_000
@@ -100,7 +101,7 @@ function getLogs(store: Store, filter: object): Uint8Array {
       announcedNumber: head.number,
       config: genesis.config,
       gasMax: 0n,
-      timeMaxMs: 0,
+      options: { ...REPLICA_DEFAULTS, callTimeMaxMs: 0 },
       settings: DEFAULT_SETTINGS,
       nowMs: () => 0,
       cache: createResultCache(0, createMeterRegistry()),

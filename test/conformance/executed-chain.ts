@@ -20,6 +20,7 @@ import { openStore } from '#store/open-store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
 import type { JsonRpcResponse } from '#test/support/json-rpc.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 import '#test/support/wasm.ts'
 
 export interface ExecutedChain {
@@ -87,6 +88,7 @@ export function createExecutedChain(genesisText: string): ExecutedChain {
       sharedStatus.announce(head.number)
       return createRpcHandler(
         {
+          ...REPLICA_DEFAULTS,
           clientVersion: 'drover/test',
           cacheBytes: 1_000_000,
           callGasMax: 50_000_000,

@@ -28,6 +28,7 @@ import { needs } from '#test/support/prerequisites.ts'
 import { senderTo } from './executed-chain.ts'
 import { SUITE, suiteRpcHandler } from './suite-handler.ts'
 import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 
 const HEAD = 54
 /** Stands for a call to which no master responds. */
@@ -111,7 +112,7 @@ async function statelessReplica(full: Send, client: Client): Promise<Send> {
     ...{
       cache: createResultCache(0, createMeterRegistry()),
       gasMax: 100_000n,
-      timeMaxMs: 0,
+      options: { ...REPLICA_DEFAULTS, callTimeMaxMs: 0 },
       settings: DEFAULT_SETTINGS,
       nowMs: () => 0,
     },

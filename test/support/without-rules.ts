@@ -24,6 +24,7 @@ import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 import '#test/support/wasm.ts'
 
 /** A client's results for one block. It does not serve those that are absent. */
@@ -124,7 +125,13 @@ export function handlerOn(store: Store, config: ChainConfig = NO_RULES) {
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   sharedStatus.setReady()
   const { handle } = createRpcHandler(
-    { clientVersion: 'test', cacheBytes: 1_000_000, callGasMax: 0, callTimeMaxMs: 60_000 },
+    {
+      ...REPLICA_DEFAULTS,
+      clientVersion: 'test',
+      cacheBytes: 1_000_000,
+      callGasMax: 0,
+      callTimeMaxMs: 60_000,
+    },
     {
       store,
       sharedStatus,

@@ -1,5 +1,5 @@
 /** `drover control get | set | delete | watch`: reads, writes and watches raw keys of the control store. */
-import { parseDuration } from '#options/units.ts'
+import { parseDuration } from '#lib/units.ts'
 import { runTask } from '#runtime/task.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Control, Put, ReadConsistency } from '#control/control.ts'

@@ -20,6 +20,7 @@ import { type Gateway, startGateway, type WorkerDeps } from '#gateway/gateway.ts
 import { TransactionTracker } from '#gateway/transactions/tracker.ts'
 import type { FilterPeers } from './shared-filters.ts'
 import { block, headAt, SECRET, type StubReplica, startStubReplica } from '#gateway/testing/stub-replica.ts'
+import { GATEWAY_DEFAULTS } from '#gateway/testing/defaults.ts'
 
 type Call = {
   readonly id: number
@@ -98,6 +99,7 @@ async function rig() {
     const scope = openScope('gateway')
     const gateway = startGateway(
       {
+        ...GATEWAY_DEFAULTS,
         id: 'test',
         secret: SECRET,
         bodyBytesMax: 10_000,

@@ -23,6 +23,7 @@ import {
   startStubReplica,
 } from '#gateway/testing/stub-replica.ts'
 import { resultText } from '#rpc/errors.ts'
+import { GATEWAY_DEFAULTS } from '#gateway/testing/defaults.ts'
 
 /**
  * Starts a gateway at block 105 that serves one request at a time.
@@ -44,7 +45,7 @@ async function rig(anvilAt?: number) {
   }
   const directory = createDirectory({ replica: addresses, master: anvilAt === undefined ? [] : ['m:1'] })
   const gateway = startGateway(
-    { id: 'test', secret: SECRET, requestsInFlightMax: 1, ...limits },
+    { ...GATEWAY_DEFAULTS, id: 'test', secret: SECRET, requestsInFlightMax: 1, ...limits },
     { transport, directory, clock, random: createPrng(1), log: silent, meter: createMeterRegistry() },
     openScope('test'),
   )

@@ -22,6 +22,7 @@ import { createDirectory } from '#link/directory.ts'
 import { createTestSocket } from '#rpc/subscriptions/testing/test-socket.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { sized } from '#test/support/size.ts'
+import { GATEWAY_DEFAULTS } from '#gateway/testing/defaults.ts'
 import { GroupLimits, GroupUsage, REPORT_INTERVAL_MS } from './group-limits.ts'
 import { Account } from './token-bucket.ts'
 import { createUsage } from './usage.ts'
@@ -324,7 +325,7 @@ function openGateway(id: string, size: number, network: Network) {
     const offsetMs = random.between(-1e6, 1e6)
     const ownClock = { ...clock, nowMs: () => clock.nowMs() + 1e6 + offsetMs }
     const gateway = startGateway(
-      { id: `${id}.${index}`, secret: SECRET, ...LIMITS },
+      { ...GATEWAY_DEFAULTS, id: `${id}.${index}`, secret: SECRET, ...LIMITS },
       {
         clock: ownClock,
         transport,

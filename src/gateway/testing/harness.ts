@@ -18,6 +18,7 @@ import type { ResponseItem } from '#rpc/response.ts'
 import { startStubMaster, type StubMaster } from './stub-master.ts'
 import { headAt, SECRET, type StubReplica, startStubReplica } from './stub-replica.ts'
 import type { SendOptions } from '#gateway/transactions/send.ts'
+import { GATEWAY_DEFAULTS } from './defaults.ts'
 
 /**
  * Handles a call at a stub. Returning undefined makes a replica refer the call to others, and any other
@@ -122,11 +123,16 @@ export async function openHarness(config: HarnessOptions) {
       meter: createMeterRegistry(),
       sharing,
     }
-    startGateway({ id: 'coordinator', secret: SECRET, ...LIMITS }, { ...deps, ...others }, scope)
+    startGateway(
+      { ...GATEWAY_DEFAULTS, id: 'coordinator', secret: SECRET, ...LIMITS },
+      { ...deps, ...others },
+      scope,
+    )
     await clock.advance(1_500)
   }
   const gateway = startGateway(
     {
+      ...GATEWAY_DEFAULTS,
       id: 'test',
       secret: SECRET,
       ...LIMITS,
@@ -170,7 +176,7 @@ export async function openHarness(config: HarnessOptions) {
     async addGateway() {
       const apart = { directory: createDirectory(members), meter: createMeterRegistry() }
       const other = startGateway(
-        { id: 'other', secret: SECRET, ...LIMITS },
+        { ...GATEWAY_DEFAULTS, id: 'other', secret: SECRET, ...LIMITS },
         { ...deps, ...own, ...apart },
         scope,
       )

@@ -26,16 +26,14 @@ import type { RulesTracker } from '#master/source/chain-config.ts'
 import type { SettingsTracker } from '#master/profile/settings-tracker.ts'
 import type { SharedFinality } from './shared-finality.ts'
 import type { ClientChain } from '#chain/block/client-chain.ts'
+import type { MasterOptions } from '#master/options.ts'
 import type { RecentBlocks } from './recent-blocks.ts'
 
-export interface FollowerOptions {
-  readonly id: string
+export interface FollowerOptions extends MasterOptions {
   /** A 32-bit number that identifies the locked data directory, by which a master recognises its earlier runs. */
   readonly datadirKey?: number
   /** The cluster id. Defaults to the feed's, or to a random one for an empty feed. */
   readonly cluster: string | undefined
-  /** How many masters must derive each block. Defaults to the feed's setting, or to 1 for an empty feed. */
-  readonly agree?: number | undefined
   /** The generation to use if this master creates the feed. Defaults to 1. */
   readonly generation?: number
   /** The format of `trace_*` if this master creates the feed. Defaults to that of its client. */
@@ -49,8 +47,6 @@ export interface FollowerOptions {
   readonly partBytesMax?: number
   /** Overrides the limit of the same name, for simulations. */
   readonly peerFillWaitMs?: number
-  /** Interval between trie flushes under a maintenance lease. If undefined, the client flushes on its own. */
-  readonly flushEveryMs?: number | undefined
   /** Peers the client with those of the other masters. If undefined, peering is left to the operator. */
   readonly peering?: PeeringOptions | undefined
 }

@@ -298,16 +298,14 @@ function startExecutorThread(
 
 function followerOptions(values: MasterOptions & FeedSettings): FollowerOptions {
   return {
-    id: values.id,
+    ...values,
     datadirKey: directoryKey(values.dataPath),
     cluster: resolveCluster(values),
     generation: resolveGeneration(values),
     traceFormat: previousTraceFormat(values.dataPath, resolveGeneration(values)),
-    agree: values.agree,
     outlivesPipeline: true,
     heartbeatMs: HEARTBEAT_MS,
     clientId: resolveClientId(values),
-    flushEveryMs: values.flushEveryMs,
     ...(values.peerClients && {
       peering: { clientHost: clientHostOf(values.clientUrl) },
     }),

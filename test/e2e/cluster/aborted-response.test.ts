@@ -27,6 +27,8 @@ import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
+import { GATEWAY_DEFAULTS } from '#gateway/testing/defaults.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 
 const BODY_BYTES_MAX = 1_000
 const BODY = '{"jsonrpc":"2.0","id":1,"method":"trace_filter","params":[{}]}'
@@ -76,6 +78,7 @@ test('a gateway closes the connection and counts it when a replica aborts a stre
   const meter = createMeterRegistry()
   const gateway = startGateway(
     {
+      ...GATEWAY_DEFAULTS,
       id: 'test',
       secret: SECRET,
       bodyBytesMax: BODY_BYTES_MAX,
@@ -111,6 +114,7 @@ test('a replica closes the connection and counts it when the next page of a resp
   const meter = createMeterRegistry()
   const serving = await startRpcService(
     {
+      ...REPLICA_DEFAULTS,
       id: 'r',
       link: 'r:1',
       secret: SECRET,

@@ -27,6 +27,7 @@ import type { FollowerDeps, FollowerOptions } from '#master/session/session.ts'
 import { openStore } from '#store/open-store.ts'
 import type { Store } from '#store/store.ts'
 import { stored } from '#store/testing/stored.ts'
+import { MASTER_DEFAULTS } from '#master/testing/defaults.ts'
 
 export { stored }
 
@@ -64,7 +65,14 @@ export function startMaster(options: {
     { clock, random, http, webSocket: createWebSocketClient(), log },
   )
   const { follower, close } = createMaster(
-    { id: options.id ?? 'm1', cluster: undefined, heartbeatMs: 50, clientId: options.url, ...options.more },
+    {
+      ...MASTER_DEFAULTS,
+      id: options.id ?? 'm1',
+      cluster: undefined,
+      heartbeatMs: 50,
+      clientId: options.url,
+      ...options.more,
+    },
     {
       client,
       genesis,

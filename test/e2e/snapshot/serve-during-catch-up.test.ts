@@ -26,6 +26,7 @@ import { inSnapshot, type StoreWriter } from '#store/store.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 import '#test/support/wasm.ts'
 import { memoryRepository } from './memory-objects.ts'
 
@@ -62,7 +63,7 @@ async function restored(more: Pick<RpcHandlerDeps, 'offload' | 'methods'> = {}) 
     sharedStatus.setSequence(store.commit(change))
   write((writer) => writer.setFinality({ safe: older, finalized: older, verified: refOf(header) }))
   const rpcHandler = createRpcHandler(
-    { clientVersion: '', callGasMax: 100_000, callTimeMaxMs: 1_000, cacheBytes: 0 },
+    { ...REPLICA_DEFAULTS, clientVersion: '', callGasMax: 100_000, callTimeMaxMs: 1_000, cacheBytes: 0 },
     {
       store,
       sharedStatus,

@@ -4,7 +4,7 @@ import test from 'node:test'
 import '#test/support/wasm.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import { Lookup } from '#chain/state-view.ts'
-import { parseHorizon } from '#options/units.ts'
+import { parseHorizon } from '#lib/units.ts'
 import { silent } from '#io/logger.ts'
 import { collectBody } from '#io/net/http.ts'
 import { TABLES } from '#io/storage/key-value.ts'
@@ -37,6 +37,7 @@ import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 
 const NONE = new Uint8Array()
 const before = { exists: NONE, nonces: NONE, balances: NONE, codeHashes: NONE, slotValues: NONE }
@@ -218,7 +219,7 @@ async function respond(
     cache: createResultCache(0, createMeterRegistry()),
     config: builder.genesis.config,
     gasMax: 100_000n,
-    timeMaxMs: 1_000,
+    options: { ...REPLICA_DEFAULTS, callTimeMaxMs: 1_000 },
     settings: DEFAULT_SETTINGS,
     nowMs: () => 0,
     pace() {

@@ -137,7 +137,7 @@ export interface ExecutionDeps extends BatchDeps {
   readonly metrics: CallMetrics
   readonly cacheAt: (snapshot: Snapshot) => ResultCache
   readonly currentSettings: CurrentSettings
-  readonly timeMaxMs: number
+  readonly options: RpcContext['options']
   readonly sliced: SlicedCalls
   /** The bytes that scans hold between their first turn and their end. */
   readonly pausedScans: Semaphore
@@ -161,7 +161,7 @@ export class BatchExecution implements RpcContext {
   readonly settings: RpcContext['settings']
   readonly clientTip: RpcContext['clientTip']
   readonly gasMax: bigint
-  readonly timeMaxMs: number
+  readonly options: RpcContext['options']
   readonly offloadNow: RpcContext['offloadNow']
   readonly turn: RpcContext['turn']
   readonly missed: RpcContext['missed']
@@ -205,7 +205,7 @@ export class BatchExecution implements RpcContext {
     this.settings = settings
     this.clientTip = clientTip
     this.gasMax = gasMax
-    this.timeMaxMs = deps.timeMaxMs
+    this.options = deps.options
     this.offloadNow = deps.offload && throwOffloadRequired
     this.turn = deps.offload && { resumed: undefined, isOver: () => this.#isTurnOver() }
     this.missed = deps.missed
@@ -235,7 +235,7 @@ export class BatchExecution implements RpcContext {
   readonly pace: RpcContext['pace'] = (next) => {
     if (next === 'long') this.offloadNow?.()
     // With compute threads only bounded work runs here, which can be late only if the process was paused.
-    if (this.offloadNow === undefined && this.nowMs() > this.#nowMs + this.timeMaxMs)
+    if (this.offloadNow === undefined && this.nowMs() > this.#nowMs + this.options.callTimeMaxMs)
       throw new DeadlineExceeded()
   }
 

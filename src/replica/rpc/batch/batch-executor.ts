@@ -22,11 +22,6 @@ import { type CurrentSettings, currentSettings } from '#replica/rpc/view/current
 import { inTurns } from '#replica/rpc/compute/offload.ts'
 import { SlicedCalls } from '#replica/rpc/compute/sliced-calls.ts'
 
-export interface BatchOptions extends CallOptions {
-  /** Size of the cache of encoded blocks and receipts. */
-  readonly cacheBytes: number
-}
-
 export interface BatchExecutor {
   readonly currentSettings: CurrentSettings
   /**
@@ -39,7 +34,7 @@ export interface BatchExecutor {
   releaseIdleSnapshot(): void
 }
 
-export function createBatchExecutor(options: BatchOptions, deps: BatchDeps): BatchExecutor {
+export function createBatchExecutor(options: CallOptions, deps: BatchDeps): BatchExecutor {
   const snapshots = createSharedSnapshots(deps.store, deps)
   const methods = deps.methods ?? createMethods(options.clientVersion)
   const revisionOf = createRevisionReader(deps.sharedStatus)
@@ -53,7 +48,7 @@ export function createBatchExecutor(options: BatchOptions, deps: BatchDeps): Bat
     metrics: declareCallMetrics(deps.meter),
     cacheAt: withInvalidation(createResultCache(options.cacheBytes, deps.meter), revisionOf),
     currentSettings: currentSettings(options, deps.sharedStatus.settings),
-    timeMaxMs: options.callTimeMaxMs,
+    options,
     longPermits: new Semaphore(replicaRpcLimits.longBatchesMax.value),
     heavyPermits: new Semaphore(replicaRpcLimits.heavyBatchesMax.value, { fairShare: true }),
     long: { count: 0, waitingLength: 0 },

@@ -17,6 +17,7 @@ import type { MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
 import { inSnapshot } from '#store/store.ts'
 import { ownCall } from '#gateway/forward/calls.ts'
 import { pin } from '#gateway/forward/pin.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 import { createRpcHandler } from './rpc-handler.ts'
 
 const FIRST = 100
@@ -65,6 +66,7 @@ function replica({
   const missed: MissingKeys[] = []
   const handler = createRpcHandler(
     {
+      ...REPLICA_DEFAULTS,
       clientVersion: 'drover/test',
       callGasMax: 50_000_000,
       callTimeMaxMs: 5_000,

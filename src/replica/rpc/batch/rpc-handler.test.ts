@@ -29,6 +29,7 @@ import {
 } from './rpc-handler.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 
 const ALICE = makeAddress(0xa11ce)
 const alice = toHex(ALICE)
@@ -51,6 +52,7 @@ function replica({
   const wakes = new Set<() => void>()
   const handler = createRpcHandler(
     {
+      ...REPLICA_DEFAULTS,
       clientVersion: 'drover/test',
       callGasMax: 50_000_000,
       callTimeMaxMs: 5_000,
@@ -450,7 +452,7 @@ test('requests fail as not ready until the replica reaches the end of the feed',
   sharedStatus.setApplied(7)
   sharedStatus.setFeedEnd(9)
   const handler = createRpcHandler(
-    { clientVersion: '', callGasMax: 1, callTimeMaxMs: 1, cacheBytes: 0 },
+    { ...REPLICA_DEFAULTS, clientVersion: '', callGasMax: 1, callTimeMaxMs: 1, cacheBytes: 0 },
     {
       store: openStore(memoryKeyValue(), { compress: stored }),
       sharedStatus,

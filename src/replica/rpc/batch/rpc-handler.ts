@@ -21,8 +21,9 @@ import { Backoff } from '#lib/backoff.ts'
 import { BUSY_BACKOFF } from '#link/limits.ts'
 import type { RpcSettings } from '#rpc/settings.ts'
 import type { Call } from '#rpc/envelope.ts'
+import type { CallOptions } from '#replica/rpc/call/run-call.ts'
 import { type BatchDeps, type BatchOutcome, notYetServed, type RequestContext } from './batch-execution.ts'
-import { type BatchOptions, type BatchExecutor, createBatchExecutor } from './batch-executor.ts'
+import { type BatchExecutor, createBatchExecutor } from './batch-executor.ts'
 import { finalizedHeadFor } from './finalized-reads.ts'
 
 /** How long a request waits for a block that is announced but not served yet. */
@@ -32,7 +33,7 @@ const REORG_RESTARTS_MAX = 5
 
 type Calls = Extract<Body, { kind: 'calls' }>
 
-export type RpcHandlerOptions = BatchOptions
+export type RpcHandlerOptions = CallOptions
 
 export interface RpcHandlerDeps extends Omit<BatchDeps, 'served'> {
   /**

@@ -19,6 +19,7 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 import { runCall } from './run-call.ts'
 
 const SHANGHAI = configAtFork('shanghai', 31_337)
@@ -45,7 +46,7 @@ function replica(withoutRules: readonly number[], json: object = SHANGHAI) {
         cache: createResultCache(1e6, createMeterRegistry()),
         settings: DEFAULT_SETTINGS,
         gasMax: 1_000_000n,
-        timeMaxMs: 1_000,
+        options: { ...REPLICA_DEFAULTS, callTimeMaxMs: 1_000 },
         nowMs: () => 0,
         pace: unpaced,
       }

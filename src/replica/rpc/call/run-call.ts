@@ -48,21 +48,20 @@ import { SpooledResult } from '#replica/rpc/view/trace-output.ts'
 import type { StateNeed } from '#replica/rpc/state-fetch/state-need.ts'
 import { blockSelector } from '#rpc/decode/params.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
-import type { SettingsOptions } from '#rpc/settings.ts'
 import { fromHex } from '#lib/bytes.ts'
 import { toClientParams } from '#rpc/dialect/client-params.ts'
 import { type Handler, isResumable, type Methods, type Result } from './handler.ts'
 import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
 import { TRACE_PARAMS } from '#rpc/decode/trace-params.ts'
 import { checkGethRange, findStored } from '#replica/rpc/tracers/parity-sources.ts'
+import type { ReplicaOptions } from '#replica/rpc/options.ts'
 
 const FINALITY_TAGS = ['safe', 'finalized'] as const
 const NULL_IF_UNKNOWN = { reth: /^trace_(transaction|get|replayBlockTransactions)$/, geth: /^trace_/ }
 
-export interface CallOptions extends SettingsOptions {
+export interface CallOptions extends ReplicaOptions {
   /** The result of web3_clientVersion. */
   readonly clientVersion: string
-  readonly callTimeMaxMs: number
 }
 
 /** The response to one call, with its error code if it failed. */

@@ -108,7 +108,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
         cache: cacheAt(view.snapshot),
         ...settings(),
         turn: { resumed: call.resumed, isOver: () => clock.nowMs() > startMs + scanTurnMs },
-        timeMaxMs,
+        options,
         supplied:
           call.waitsForState ||
           call.method === 'drover_getLogs' ||

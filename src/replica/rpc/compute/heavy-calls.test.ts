@@ -43,8 +43,10 @@ import { CHARGED_BYTES_MIN } from './sliced-calls.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { RequestContext } from '#replica/rpc/batch/batch-execution.ts'
 import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 
 const OPTIONS = {
+  ...REPLICA_DEFAULTS,
   clientVersion: 'test',
   callGasMax: 50_000_000,
   callTimeMaxMs: 5_000,

@@ -32,6 +32,7 @@ import {
 } from '#store/testing/trie-world.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { utf8 } from '#lib/bytes.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 import {
   CANCELLED_BYTES,
   type ComputeJobResult,
@@ -84,7 +85,7 @@ function compute() {
   const orders: ((order: ComputeJob) => void)[] = []
   const results: ComputeJobResult[] = []
   startComputeWorker(
-    { clientVersion: 'test', callGasMax: 50_000_000, callTimeMaxMs: 300_000 },
+    { ...REPLICA_DEFAULTS, clientVersion: 'test', callGasMax: 50_000_000, callTimeMaxMs: 300_000 },
     {
       openStore: () => ({
         ...store,

@@ -263,21 +263,12 @@ export class SlicedCall {
     this.#view = view
     this.#clock = clock
     this.#log = log
-    const {
-      head,
-      announcedNumber,
-      config,
-      missed,
-      cache,
-      settings,
-      clientTip,
-      gasMax,
-      timeMaxMs,
-      offloadNow,
-    } = batch
+    const { head, announcedNumber, config, missed, cache, settings, clientTip, gasMax, options, offloadNow } =
+      batch
     const runningMs = createRunningClock({ nowMs: () => clock.nowMs() - this.#waitedMs })
     const startMs = runningMs()
     const leftMs = (request.untilMs ?? startMs) - startMs
+    const timeMaxMs = options.callTimeMaxMs
     const untilMs =
       startMs + (leftMs > timeMaxMs && MAY_OUTLAST_EVM_TIMEOUT.test(call.method) ? leftMs : timeMaxMs)
     const pace: Pace = (next) => {
@@ -299,7 +290,7 @@ export class SlicedCall {
       settings,
       clientTip,
       gasMax,
-      timeMaxMs,
+      options,
       nowMs: runningMs,
       pace,
       isSliceOver,

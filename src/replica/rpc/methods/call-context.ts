@@ -82,13 +82,13 @@ export function callContext(
 }
 
 /** Wraps `context.pace` so that a timeout fails with geth's "execution aborted" error. */
-export function evmPace({ pace, timeMaxMs }: RpcContext): Pace {
+export function evmPace({ pace, options }: RpcContext): Pace {
   return (next) => {
     try {
       pace(next)
     } catch (error) {
       if (!(error instanceof DeadlineExceeded)) throw error
-      throw failed('server', `execution aborted (timeout = ${timeMaxMs / 1_000}s)`)
+      throw failed('server', `execution aborted (timeout = ${options.callTimeMaxMs / 1_000}s)`)
     }
   }
 }

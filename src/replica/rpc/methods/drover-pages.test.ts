@@ -27,6 +27,7 @@ import { parityMethods } from './parity-methods.ts'
 import { pagedLogs } from './paged-logs.ts'
 import { storageRange } from './storage-range.ts'
 import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 
 const WHO = makeAddress(7)
 const word = (n: number): Uint8Array => bigintTo(BigInt(n), 32)
@@ -61,7 +62,7 @@ function replica(base?: Frame) {
         cache,
         config: builder.genesis.config,
         gasMax: 0n,
-        timeMaxMs: 0,
+        options: { ...REPLICA_DEFAULTS, callTimeMaxMs: 0 },
         settings: DEFAULT_SETTINGS,
         nowMs: () => 0,
         pace: unpaced,

@@ -25,6 +25,7 @@ import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { feeHistoryMethods } from './fee-history.ts'
 import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 import { complete } from '#lib/steps.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 
 const PERCENTILES = [0, 10, 50, 99.5, 100]
 
@@ -109,7 +110,7 @@ function contextOf(snapshot: Snapshot, config: ChainConfig): RpcContext {
     announcedNumber: head.number,
     config,
     gasMax: 0n,
-    timeMaxMs: 0,
+    options: { ...REPLICA_DEFAULTS, callTimeMaxMs: 0 },
     settings: DEFAULT_SETTINGS,
     nowMs: () => 0,
     pace: unpaced,

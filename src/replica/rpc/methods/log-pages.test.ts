@@ -14,6 +14,7 @@ import { type Paging, ResultPage } from '#replica/rpc/view/result-page.ts'
 import { logMethods, PAGE_BYTES_MAX } from './logs.ts'
 import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 import { ScanPaused, type Turn } from '#replica/rpc/view/rpc-context.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 
 const BLOCKS = 6
 const LOGS_EACH = 5
@@ -51,7 +52,7 @@ function createGetLogs(store: Store, chain: ChainBuilder) {
       announcedNumber: head.number,
       config: chain.genesis.config,
       gasMax: 0n,
-      timeMaxMs: 0,
+      options: { ...REPLICA_DEFAULTS, callTimeMaxMs: 0 },
       settings: { ...DEFAULT_SETTINGS, logsMax: 10_000 },
       turn,
       nowMs: () => 0,

@@ -17,6 +17,7 @@ import { stored } from '#store/testing/stored.ts'
 import { logMethods } from './logs.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 
 /** Used as topics and as addresses. There are few, so that queries match. */
 const VALUES = [1, 2, 3, 4]
@@ -195,7 +196,7 @@ function getLogs(store: Store, filter: object): Found[] {
       announcedNumber: head.number,
       config: createChainBuilder().genesis.config,
       gasMax: 0n,
-      timeMaxMs: 0,
+      options: { ...REPLICA_DEFAULTS, callTimeMaxMs: 0 },
       settings: DEFAULT_SETTINGS,
       nowMs: () => 0,
       cache: createResultCache(0, createMeterRegistry()),

@@ -42,8 +42,10 @@ import {
 import { createComputeQueue } from '#replica/rpc/compute/compute-queue.ts'
 import { startComputeWorker } from '#replica/rpc/compute/compute-worker.ts'
 import { createOffload } from '#replica/rpc/compute/offload.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 
 const OPTIONS = {
+  ...REPLICA_DEFAULTS,
   clientVersion: '',
   callGasMax: 5_000_000,
   callTimeMaxMs: 5_000,

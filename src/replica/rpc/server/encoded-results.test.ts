@@ -27,6 +27,7 @@ import { stored } from '#store/testing/stored.ts'
 import { createReplicaHttpHandler } from './http-handler.ts'
 import { createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 
 const CONTRACT = makeAddress(0xc0)
 /** 70 transactions, whose hashes span several rows. Transaction i has i % 4 logs. */
@@ -49,7 +50,7 @@ function replica(cacheBytes: number) {
   sharedStatus.setReady()
   const meter = createMeterRegistry()
   const handler = createRpcHandler(
-    { clientVersion: '', callGasMax: 1, callTimeMaxMs: 5_000, cacheBytes },
+    { ...REPLICA_DEFAULTS, clientVersion: '', callGasMax: 1, callTimeMaxMs: 5_000, cacheBytes },
     {
       store,
       sharedStatus,

@@ -49,18 +49,12 @@ import { linkStatus } from './link-status.ts'
 import { createRetryCounter } from '#rpc/retry-metrics.ts'
 
 export interface RpcServiceOptions extends RpcHandlerOptions {
-  readonly id: string
   /** The port at which gateways connect to this thread. */
   readonly link: ListenAt
   /** The cluster's secret; undefined if the cluster runs on this machine alone. */
   readonly secret: string | undefined
   /** The number of RPC threads in this replica, each with its own link stream. Default: 1. */
   readonly streams?: number
-  readonly bodyBytesMax: number
-  /** Limit on one caller's concurrent requests on this thread. */
-  readonly callerRequestsMax: number
-  readonly requestTimeMaxMs: number
-  readonly trustedProxies?: readonly string[]
 }
 
 export interface RpcServiceDeps {

@@ -18,6 +18,7 @@ import { type RpcContext, ForwardRequired } from '#replica/rpc/view/rpc-context.
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { stateOfBlock, stateOfCalls } from './traced-state.ts'
 import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 
 const worldWith = (value: bigint): World =>
   createWorld({ 1: { balance: 10n ** 18n }, 2: { code: code('5 SLOAD'), storage: { 5: value } } })
@@ -51,7 +52,7 @@ function replica() {
         config: world.config,
         cache: createResultCache(0, createMeterRegistry()),
         gasMax: 0n,
-        timeMaxMs: 0,
+        options: { ...REPLICA_DEFAULTS, callTimeMaxMs: 0 },
         settings: DEFAULT_SETTINGS,
         nowMs: () => 0,
         pace: unpaced,

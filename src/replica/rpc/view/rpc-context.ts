@@ -31,6 +31,7 @@ import { retryError } from '#rpc/retry-reasons.ts'
 import type { ForwardReason } from '#rpc/forward-reasons.ts'
 import type { RpcSettings } from '#rpc/settings.ts'
 import type { RoomCheck } from '#io/memory-guard.ts'
+import type { ReplicaOptions } from '#replica/rpc/options.ts'
 
 /** History seeks per key allowed on an RPC thread. `finalized` on a 200 ms chain needs about 400. */
 export const SEEKS_MAX = 512
@@ -228,9 +229,10 @@ export interface RpcContext {
   readonly clientTip?: ((block: BlockRef) => number | undefined) | undefined
   /** Present if a long scan can pause, and continue on a compute worker. */
   readonly turn?: Turn | undefined
-  /** Gas cap and timeout of one call. */
+  /** Gas cap of one call. */
   readonly gasMax: bigint
-  readonly timeMaxMs: number
+  /** The replica's own options. For those that default to the node's, read `settings`. */
+  readonly options: ReplicaOptions
   /** The clock for timeouts that the request itself specifies. */
   readonly nowMs: () => number
   /** Present if a large result may be split into pages. */
@@ -301,7 +303,7 @@ export function withNearestRules(context: RpcContext, config: ChainConfig): RpcC
 }
 
 function inBranch(context: RpcContext, { snapshot, head }: Branch): RpcContext {
-  const { config, cache, gasMax, timeMaxMs, nowMs, pace, announcedNumber, missed, supplied } = context
+  const { config, cache, gasMax, options, nowMs, pace, announcedNumber, missed, supplied } = context
   const { paging, spools, hasRoom, client, offloadNow, isSliceOver, settings, clientTip } = context
   return {
     treatsUnknownHashAsAbsent: true,
@@ -313,7 +315,7 @@ function inBranch(context: RpcContext, { snapshot, head }: Branch): RpcContext {
     config,
     cache,
     gasMax,
-    timeMaxMs,
+    options,
     nowMs,
     pace,
     missed,

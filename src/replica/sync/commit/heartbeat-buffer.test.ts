@@ -25,6 +25,7 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
 import { configAtFork } from '#chain/fork/reported-rules.ts'
 import { storedConfig } from '#store/stored-config.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 
 const FAR = CATCH_UP_BLOCKS_MIN + 20
 const config = parseChainConfig(configAtFork('prague', 1))
@@ -56,7 +57,7 @@ async function forksAtHeads(feed: Feed): Promise<ReadonlyMap<number, string>> {
   const store = openStore(watched, { compress: stored })
   const { genesis } = feed.chain
   await followFeed(
-    { horizon: { kind: 'blocks', blocks: 4 }, verify: 'digest', staleAfterMs: 600_000 },
+    { ...REPLICA_DEFAULTS, horizon: { kind: 'blocks', blocks: 4 }, verify: 'digest', staleAfterMs: 600_000 },
     {
       sharedStatus,
       compress: stored,

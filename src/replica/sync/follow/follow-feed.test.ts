@@ -21,6 +21,7 @@ import {
 import { followFeed } from './follow-feed.ts'
 import { feedWithGap } from '#replica/sync/testing/gap.ts'
 import { heartbeatAt, Feed, headAt, partsOf, stored } from '#replica/sync/testing/feed.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 
 /** A feed connection that can go down. Every call then fails, including on handles opened earlier. */
 class FlakyConnection {
@@ -83,7 +84,12 @@ function follow(feed: Feed, kv: KeyValue = memoryKeyValue()) {
     return { head: heads.head, historyFrom, indexed }
   }
   const running = followFeed(
-    { horizon: { kind: 'blocks', blocks: 128 }, verify: 'digest', staleAfterMs: 600_000 },
+    {
+      ...REPLICA_DEFAULTS,
+      horizon: { kind: 'blocks', blocks: 128 },
+      verify: 'digest',
+      staleAfterMs: 600_000,
+    },
     {
       store,
       sharedStatus,

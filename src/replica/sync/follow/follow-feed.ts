@@ -25,6 +25,7 @@ import { joinTrimmedFeed, matchFeed, prepareStore } from './starting-point.ts'
 import { describeDispute } from '#feed/fork-choice/disputes/disputes.ts'
 import { createForkTracker, type ForkTracker } from '#replica/sync/commit/fork-schedule.ts'
 import { AnnouncedSettings } from '#replica/sync/commit/announced-settings.ts'
+import type { ReplicaOptions } from '#replica/rpc/options.ts'
 
 const RECONNECT_MS_MIN = 100
 const RECONNECT_MS_MAX = 1_000
@@ -66,13 +67,12 @@ type FollowContext = FollowDeps & { readonly conditions: Conditions<ReplicaCondi
  * @throws Fault codec/*, feed/foreign, replica/reorg-too-deep, store/*, and those of `prepareStore`
  */
 export async function followFeed(
-  options: ApplierOptions & {
-    readonly staleAfterMs: number
-    readonly feedRetentionMinMs?: number
-    readonly traceFormat?: string | undefined
-    /** Set for a master's own store, which serves no traces. */
-    readonly isLocalStore?: boolean | undefined
-  },
+  options: ReplicaOptions &
+    ApplierOptions & {
+      readonly feedRetentionMinMs?: number
+      /** Set for a master's own store, which serves no traces. */
+      readonly isLocalStore?: boolean | undefined
+    },
   baseDeps: FollowDeps,
   signal: AbortSignal,
 ): Promise<void> {

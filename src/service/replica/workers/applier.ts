@@ -155,10 +155,8 @@ await runThread('applier', async ({ scope, onCommand }) => {
   scope.spawn('follow the feed', (signal) =>
     followFeed(
       {
+        ...options,
         horizon: holds === 'index' ? SHORTEST_WINDOW : options.horizon,
-        staleAfterMs: options.staleAfterMs,
-        traceFormat: options.traceFormat,
-        isLocalStore: options.isLocalStore,
         feedRetentionMinMs: FEED_RETENTION_MIN_MS,
         verify: options.verify as 'digest' | 'strict',
       },

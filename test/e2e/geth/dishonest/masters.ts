@@ -24,6 +24,7 @@ import { openStore } from '#store/open-store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { waitFor } from '#test/support/wait.ts'
+import { MASTER_DEFAULTS } from '#master/testing/defaults.ts'
 
 export interface MasterSetup {
   readonly clientUrl: string
@@ -130,7 +131,16 @@ async function runMaster(
           genesis: parseGenesis(edit(readFileSync(store.genesisFile, 'utf8'))),
         }
   const master = createInlineFollower(
-    { id, datadirKey: 1, clientId: id, cluster: 'lied-to', heartbeatMs: 500, agree, forgeFrom: undefined },
+    {
+      ...MASTER_DEFAULTS,
+      id,
+      datadirKey: 1,
+      clientId: id,
+      cluster: 'lied-to',
+      heartbeatMs: 500,
+      agree,
+      forgeFrom: undefined,
+    },
     {
       ...state,
       client,

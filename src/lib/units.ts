@@ -1,5 +1,5 @@
 /** Parses human-readable durations, sizes and history limits. */
-import type { Horizon } from '#lib/options.ts'
+import type { Horizon } from './options.ts'
 
 const MILLISECONDS: Record<string, number> = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 }
 const BYTES: Record<string, number> = {
