@@ -20,11 +20,11 @@ import { createFeedMachine } from '#feed/fork-choice/machine.ts'
 import { createExecutionClient } from '#master/client/client.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { createInlineFollower } from '#sim/cluster/inline-follower.ts'
-import { openStore } from '#store/open-store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { MASTER_DEFAULTS } from '#master/testing/defaults.ts'
+import { genesisStore } from '#test/support/genesis-store.ts'
 
 export interface MasterSetup {
   readonly clientUrl: string
@@ -35,7 +35,6 @@ export interface MasterSetup {
   readonly store?:
     | {
         readonly genesisFile: string
-        readonly hasTrie: boolean
         readonly edit?: ((text: string) => string) | undefined
       }
     | undefined
@@ -123,13 +122,8 @@ async function runMaster(
     { clock, random, http, webSocket: createWebSocketClient(), log },
   )
   const edit = store?.edit ?? ((text: string) => text)
-  const state =
-    store === undefined
-      ? { heavy: client }
-      : {
-          store: openStore(memoryKeyValue(), { compress: stored, trie: store.hasTrie }),
-          genesis: parseGenesis(edit(readFileSync(store.genesisFile, 'utf8'))),
-        }
+  const openLog = async () => ({ ...feed, close: async () => {} })
+  const genesis = store && parseGenesis(edit(readFileSync(store.genesisFile, 'utf8')))
   const master = createInlineFollower(
     {
       ...MASTER_DEFAULTS,
@@ -142,7 +136,8 @@ async function runMaster(
       forgeFrom: undefined,
     },
     {
-      ...state,
+      ...(genesis && genesisStore(genesis, memoryKeyValue(), { clock, log, openLog })),
+      heavy: client,
       client,
       trustRulesAt,
       ...(hasPeer && {
@@ -156,7 +151,7 @@ async function runMaster(
       log,
       compress: stored,
       metrics: createMasterMetrics(createMeterRegistry()),
-      openLog: async () => ({ ...feed, close: async () => {} }),
+      openLog,
     },
   )
   await master.run(signal).finally(() => http.close())
