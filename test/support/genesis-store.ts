@@ -14,8 +14,10 @@ import { openStore } from '#store/open-store.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import { stored } from '#store/testing/stored.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 
 const OPTIONS = {
+  ...REPLICA_DEFAULTS,
   horizon: SHORTEST_WINDOW,
   staleAfterMs: 300_000,
   verify: 'digest',
