@@ -30,6 +30,7 @@ import type { ChannelMessage } from '#io/channel.ts'
 import { FEED, linkAddress, SECRET } from './addresses.ts'
 import { startStateFetch } from './state-fetch.ts'
 import { aborted } from '#lib/abort.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 import { type Corruption, corruptingTransport } from './faulty-replica.ts'
 import type { MemberHealth } from './health.ts'
 
@@ -84,6 +85,7 @@ export function replicaProgram(deps: ReplicaDeps): Program {
     scope.spawn('follow the feed', (signal) =>
       followFeed(
         {
+          ...REPLICA_DEFAULTS,
           horizon: { kind: 'blocks', blocks: deps.horizonBlocks },
           staleAfterMs: 300_000,
           verify: 'strict',
@@ -108,6 +110,7 @@ export function replicaProgram(deps: ReplicaDeps): Program {
       rpcThreads.add(applierEnd)
       return startRpcService(
         {
+          ...REPLICA_DEFAULTS,
           id,
           link: threadAddress(linkAddress(id), thread),
           streams: deps.streams,

@@ -27,6 +27,8 @@ import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
+import { GATEWAY_DEFAULTS } from '#gateway/testing/defaults.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 import { Channel, type ChannelMessage, type ChannelMailbox } from '#io/channel.ts'
 
 const BODY_BYTES_MAX = 1_000
@@ -77,6 +79,7 @@ test('a gateway closes the connection and counts it when a replica aborts a stre
   const meter = createMeterRegistry()
   const gateway = startGateway(
     {
+      ...GATEWAY_DEFAULTS,
       id: 'test',
       secret: SECRET,
       bodyBytesMax: BODY_BYTES_MAX,
@@ -112,6 +115,7 @@ test('a replica closes the connection and counts it when the next page of a resp
   const meter = createMeterRegistry()
   const serving = await startRpcService(
     {
+      ...REPLICA_DEFAULTS,
       id: 'r',
       link: 'r:1',
       secret: SECRET,

@@ -19,6 +19,7 @@ import { createMasterMetrics } from '#master/metrics.ts'
 import type { FollowerOptions } from '#master/session/session.ts'
 import type { Store } from '#store/store.ts'
 import { stored } from '#store/testing/stored.ts'
+import { MASTER_DEFAULTS } from '#master/testing/defaults.ts'
 import { createInlineFollower } from '#sim/cluster/inline-follower.ts'
 import { genesisStore } from '#test/support/genesis-store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
@@ -61,6 +62,7 @@ export function startMaster(options: {
   )
   const follower = createInlineFollower(
     {
+      ...MASTER_DEFAULTS,
       id: options.id ?? 'm1',
       cluster: undefined,
       heartbeatMs: 50,
