@@ -33,7 +33,7 @@ export interface LargeBlockBed {
   /** The blocks of the data directory, for other clients. */
   readonly setupBlocks: readonly BuiltBlock[]
   /** Each has an empty block, and then `ROUNDS_MAX` rounds. */
-  readonly branches: Readonly<Record<Devnet['fork'], readonly BuiltBlock[]>>
+  readonly branches: Readonly<Record<'osaka' | 'amsterdam', readonly BuiltBlock[]>>
 }
 
 /** Returns the bed, and builds it first if necessary. */
