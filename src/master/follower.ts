@@ -194,7 +194,7 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   const chain = await retryForever(session, () => identifyClient(deps, signal), signal)
   const client = retryingClient(deps.client, deps.clock)
   const prover = new BlockProver(chain, { ...deps, client, onStop: (stop) => reportStopped(session, stop) })
-  session.source = () => prover.source()
+  session.source = () => prover.source(session.provenHead?.())
   session.profile = chain.profile
   session.isDevNode = chain.profile.now().isDev
   forwarding.spawn('probe client', (until) => chain.profile.run(() => reportProfile(session), until))

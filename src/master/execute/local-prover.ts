@@ -20,7 +20,7 @@ import type { Rules } from '#chain/fork/rules.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { StateView } from '#chain/state-view.ts'
 import { leafState, replaceLeaves } from '#chain/trie/leaf-state.ts'
-import { rootKey, storageOwner, type TrieReader } from '#chain/trie/rows.ts'
+import { ACCOUNTS, rootKey, storageOwner, type TrieReader } from '#chain/trie/rows.ts'
 import { type StagedTries, stagedRows, updateHashedState, updateStateTrie } from '#chain/trie/state-trie.ts'
 import { trieRootOf } from '#chain/trie/update.ts'
 import { keccak256 } from '#wasm/keccak.ts'
@@ -98,7 +98,12 @@ export class LocalProver {
       const branch = this.#branchTo(parent, snapshot)
       if ('obstacle' in branch) return branch
       const below = snapshot.trieRows(branch.ancestor) ?? rewoundTrie(snapshot, branch.ancestor)
-      const trie = 'obstacle' in below ? below : trieAfter(below, branch.layers)
+      if ('obstacle' in below) return below
+      // anvil's block 0 has the wrong root.
+      const { number, stateRoot } = snapshot.header(branch.ancestor) as Header
+      if (number > 0 && !equalBytes(trieRootOf(below, ACCOUNTS), stateRoot))
+        return { obstacle: 'damaged', reason: `its trie does not match the state root of block ${number}` }
+      const trie = trieAfter(below, branch.layers)
       if ('obstacle' in trie) return trie
       const stored = snapshot.stateAt(branch.ancestor)
       const layered = branch.layers.length === 0 ? stored : stateAfter(stored, branch.layers, unpaced)

@@ -70,9 +70,10 @@ export type ExecutionResult = { readonly frame: EncodedFrame } | { readonly reje
  * - `distant`: it lacks the state of the master's head.
  * - `block`: it cannot help with this block.
  * - `error`: reading it has failed.
+ * - `damaged`: its state is known to be wrong.
  */
 export interface StoreObstacle {
-  readonly obstacle: 'unproven' | 'distant' | 'block' | 'error'
+  readonly obstacle: 'unproven' | 'distant' | 'block' | 'error' | 'damaged'
   readonly reason: string
 }
 

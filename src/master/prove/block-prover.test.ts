@@ -32,7 +32,7 @@ async function prove(outcomes: Partial<Record<Prover['basis'], Attempt[]>>) {
   const chain = {
     provers: () => provers,
     profile: { now: () => ({}), servesState: () => true, servesChanges: () => false, observeChanges() {} },
-    store: { isExpected: () => true, reason: () => '', reportWrongState: () => reports.push('wrong store') },
+    store: { isExpected: () => true, reason: () => '', reportObstacle: () => reports.push('wrong store') },
     rules: () => ({
       rulesFor: () => ({ kind: 'trusted', nearest: world.rules }),
       report: (_: unknown, outcome: string) => reports.push(outcome),

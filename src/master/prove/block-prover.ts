@@ -9,7 +9,7 @@
  * Invariants: a frame is `withoutRules` unless trusted rules have reproduced its block, and the fees in its header. A
  * failure counts against the rules only if the block has been proven or is skipped, and execution lacked no input.
  */
-import { type BlockHash, describeBlock } from '#chain/block/block-ref.ts'
+import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { refOf, type Source as FrameSource } from '#chain/block/frame.ts'
 import { hasUnknownParts } from '#chain/block/opaque.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -133,9 +133,11 @@ export class BlockProver {
     })
   }
 
-  /** Returns the likely source of the next frame, for operators. */
-  source(): FrameSource {
-    return (this.#last && !isExecution(this.#last) ? this.#last.prover : this.#chain.provers()[0]).source
+  /** Returns the likely source of the frame after `head`, for operators. */
+  source(head: BlockRef | undefined): FrameSource {
+    const last = this.#last
+    const isCurrent = last !== undefined && last.header.number >= (head?.number ?? 0)
+    return (isCurrent && !isExecution(last) ? last.prover : this.#chain.provers()[0]).source
   }
 
   /**
@@ -346,7 +348,10 @@ export class BlockProver {
     this.#refusedSinceMs = undefined
     // A block that has failed with a wrong response says nothing about the store.
     if (contents !== undefined && attempts.some(isStoreMismatch))
-      this.#chain.store?.reportWrongState(`block ${header.number} is valid, but fails on the store's state`)
+      this.#chain.store?.reportObstacle({
+        obstacle: 'damaged',
+        reason: `the valid block ${header.number} fails on it`,
+      })
   }
 
   /** Reports what the failed execution of a block says about the rules, now that its changes are proven. */

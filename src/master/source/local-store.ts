@@ -151,16 +151,11 @@ export class LocalStore {
     return this.#phase === 'off' ? this.#host.exists() : this.#phase === 'filling' && this.#isProgressing
   }
 
-  /** Takes note that the executor could not use the store for a block. */
+  /** Takes note that the executor could not use the store for a block. A damaged store is replaced. */
   reportObstacle({ obstacle, reason }: StoreObstacle): void {
     if (this.#phase === 'ready') this.#setPhase(obstacle === 'unproven' ? 'filling' : 'behind', reason)
     if (obstacle === 'error') this.#failure ??= new Fault('thread/failed', reason)
-  }
-
-  /** Has the store replaced, because a block that failed on it is valid. */
-  reportWrongState(reason: string): void {
-    this.#failure = new Fault('store/damaged', reason)
-    if (this.#phase === 'ready') this.#setPhase('behind', reason)
+    if (obstacle === 'damaged') this.#failure = new Fault('store/damaged', reason)
   }
 
   /** Keeps the store running whenever that is possible, until the signal is aborted. @throws Fault thread/failed */
