@@ -5,6 +5,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { readClusterFile } from '#cluster-file/cluster-file.ts'
 import { ROLES } from '#cluster-file/layout.ts'
 import { freePort } from './free-port.ts'
 import { childrenOf, DroverProcess } from './drover-process.ts'
@@ -19,6 +20,10 @@ export interface AttachedCluster {
   readonly process: DroverProcess
   /** Time from the start of the command until `isRight` first returned true. */
   readonly firstResponseMs: number
+  /** The argument with which another process joins the cluster. */
+  readonly secretArg: string
+  /** Returns the internal addresses of a role's processes, separated by commas. */
+  addressesOf(role: 'feed' | 'master' | 'replica'): string
   /** Kills the process of a role (`m1`, `r2`) with SIGKILL, and waits until it has been restarted. */
   kill(id: string): Promise<void>
   stop(): Promise<void>
@@ -72,6 +77,11 @@ export async function startAttached(options: {
     stop,
     process: dev,
     firstResponseMs: performance.now() - startedMs,
+    secretArg: `--secret-file=${join(dir, 'secret')}`,
+    addressesOf: (role) =>
+      readClusterFile(join(dir, 'drover.yaml'))
+        .machines.flatMap(({ processes }) => processes.find((one) => one.role === role)?.address ?? [])
+        .join(),
     async kill(id) {
       const killed = processOf(dev.pid, id)
       if (killed === undefined) throw new Error(`${id} is not running`)

@@ -13,7 +13,7 @@ import { join } from 'node:path'
 import test from 'node:test'
 import { Anvil } from '#test/support/anvil.ts'
 import { type AttachedCluster, startAttached } from '#test/support/attached-cluster.ts'
-import { childrenOf, DroverProcess } from '#test/support/drover-process.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { result, rpcCall } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
@@ -213,16 +213,12 @@ async function startOnDemand(
   dir: string,
   stack: AsyncDisposableStack,
 ): Promise<string> {
-  const valueOf = (id: string, flag: string): string => {
-    const { argv } = childrenOf(dev.process.pid).find((child) => child.argv.includes(id)) ?? assert.fail(id)
-    return argv[argv.indexOf(flag) + 1] as string
-  }
   const [link, port] = [`unix:${join(dir, 'link')}`, await freePort()]
-  const masters = ['--masters', valueOf('m1', '--listen')]
+  const masters = ['--masters', dev.addressesOf('master'), dev.secretArg]
   const processes = [
     new DroverProcess(
       'replica',
-      ...['--feed', valueOf('r1', '--feed'), '--datadir', join(dir, 'store'), ...masters],
+      ...['--feed', dev.addressesOf('feed'), '--datadir', join(dir, 'store'), ...masters],
       ...['--listen', link, '--port', '0'],
     ),
     new DroverProcess('gateway', '--replicas', link, '--port', String(port), ...masters),

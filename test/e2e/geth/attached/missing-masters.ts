@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { AttachedCluster } from '#test/support/attached-cluster.ts'
-import { childrenOf, DroverProcess } from '#test/support/drover-process.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { rpcCall } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
@@ -12,16 +12,15 @@ import { waitFor } from '#test/support/wait.ts'
 const WAIT_MS = 120_000
 
 export async function assertMissingMastersNamed(cluster: AttachedCluster): Promise<void> {
-  const { argv } = childrenOf(cluster.process.pid).find((child) => child.argv.includes('r1')) ?? assert.fail()
   const dir = mkdtempSync(join(tmpdir(), 'drover-no-masters-'))
   const [link, port] = [`unix:${join(dir, 'link')}`, await freePort()]
   const url = `http://127.0.0.1:${port}`
   const replica = new DroverProcess(
     'replica',
-    ...['--feed', argv[argv.indexOf('--feed') + 1] as string, '--datadir', join(dir, 'store')],
+    ...['--feed', cluster.addressesOf('feed'), cluster.secretArg, '--datadir', join(dir, 'store')],
     ...['--listen', link, '--port', '0', '--rpc-threads', '1'],
   )
-  const gateway = new DroverProcess('gateway', '--replicas', link, '--port', String(port))
+  const gateway = new DroverProcess('gateway', '--replicas', link, '--port', String(port), cluster.secretArg)
   try {
     await Promise.all([replica.start(WAIT_MS), gateway.start(WAIT_MS)])
     await waitFor('the gateway', WAIT_MS, async () => (await fetch(`${url}/ready`)).ok || undefined)

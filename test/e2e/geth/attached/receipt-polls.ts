@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { type Hex, keccak256 } from 'viem'
 import { Wallet } from '#test/e2e/geth/wallet.ts'
 import type { AttachedCluster } from '#test/support/attached-cluster.ts'
-import { childrenOf, DroverProcess } from '#test/support/drover-process.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { result, rpcCall } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
@@ -27,12 +27,9 @@ export async function assertPollsStayOffNode(
   cluster: AttachedCluster,
   proxy: SocketProxy,
 ): Promise<string> {
-  const children = childrenOf(cluster.process.pid).map(({ argv }) => argv)
-  const linksOf = (role: string): string =>
-    children.flatMap((argv) => (argv.includes(role) ? argv[argv.indexOf('--listen') + 1] : [])).join()
   const port = await freePort()
-  const members = ['--masters', linksOf('master'), '--replicas', linksOf('replica')]
-  const other = new DroverProcess('gateway', ...members, '--port', String(port))
+  const members = ['--masters', cluster.addressesOf('master'), '--replicas', cluster.addressesOf('replica')]
+  const other = new DroverProcess('gateway', ...members, cluster.secretArg, '--port', String(port))
   const otherUrl = `http://127.0.0.1:${port}`
   try {
     await other.start(WAIT_MS)
