@@ -121,5 +121,11 @@ test(
     await result(url, 'eth_blockNumber')
     await assert.rejects(result(url, 'eth_gasPrice'))
     assert.equal(text(), edited)
+    await dev.kill('SIGINT')
+
+    // The first gateway takes the control store over.
+    edit(/ +standalone: .*/, '')
+    await start(...devArgs)
+    await untilHealthy(2)
   },
 )
