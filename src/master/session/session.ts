@@ -19,23 +19,21 @@ import type { ExecutionClient } from '#master/client/client.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'
 import type { ExecutorClient } from '#master/execute/messages.ts'
 import type { ProfileTracker } from '#master/profile/tracker.ts'
-import type { Source } from '#master/source/source.ts'
+import type { ChainSource } from '#master/source/chain-source.ts'
 import type { MasterConditions, MasterMetrics } from '#master/metrics.ts'
 import type { DisputeReport, StopReport, UntrustedRules } from '#link/codec/master-status.ts'
 import type { RulesTracker } from '#master/source/chain-config.ts'
 import type { SettingsTracker } from '#master/profile/settings-tracker.ts'
 import type { SharedFinality } from './shared-finality.ts'
 import type { ClientChain } from '#chain/block/client-chain.ts'
+import type { MasterOptions } from '#master/options.ts'
 import type { RecentBlocks } from './recent-blocks.ts'
 
-export interface FollowerOptions {
-  readonly id: string
+export interface FollowerOptions extends MasterOptions {
   /** A 32-bit number that identifies the locked data directory, by which a master recognises its earlier runs. */
   readonly datadirKey?: number
   /** The cluster id. Defaults to the feed's, or to a random one for an empty feed. */
   readonly cluster: string | undefined
-  /** How many masters must derive each block. Defaults to the feed's setting, or to 1 for an empty feed. */
-  readonly agree?: number | undefined
   /** The generation to use if this master creates the feed. Defaults to 1. */
   readonly generation?: number
   /** The format of `trace_*` if this master creates the feed. Defaults to that of its client. */
@@ -49,8 +47,6 @@ export interface FollowerOptions {
   readonly partBytesMax?: number
   /** Overrides the limit of the same name, for simulations. */
   readonly peerFillWaitMs?: number
-  /** Interval between trie flushes under a maintenance lease. If undefined, the client flushes on its own. */
-  readonly flushEveryMs?: number | undefined
   /** Peers the client with those of the other masters. If undefined, peering is left to the operator. */
   readonly peering?: PeeringOptions | undefined
 }
@@ -65,7 +61,8 @@ export interface FollowerDeps {
   readonly executor: ExecutorClient
   /** Rejects if the executor's thread fails. */
   readonly executorFailed?: Promise<void>
-  readonly source: Source
+  /** Calls `identifyChain` for the node. */
+  readonly identifyChain: (signal: AbortSignal) => Promise<ChainSource>
   /** The client's Engine API, if the master may send it blocks from the feed. */
   readonly engine?: EngineClient | undefined
   readonly openLog: (chainId: bigint) => Promise<RecordLog>

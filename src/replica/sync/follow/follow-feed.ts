@@ -4,18 +4,17 @@
  * applier itself is synchronous.
  */
 import type { GenesisSource } from '#chain/fork/genesis.ts'
-import { faultCode, messageOf } from '#lib/fault.ts'
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { anySignal, aborted } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
 import { type Conditions, createConditions } from '#telemetry/conditions.ts'
-import type { Mailbox } from '#io/mailbox.ts'
 import type { Memory } from '#io/memory.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import type { FetchJoinPoint } from '#store/base-state/join-point.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
+import type { RpcThreads } from '#store/progress/shared-status.ts'
 import { Applier, type ApplierOptions, type ApplierDeps } from './applier.ts'
 import { REPLICA_CONDITIONS, type ReplicaCondition } from '#replica/sync/metrics.ts'
-import type { RpcThreadRequest, ApplierNotification } from '#store/progress/shared-status.ts'
 import { watchRetentionMargin } from './retention-margin.ts'
 import { createFeedHealth } from './feed-health.ts'
 import { readChainPace } from './chain-watch.ts'
@@ -25,6 +24,7 @@ import { joinTrimmedFeed, matchFeed, prepareStore } from './starting-point.ts'
 import { describeDispute } from '#feed/fork-choice/disputes/disputes.ts'
 import { createForkTracker, type ForkTracker } from '#replica/sync/commit/fork-schedule.ts'
 import { AnnouncedSettings } from '#replica/sync/commit/announced-settings.ts'
+import type { ReplicaOptions } from '#replica/rpc/options.ts'
 
 const RECONNECT_MS_MIN = 100
 const RECONNECT_MS_MAX = 1_000
@@ -54,7 +54,7 @@ export interface FollowDeps extends Omit<ApplierDeps, 'moved' | 'conditions'> {
   readonly memory?: Pick<Memory, 'read'>
   /** Called with each new applier, through which other tasks on this thread write to the store. */
   readonly onApplier?: ((applier: Applier) => void) | undefined
-  readonly rpcThreads: Mailbox<ApplierNotification, RpcThreadRequest>
+  readonly rpcThreads: RpcThreads
 }
 
 type FollowContext = FollowDeps & { readonly conditions: Conditions<ReplicaCondition> }
@@ -66,17 +66,17 @@ type FollowContext = FollowDeps & { readonly conditions: Conditions<ReplicaCondi
  * @throws Fault codec/*, feed/foreign, replica/reorg-too-deep, store/*, and those of `prepareStore`
  */
 export async function followFeed(
-  options: ApplierOptions & {
-    readonly staleAfterMs: number
-    readonly feedRetentionMinMs?: number
-    readonly traceFormat?: string | undefined
-    /** Set for a master's own store, which serves no traces. */
-    readonly isLocalStore?: boolean | undefined
-  },
+  options: ReplicaOptions &
+    ApplierOptions & {
+      readonly feedRetentionMinMs?: number
+      /** Set for a master's own store, which serves no traces. */
+      readonly isLocalStore?: boolean | undefined
+    },
   baseDeps: FollowDeps,
   signal: AbortSignal,
 ): Promise<void> {
   const { rpcThreads, sharedStatus, clock, store, genesis } = baseDeps
+  const { isLocalStore = false } = options
   const moved: ApplierDeps['moved'] = (decided, moves) => rpcThreads.post({ kind: 'moved', decided, moves })
   const conditions = createConditions(REPLICA_CONDITIONS, {
     log: baseDeps.log,
@@ -88,7 +88,7 @@ export async function followFeed(
     sharedStatus.settings.setTraceFormat(store.identity()?.traceFormat ?? 'reth')
   shareTraceFormat()
   const settings = new AnnouncedSettings(sharedStatus.settings, deps.log, (formats) => {
-    if (options.isLocalStore) return
+    if (isLocalStore) return
     const isChosen = options.traceFormat !== undefined
     const served = options.traceFormat ?? sharedStatus.settings.learned().traceFormat
     const client = formats.find((format) => format !== served)
@@ -115,14 +115,7 @@ export async function followFeed(
   const { feedRetentionMinMs } = options
   if (feedRetentionMinMs !== undefined)
     void watchRetentionMargin({ feedRetentionMinMs }, { ...deps, bounds: () => current?.bounds() }, signal)
-  rpcThreads.onMessage(({ nonce }) => void reportFeedEnd(nonce))
-  const reportFeedEnd = async (nonce: number): Promise<void> => {
-    const next = await current?.bounds().then(
-      (bounds) => bounds.next,
-      () => undefined,
-    )
-    rpcThreads.post({ kind: 'feedEnd', nonce, next })
-  }
+  rpcThreads.serve({ feedEnd: async () => (await current?.bounds())?.next })
 
   while (!signal.aborted) {
     try {
@@ -149,7 +142,7 @@ export async function followFeed(
       sharedStatus.setFeedEnd((await current.bounds()).next)
       conditions.set('feed/unreachable', false)
       pauseMs = RECONNECT_MS_MIN
-      await consume(applier, current, { ...deps, forks, onRecords: health.onRecords }, signal)
+      await consume(applier, current, { ...deps, forks, onRecords: health.onRecords, isLocalStore }, signal)
       if (applier.wasReset()) applier = undefined // start over, as after a process restart
     } catch (error) {
       if (signal.aborted) break
@@ -199,7 +192,7 @@ const TRANSIENT_CODES: readonly string[] = [
 async function consume(
   applier: Applier,
   feed: RecordLog,
-  deps: FollowContext & { readonly onRecords: () => void },
+  deps: FollowContext & { readonly onRecords: () => void; readonly isLocalStore: boolean },
   signal: AbortSignal,
 ): Promise<void> {
   const { sharedStatus, conditions } = deps
@@ -223,6 +216,9 @@ async function consume(
         signal,
       )
       if (applier.wasReset()) return
+      // A dev node may change its state without a block. Its master then does without the store, and nobody need act.
+      const halted = deps.isLocalStore && applier.followsDevNode() && applier.halted()
+      if (halted) throw new Fault('store/state-root', halted)
       updateHaltConditions(applier, conditions)
       deps.forks?.updateConditions()
       if (applier.isPermanentlyHalted()) return await aborted(signal)

@@ -27,11 +27,7 @@ import { flushDataFile } from '#store/lmdb/data-file.ts'
 import { createThreadMeter } from '#telemetry/node/process-meter.ts'
 import { createRpcThreadMux } from '#replica/rpc/server/rpc-thread-mux.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
-import {
-  type RpcThreadRequest,
-  type ApplierNotification,
-  createSharedStatus,
-} from '#store/progress/shared-status.ts'
+import { createSharedStatus } from '#store/progress/shared-status.ts'
 import { followFeed } from '#replica/sync/follow/follow-feed.ts'
 import { blocksWithHistory, SHORTEST_WINDOW } from '#replica/sync/follow/state-history.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
@@ -86,7 +82,8 @@ const { options, sharedStatus, meterPort, memory, stateSyncPort, backfillPort } 
 
 await runThread('applier', async ({ scope, onCommand }) => {
   // No block waits for a master's store, so its upkeep yields to the node, the executor and any replica beside them.
-  if (options.isLocalStore) lowerOwnPriority()
+  // One that starts at genesis sets the pace of the catch-up.
+  if (options.isLocalStore && options.genesisPath === undefined) lowerOwnPriority()
   installCommittedWasm()
   scope.defer(() => stateSyncPort?.close())
   scope.defer(() => backfillPort?.close())
@@ -101,12 +98,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
   const compress = createZstd()
   const meter = createThreadMeter(meterPort, 'applier', scope)
   const rpcThreads = createRpcThreadMux()
-  onCommand(
-    acceptRpcThreads(
-      (port) => port.on('close', rpcThreads.add(createMailbox<ApplierNotification, RpcThreadRequest>(port))),
-      scope,
-    ),
-  )
+  onCommand(acceptRpcThreads((port) => port.on('close', rpcThreads.add(createMailbox(port))), scope))
 
   const clock = createClock()
   const processMemory = { read: () => readShared(memory) }
@@ -155,10 +147,8 @@ await runThread('applier', async ({ scope, onCommand }) => {
   scope.spawn('follow the feed', (signal) =>
     followFeed(
       {
+        ...options,
         horizon: holds === 'index' ? SHORTEST_WINDOW : options.horizon,
-        staleAfterMs: options.staleAfterMs,
-        traceFormat: options.traceFormat,
-        isLocalStore: options.isLocalStore,
         feedRetentionMinMs: FEED_RETENTION_MIN_MS,
         verify: options.verify as 'digest' | 'strict',
       },
@@ -219,7 +209,8 @@ function openWriter(path: string, log: Logger): LmdbKeyValue {
     {
       path,
       mode: 'writer',
-      durable: false,
+      // Without a snapshot, nothing can refill a master's store from genesis once the feed is trimmed.
+      durable: options.isLocalStore === true && options.genesisPath !== undefined,
       access: 'random',
       onUnsynced,
       floorBytes: floorOf('blocks', options),
