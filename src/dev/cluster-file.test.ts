@@ -42,7 +42,7 @@ const EXAMPLES: Readonly<Record<string, string>> = {
 }
 
 for (const spec of Object.values<OptionSpec>(roleOptions))
-  test(`--${spec.flag} of drover dev reaches every role that has it`, async () => {
+  test(`--${spec.flag} of drover dev reaches every role that uses it`, async () => {
     const text =
       EXAMPLES[spec.flag] ?? spec.choices?.findLast((one) => one !== spec.default) ?? EXAMPLES[spec.type]
     const args = [spec.type === 'switch' ? `--${spec.flag}` : `--${spec.flag}=${text}`]
@@ -53,6 +53,11 @@ for (const spec of Object.values<OptionSpec>(roleOptions))
 
     assert.notDeepEqual(roles, [])
     assert.equal(spec.secret, undefined, 'a secret needs a variable in the file')
+    if (spec === roleOptions.stateSyncEnodes) {
+      // A master would reject it, because it copies the state from a replica.
+      assert.equal(roles.shift(), 'master')
+      assert.equal(optionsFor('master', { file, machine: file.machines[0] })[spec.flag], undefined)
+    }
     for (const role of roles)
       assert.deepEqual(
         resolveOptions(
@@ -113,6 +118,15 @@ test('readEditedFile notices an edit of any line, and refuses a file that is not
     writeFileSync(path, other)
     assert.throws(() => readEditedFile(path), { code: 'options/exists' })
   }
+})
+
+test("a machine that the user adds keeps its data beside the others'", async () => {
+  const text = (await write([])).text.replace(
+    'machines:',
+    'machines:\n  new: { address: 127.0.0.1, roles: [replica] }',
+  )
+  const [added] = parseClusterFile(text, { path, environment: {} }).machines
+  assert.equal(added?.processes[0]?.options['datadir']?.text, join(dir, 'new', 'replica'))
 })
 
 test('mistakes among machines with one address are reported', async () => {

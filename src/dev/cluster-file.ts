@@ -90,6 +90,7 @@ export function writeClusterFile(
   const top = renderKeys({
     cluster: 'dev',
     chain: node.chain,
+    datadir: '.',
     secretFile: SECRET_FILE,
     ...givenKeys(values, TOP_KEYS),
   })
@@ -136,6 +137,7 @@ function sectionsOf(
       client: redactUrl(url) === url ? client : `\${${NODE_URL_VARIABLE}}`,
       genesis: genesisPath,
       ...given('master'),
+      stateSyncEnode: undefined, // it copies the state from a replica
       ...(isOnDemand && { localProving: 'off' }),
     },
     replica: { rpcThreads: 1, ...given('replica'), ...(isOnDemand && { state: 'on-demand' }) },

@@ -93,7 +93,7 @@ test(
       '\nleft +new',
       '\nfeed +\\S+',
       '\nm1 .*connected',
-      '\ngateway +serving',
+      '\ngateway \\(coordinator\\) +serving',
       'top methods.*eth_getBalance',
     ]
     await until('the status of all members', async () => {

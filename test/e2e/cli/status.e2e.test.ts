@@ -13,6 +13,7 @@ import { fetchStatus } from '#service/dashboard/gateway-status.ts'
 import type { ClusterStatus } from '#dashboard/contract.ts'
 import { parseSocketAddress } from '#io/node/net/transport.ts'
 import { fetchDashboardStatus } from '#test/support/dashboard-status.ts'
+import { Anvil } from '#test/support/anvil.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { needs } from '#test/support/prerequisites.ts'
@@ -31,11 +32,25 @@ test('one status for the cluster, whichever member is asked', {
   const start = async (...args: string[]) => {
     const child = new DroverProcess(...args)
     stack.defer(() => child.stop())
-    const ready = (await child.start(WAIT_MS)) as Record<'gateway' | 'page' | 'http' | 'address', string>
+    const ready = (await child.start(WAIT_MS)) as Record<'url' | 'http' | 'address', string>
     return { child, ...ready }
   }
-  const ports = [`--port=${await freePort()}`, `--dashboard-port=${await freePort()}`]
-  const { gateway, page } = await start('dev', '--replicas=1', '--masters=1', '--gateways=1', ...ports)
+  // Not `drover dev`, whose gateway would bring a second control store.
+  const anvil = await Anvil.plain('--block-time', '1')
+  stack.defer(() => anvil.stop())
+  const feed = `unix:${join(dir, 'feed.sock')}`
+  const data = (id: string) => [`--datadir=${join(dir, id)}`, '--min-free-disk=128MiB']
+  const member = (id: string) => [
+    `--id=${id}`,
+    '--port=0',
+    `--join=${feed}`,
+    `--listen=unix:${join(dir, `${id}.sock`)}`,
+  ]
+  await start('feed', 'serve', `--listen=${feed}`, ...data('feed'))
+  await start('master', `--client=${anvil.http}`, `--feed=${feed}`, ...member('m1'), ...data('m1'))
+  await start('replica', '--rpc-threads=1', ...member('r1'), ...data('r1'))
+  const { http: gateway } = await start('gateway', ...member('gateway'))
+  const { url: page } = await start('dashboard', '--port=0', `--gateway=${gateway}`, `--join=${feed}`)
   await untilServing(gateway, 1)
   const { replicas, masters } = await fetchStatus(gateway)
   const [replica = '', master = ''] = [replicas[0]?.address, masters[0]?.address]
@@ -58,7 +73,7 @@ test('one status for the cluster, whichever member is asked', {
       'serve',
       '--control-id=1',
       '--control-datadir',
-      dir,
+      join(dir, 'control'),
       '--control-initial-cluster',
       `1=${store}`,
       '--join',
