@@ -223,9 +223,20 @@ async function withoutClient({ rig, gateway, replicas }: Context, requests: numb
  */
 async function needsClient({ method, params }: Query, { twin }: AttachedRig): Promise<boolean> {
   if (method === 'eth_getProof' || method === 'eth_simulateV1') return true
+  if (hasOversizedOverride(params)) return true
   return (
     method.endsWith('TransactionByHash') && (await result(twin, 'eth_getTransactionReceipt', params)) === null
   )
+}
+
+/** Replicas leave a block override to the node if its value needs more bits than this. */
+const OVERRIDE_BITS = { number: 53n, time: 53n, baseFeePerGas: 64n, blobBaseFee: 128n }
+
+function hasOversizedOverride(params: Query['params']): boolean {
+  return Object.entries(OVERRIDE_BITS).some(([name, bits]) => {
+    const [, value = '0'] = new RegExp(`"${name}":"(0x[\\da-f]+)"`).exec(JSON.stringify(params)) ?? []
+    return BigInt(value) >= 1n << bits
+  })
 }
 
 async function checkRoots({ rig, replicas }: Context): Promise<string> {
