@@ -5,7 +5,7 @@
  *
  * A command creates its runtime first and then validates its own options, so that an invalid option is
  * reported in one plain line. `runService` (service.ts) then runs the role in the runtime's scope. A new role
- * is a directory in `src` plus a command that passes it the services it needs. A service that every process
+ * is a directory in `src` plus one in `service` that passes it the services it needs. A service that every process
  * needs belongs here.
  */
 import { installCommittedWasm, loadAddon } from './wasm.ts'

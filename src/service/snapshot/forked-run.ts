@@ -1,5 +1,5 @@
 /**
- * Starts each run of a scheduled job in a child process (../scheduled-run.ts). The scheduler lives for months and is idle
+ * Starts each run of a scheduled job in a child process (scheduled-run.ts). The scheduler lives for months and is idle
  * for most of a day, so it should neither keep the memory of its last run nor die with a run that crashes.
  */
 import { fork } from 'node:child_process'
