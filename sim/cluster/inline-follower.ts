@@ -5,17 +5,12 @@
 import { createFollower, type Follower } from '#master/follower.ts'
 import type { BestEffortCalls } from '#master/client/cancellable-calls.ts'
 import { createExecutor, type ExecutorDeps } from '#master/execute/executor.ts'
-import {
-  type BlockRejection,
-  type EncodedFrame,
-  type ExecutorReply,
-  type ExecutorRequest,
-  createExecutorClient,
-} from '#master/execute/messages.ts'
+import { type BlockRejection, type EncodedFrame, createExecutorClient } from '#master/execute/messages.ts'
 import { mailboxPair } from '#io/mailbox.ts'
 import type { FollowerDeps, FollowerOptions } from '#master/session/session.ts'
 import { type ChainDeps, identifyChain } from '#master/source/chain-source.ts'
 import { forgingSource } from '#sim/fault/dishonest-master.ts'
+import type { ChannelMessage } from '#io/channel.ts'
 
 /** The simulated client serves witnesses, so masters never request access lists. */
 const NO_ACCESS_LISTS: BestEffortCalls = { request: async () => [] }
@@ -34,9 +29,9 @@ export function createInlineFollower(
       readonly onStop?: ((rejection: BlockRejection) => void) | undefined
     } & ExecutorDeps,
 ): Follower {
-  const [followerEnd, executorEnd] = mailboxPair<ExecutorRequest, ExecutorReply>()
+  const [followerEnd, executorEnd] = mailboxPair<ChannelMessage>()
   let lastRejection: BlockRejection | undefined
-  const post = (reply: ExecutorReply): void => {
+  const post = (reply: ChannelMessage): void => {
     const { frame, rejection } = (('result' in reply && reply.result) || {}) as {
       readonly frame?: EncodedFrame
       readonly rejection?: BlockRejection

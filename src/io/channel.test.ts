@@ -30,7 +30,7 @@ test('Channel gives each call its own reply, in both directions and in any order
       const { near, far } = connect()
       for (const side of [near, far])
         side.serve({ echo: (value) => scheduler.schedule(Promise.resolve(value)) })
-      const calls = directions.map((isNear, i) => (isNear ? near : far).call('echo', i))
+      const calls = directions.map((isNear, i) => (isNear ? near : far).request('echo', i))
       assert.deepEqual(await scheduler.waitFor(Promise.all(calls)), [...directions.keys()])
       assert.equal(near.openCalls + far.openCalls, 0)
     }),
@@ -41,8 +41,8 @@ test('Channel keeps a Fault a Fault and a bug a bug, whether it is thrown or rej
   const [fault, bug] = [new Fault('feed/lost', 'lost', { position: 7 }), new TypeError('wrong')]
   for (const raise of [(error: Error) => assert.fail(error), (error: Error) => Promise.reject(error)]) {
     far.serve({ echo: (value) => raise(value === 0 ? fault : bug) })
-    await assert.rejects(unlessClosed(near.call('echo', 0)), fault)
-    await assert.rejects(near.call('echo', 1), { name: 'Error', message: 'wrong', stack: bug.stack })
+    await assert.rejects(unlessClosed(near.request('echo', 0)), fault)
+    await assert.rejects(near.request('echo', 1), { name: 'Error', message: 'wrong', stack: bug.stack })
   }
 })
 
@@ -50,7 +50,7 @@ test('Channel moves the listed buffers of a result instead of copying them', asy
   const { near, far } = connect()
   const bytes = Uint8Array.of(1, 2)
   far.serve({ bytes: () => bytes })
-  assert.deepEqual(await near.call('bytes', undefined), Uint8Array.of(1, 2))
+  assert.deepEqual(await near.request('bytes', undefined), Uint8Array.of(1, 2))
   assert.ok(bytes.buffer.detached)
 })
 
@@ -59,10 +59,10 @@ test('a closed Channel rejects open and later calls, and serves nothing', async 
   const served: number[] = []
   near.serve({ echo: (value) => served.push(value) })
   far.serve({ echo: (value) => value })
-  const open = near.call('echo', 1)
+  const open = near.request('echo', 1)
   near.close()
   far.notify('echo', 2)
   await assert.rejects(open, { code: 'scope/closed' })
-  assert.equal(await unlessClosed(near.call('echo', 3)), undefined)
+  assert.equal(await unlessClosed(near.request('echo', 3)), undefined)
   assert.deepEqual(served, [])
 })

@@ -61,7 +61,7 @@ export class Channel<Own extends Methods<Own>, Remote extends Methods<Remote> = 
    * @param handle a socket to duplicate into the other process. It stays open in this one.
    * @throws the error of the method, or the reason with which the channel was closed
    */
-  call<Name extends keyof Remote & string>(
+  request<Name extends keyof Remote & string>(
     method: Name,
     argument: Parameters<Remote[Name]>[0],
     handle?: Parameters<Remote[Name]>[1],

@@ -24,17 +24,17 @@ test('a ThreadPool grows while it is busy, replaces a failed thread, and leaves 
     onFailure: (index) => failed.push(index),
   })
   t.after(() => pool.stop())
-  const id = () => pool.leastBusy().call('id', undefined)
+  const id = () => pool.leastBusy().request('id', undefined)
   const first = await id()
   assert.equal(await id(), first)
   const ids = new Set(await Promise.all([id(), id(), id()]))
   assert.equal(ids.size, 2)
 
-  await assert.rejects(pool.at(0).call('exit', undefined), { code: 'thread/failed' })
+  await assert.rejects(pool.at(0).request('exit', undefined), { code: 'thread/failed' })
   assert.ok(!ids.has(await id()))
 
   await Promise.all([
-    assert.rejects(pool.at(1).call('wait', undefined), { code: 'scope/closed' }),
+    assert.rejects(pool.at(1).request('wait', undefined), { code: 'scope/closed' }),
     pool.stop(),
   ])
   assert.deepEqual(failed, [0])

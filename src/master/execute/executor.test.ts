@@ -21,11 +21,10 @@ import type { Snapshot } from '#store/snapshot.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { decodeFrame, encodeFrame, frameDigestOf } from '#feed/codec/frame.ts'
+import type { ChannelMessage } from '#io/channel.ts'
 import {
   type EncodedFrame,
   type ExecutorClient,
-  type ExecutorReply,
-  type ExecutorRequest,
   type FeedFrame,
   type ExecutionInput,
   type ExecutionResult,
@@ -42,7 +41,7 @@ const chainConfig = JSON.stringify({
 })
 
 function startExecutor(more: Partial<ExecutorDeps> = {}): ExecutorClient {
-  const [mine, theirs] = mailboxPair<ExecutorRequest, ExecutorReply>()
+  const [mine, theirs] = mailboxPair<ChannelMessage>()
   createExecutor(theirs, {
     compress: stored,
     clock: createVirtualClock(),

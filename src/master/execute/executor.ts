@@ -13,9 +13,9 @@ import { assert } from '#lib/assert.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Compressor } from '#io/compress.ts'
 import type { Logger } from '#io/logger.ts'
-import type { Mailbox } from '#io/mailbox.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import type { Store } from '#store/store.ts'
+import { Channel, type ChannelMailbox } from '#io/channel.ts'
 import {
   compareFrames,
   toEncodedFrame,
@@ -24,14 +24,7 @@ import {
   provenFrame,
   createConfigParser,
 } from './shared.ts'
-import {
-  type ExecutorReply,
-  type ExecutorRequest,
-  serveExecutor,
-  type DecodedInput,
-  type ExecutionInput,
-  type StoreObstacle,
-} from './messages.ts'
+import type { ExecutorMethods, DecodedInput, ExecutionInput, StoreObstacle } from './messages.ts'
 import { LocalProver } from './local-prover.ts'
 import type { PrefetchBlock } from './prefetch.ts'
 import { RecentChain } from './recent-chain.ts'
@@ -59,7 +52,7 @@ const WRONG_FLAT_STATE =
 /**
  * Starts the executor, which serves the follower's requests from `mailbox` until the thread exits.
  */
-export function createExecutor(mailbox: Mailbox<ExecutorReply, ExecutorRequest>, deps: ExecutorDeps): void {
+export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): void {
   const { clock, compress, metrics } = deps
   let opened: { readonly config: ChainConfig; readonly chain: RecentChain } | undefined
   const configOf = createConfigParser()
@@ -88,7 +81,7 @@ export function createExecutor(mailbox: Mailbox<ExecutorReply, ExecutorRequest>,
     metrics.blockExecutionDuration.observe((clock.nowMs() - startedMs) / 1_000)
     return result
   }
-  serveExecutor(mailbox, {
+  new Channel<ExecutorMethods>(mailbox).serve({
     open(start) {
       const chain = new RecentChain(start.chain)
       opened = { config: configOf(start.chainConfig), chain }
@@ -162,7 +155,7 @@ export function createExecutor(mailbox: Mailbox<ExecutorReply, ExecutorRequest>,
       return chain.head
     },
     hashAt: ({ number }) => current().chain.hashAt(number),
-  })
+  } satisfies ExecutorMethods)
 }
 
 /** Executes a block on the state that came with it. */

@@ -1,6 +1,6 @@
 /**
  * The protocol between the follower and the executor thread. Messages are plain values that survive a
- * structured clone. Each request has an id and exactly one reply, and the executor replies in order.
+ * structured clone. Each request has exactly one reply, and the executor replies in order.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { RawBlock } from '#chain/block/block-rlp.ts'
@@ -8,10 +8,9 @@ import type { Block, Frame, Level } from '#chain/block/frame.ts'
 import type { UnprovenState } from '#evm/stateless/derive-unproven.ts'
 import type { Proofs } from '#evm/stateless/derive-by-proofs.ts'
 import type { MissingState } from '#evm/stateless/speculative-state.ts'
-import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Hex } from '#lib/bytes.ts'
-import type { Mailbox } from '#io/mailbox.ts'
 import type { FramePart } from '#feed/records/records.ts'
+import { Channel, type ChannelMailbox, type NoMethods } from '#io/channel.ts'
 import type { EngineCall } from './engine-payload.ts'
 import type { DeltaDifference } from '#chain/delta/delta-difference.ts'
 
@@ -86,111 +85,39 @@ export interface ExecutorStart {
 
 export type PayloadResult = EngineCall | { readonly reason: string }
 
-/** The parameters and the result of each kind of request. */
-interface ExecutorMethods {
+/** The methods that the executor serves. None returns a promise, so they run one at a time. */
+export interface ExecutorMethods {
   /** Sets the chain to continue from, and returns its head. */
-  open: { params: ExecutorStart; result: BlockRef }
+  open(start: ExecutorStart): BlockRef
   /** Executes a block on the local store. */
-  prove: { params: ExecutionInput; result: ExecutionResult | StoreObstacle }
+  prove(input: ExecutionInput): ExecutionResult | StoreObstacle
   /** Opens the store if it is not open, and returns why the head's child could not be proven on it. */
-  checkStore: { params: undefined; result: StoreObstacle | undefined }
-  closeStore: { params: undefined; result: undefined }
+  checkStore(): StoreObstacle | undefined
+  closeStore(): void
   /**
    * Executes a block. `missing` means: send it again with this state added. Only sources `bal`, `proofs` and
    * `trace` cause it.
    */
-  execute: { params: ExecutionInput; result: ExecutionResult | { missing: MissingState } }
+  execute(input: ExecutionInput): ExecutionResult | { missing: MissingState }
   /** Makes a proven child of the head the new head. */
-  accept: { params: ProvenBlock; result: ExecutionResult }
+  accept(block: ProvenBlock): ExecutionResult
   /** Builds the Engine API call that sends this block to a node, or returns why it cannot. */
-  payload: { params: FeedFrame; result: PayloadResult }
+  payload(frame: FeedFrame): PayloadResult
   /** Finds the first key in which two frames of one block differ. Undefined if either cannot be decoded. */
-  compare: { params: readonly [FeedFrame, FeedFrame]; result: DeltaDifference | undefined }
+  compare(frames: readonly [FeedFrame, FeedFrame]): DeltaDifference | undefined
   /** Undoes blocks down to `number`, which becomes the head. */
-  undoTo: { params: { number: number }; result: BlockRef }
+  undoTo(block: { number: number }): BlockRef
   /** Returns the hash of the local block at `number`. */
-  hashAt: { params: { number: number }; result: BlockHash | undefined }
-}
-type Kind = keyof ExecutorMethods
-
-export type ExecutorRequest = {
-  [K in Kind]: { id: number; kind: K; params: ExecutorMethods[K]['params'] }
-}[Kind]
-export type ExecutorReply =
-  | { readonly id: number; readonly result: unknown }
-  | {
-      readonly id: number
-      readonly failed: {
-        readonly code: string | undefined
-        readonly message: string
-        readonly detail: object
-      }
-    }
-
-type ExecutorHandlers = {
-  [K in Kind]: (params: ExecutorMethods[K]['params']) => ExecutorMethods[K]['result']
+  hashAt(block: { number: number }): BlockHash | undefined
 }
 
 /**
  * The follower's handle to the executor. If the executor throws a Fault, the request rejects with the same
- * Fault.
+ * Fault. The follower closes it, because the executor may exit before it replies.
  */
-export interface ExecutorClient {
-  request<K extends Kind>(
-    kind: K,
-    params: ExecutorMethods[K]['params'],
-  ): Promise<ExecutorMethods[K]['result']>
-  /** Rejects all pending and future requests, because the executor may exit before it replies. */
-  close(): void
-}
+export type ExecutorClient = Pick<Channel<NoMethods, ExecutorMethods>, 'request' | 'close'>
 
-/**
- * Creates the follower's handle to an executor, which sends requests over `mailbox` and matches replies by
- * id.
- */
-export function createExecutorClient(mailbox: Mailbox<ExecutorRequest, ExecutorReply>): ExecutorClient {
-  const pending = new Map<number, { settle(result: unknown): void; fail(error: unknown): void }>()
-  const closed = new Fault('scope/closed', 'the executor client is closed')
-  let isClosed = false
-  let lastId = 0
-  mailbox.onMessage((reply) => {
-    const entry = pending.get(reply.id)
-    pending.delete(reply.id)
-    if ('result' in reply) entry?.settle(reply.result)
-    else entry?.fail(deserializeError(reply.failed))
-  })
-  return {
-    request<K extends Kind>(kind: K, params: ExecutorMethods[K]['params']) {
-      if (isClosed) return Promise.reject(closed)
-      const { promise, resolve, reject } = Promise.withResolvers<ExecutorMethods[K]['result']>()
-      pending.set(++lastId, { settle: resolve as (result: unknown) => void, fail: reject })
-      mailbox.post({ id: lastId, kind, params } as ExecutorRequest)
-      return promise
-    },
-    close() {
-      isClosed = true
-      for (const { fail } of pending.values()) fail(closed)
-      pending.clear()
-    },
-  }
-}
-
-/** Serves executor requests from `mailbox`, one at a time and in order. */
-export function serveExecutor(
-  mailbox: Mailbox<ExecutorReply, ExecutorRequest>,
-  handlers: ExecutorHandlers,
-): void {
-  mailbox.onMessage(({ id, kind, params }) => {
-    try {
-      mailbox.post({ id, result: handlers[kind](params as never) })
-    } catch (error) {
-      const detail = error instanceof Fault ? error.detail : {}
-      mailbox.post({ id, failed: { code: faultCode(error), message: messageOf(error), detail } })
-    }
-  })
-}
-
-function deserializeError(failed: { code: string | undefined; message: string; detail: object }): Error {
-  if (failed.code === undefined) return new Error(failed.message) // a bug in the executor stays a bug in the follower
-  return new Fault(failed.code, failed.message, failed.detail as Record<string, unknown>)
+/** Creates the follower's handle to the executor at the other end of `mailbox`. */
+export function createExecutorClient(mailbox: ChannelMailbox): ExecutorClient {
+  return new Channel<NoMethods, ExecutorMethods>(mailbox)
 }

@@ -18,8 +18,9 @@ import { openStore } from '#store/open-store.ts'
 import { inSnapshot } from '#store/store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
+import type { ChannelMessage } from '#io/channel.ts'
 import { createExecutor } from './executor.ts'
-import { createExecutorClient, type ExecutorReply, type ExecutorRequest } from './messages.ts'
+import { createExecutorClient } from './messages.ts'
 import { type PrefetchBlock, runPrefetch } from './prefetch.ts'
 import { configText } from '#chain/fork/later-forks.ts'
 
@@ -36,7 +37,7 @@ async function start(
     ...view.contents(),
     codes: [...view.codes].map(([hash, code]) => ({ hash: fromHex(hash), code })),
   })
-  const [mine, theirs] = mailboxPair<ExecutorRequest, ExecutorReply>()
+  const [mine, theirs] = mailboxPair<ChannelMessage>()
   createExecutor(theirs, {
     openStore: () => ({ store, prefetch, close() {} }),
     compress: stored,

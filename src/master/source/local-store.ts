@@ -7,7 +7,6 @@
  * Invariants: no failure of the store stops a master that can do without it, and the store is not written while
  * the disk, which the execution client may share, is nearly full.
  */
-import { Backoff } from '#lib/backoff.ts'
 import type { DiskWriter } from '#io/storage/disk-floor.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
@@ -15,11 +14,11 @@ import type { Logger } from '#io/logger.ts'
 import type { ExecutorClient, StoreObstacle } from '#master/execute/messages.ts'
 import type { MasterConditions, MasterMetrics } from '#master/metrics.ts'
 import type { StoreIdentity } from '#store/identity.ts'
+import { RestartPolicy } from '#lib/restart-policy.ts'
 
 const POLL_INTERVAL_MS = 250
-const RESTART = { minMs: 1_000, maxMs: 600_000 }
-/** A store that has run for this long before it fails counts as having failed for the first time. */
-const STABLE_AFTER_MS = 3_600_000
+/** A store that has run for an hour before it fails counts as having failed for the first time. */
+const RESTART = { minMs: 1_000, maxMs: 600_000, stableMs: 3_600_000 }
 /** A store is replaced after this many unexplained failures in a row, because corrupt rows cause them. */
 const FAILURES_MAX = 3
 /** A store that lags for less than this is not reported. */
@@ -167,22 +166,21 @@ export class LocalStore {
   async run(deps: LocalStoreDeps, signal: AbortSignal): Promise<void> {
     this.#deps = deps
     deps.metrics.localProving.set(0)
-    const backoff = new Backoff(RESTART)
+    const restarts = new RestartPolicy(RESTART)
     try {
-      for (let failures = 0; ; await this.#clock.sleep(backoff.nextMs(), signal)) {
-        const startedMs = this.#clock.nowMs()
+      for (let crashes = 0; ; ) {
+        restarts.started(this.#clock.nowMs())
         const error = await this.#runUntilFailure(deps, signal)
-        if (this.#clock.nowMs() - startedMs > STABLE_AFTER_MS) {
-          failures = 0
-          backoff.reset()
-        }
+        const { failures, pauseMs } = restarts.failed(this.#clock.nowMs())
+        if (failures === 1) crashes = 0
         const code = faultCode(error)
         if (hasDiverged(error, deps)) return this.#log.warn(DEV_STATE_CHANGED, { reason: messageOf(error) })
-        if (code === undefined || code === 'thread/failed') failures++
-        if (UNUSABLE.has(code) || (failures === FAILURES_MAX && !this.#isFromGenesis)) {
-          failures = 0
+        if (code === undefined || code === 'thread/failed') crashes++
+        if (UNUSABLE.has(code) || (crashes === FAILURES_MAX && !this.#isFromGenesis)) {
+          crashes = 0
           await this.#remove(messageOf(error))
         }
+        await this.#clock.sleep(pauseMs, signal)
       }
     } finally {
       this.#phase = 'off'

@@ -22,7 +22,7 @@ interface DevMethods {
  */
 export function connectDevControl(mailbox: ChannelMailbox): () => DevControl | undefined {
   const dev = new Channel<DashboardMethods, DevMethods>(mailbox)
-  const execute: DevControl['execute'] = (command) => dev.call('execute', command)
+  const execute: DevControl['execute'] = (command) => dev.request('execute', command)
   let control: DevControl | undefined
   dev.serve({ announce: (capabilities) => void (control = { capabilities, execute }) })
   dev.notify('subscribe', undefined)

@@ -47,7 +47,7 @@ import type { FollowerOptions } from '#master/session/session.ts'
 import { startMasterLink } from '#master/forwarding/master-link.ts'
 import { watchClient } from '#master/forwarding/watched-client.ts'
 import { ACCESS_LIST_TIMEOUT_MS, ADMIN_BODY_BYTES_MAX } from '#master/limits.ts'
-import { type ExecutorReply, type ExecutorRequest, createExecutorClient } from '#master/execute/messages.ts'
+import { createExecutorClient } from '#master/execute/messages.ts'
 import { retryRestore } from '#master/retry-restore.ts'
 import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
 import { createAdminHandler } from '#master/admin-server.ts'
@@ -178,7 +178,7 @@ export async function runMaster({
     const follower = createFollower(followerOptions(values), {
       client,
       engine,
-      executor: createExecutorClient(createMailbox<ExecutorRequest, ExecutorReply>(channel.port1)),
+      executor: createExecutorClient(createMailbox(channel.port1)),
       executorFailed: executorScope.failed,
       identifyChain: (signal) => identifyChain(client, chainDeps, signal),
       async openLog(chainId) {

@@ -22,7 +22,7 @@ export function createSenderPool(size: number, scope: Scope): SenderPool {
     async recover(transactions, fork) {
       scope.signal.throwIfAborted()
       if (transactions.length === 0) return new Uint8Array(0)
-      return pool.leastBusy().call('recover', { raw: transactions.map(({ raw }) => raw), fork })
+      return pool.leastBusy().request('recover', { raw: transactions.map(({ raw }) => raw), fork })
     },
   }
 }

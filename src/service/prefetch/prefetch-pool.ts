@@ -107,6 +107,6 @@ export class PrefetchPool {
     if (this.#scope.signal.aborted || this.#failed.has(index)) return
     const thread = this.#threads.at(index)
     // The thread that does the real work meets the same malformed block or unreadable store, and reports it.
-    if (thread.openCalls < QUEUED_MAX) thread.call('prefetch', request).catch(() => {})
+    if (thread.openCalls < QUEUED_MAX) thread.request('prefetch', request).catch(() => {})
   }
 }

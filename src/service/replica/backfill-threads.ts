@@ -47,7 +47,7 @@ export function createBackfillThreads(
       if (scope.signal.aborted) return { blocks: [] }
       const request = { job, revision: sharedStatus.forksRevision(), forks: store.forks() }
       try {
-        return (await unlessClosed(pool.leastBusy().call('prepare', request))) ?? { blocks: [] }
+        return (await unlessClosed(pool.leastBusy().request('prepare', request))) ?? { blocks: [] }
       } catch (error) {
         return {
           blocks: [],

@@ -130,7 +130,7 @@ export function createThreadMeter(port: MessagePort, kind: ThreadKind, scope: Sc
     postSnapshot()
     port.close()
   })
-  return { ...own, render: coalesce(() => main.call('scrape', undefined)) }
+  return { ...own, render: coalesce(() => main.request('scrape', undefined)) }
 }
 
 /** Declares the load and heap metrics of a worker thread, because the `nodejs_*` series cover only the main thread. */

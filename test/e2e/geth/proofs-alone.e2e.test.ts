@@ -22,7 +22,7 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createBestEffortCalls } from '#master/client/cancellable-calls.ts'
 import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'
-import { type ExecutorReply, type ExecutorRequest, createExecutorClient } from '#master/execute/messages.ts'
+import { createExecutorClient } from '#master/execute/messages.ts'
 import { createExecutor } from '#master/execute/executor.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import { mailboxPair } from '#io/mailbox.ts'
@@ -33,6 +33,7 @@ import { stored } from '#store/testing/stored.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { sized } from '#test/support/size.ts'
 import { scaled } from '#test/support/wait.ts'
+import type { ChannelMessage } from '#io/channel.ts'
 import { mixture, combineVectors } from './adversarial/mixture.ts'
 import { createVectors } from './adversarial/vectors.ts'
 import { Devnet, type Hex } from './devnet.ts'
@@ -120,7 +121,7 @@ for (const fork of ['osaka', 'amsterdam'] as const)
       const [prover] = chain.provers()
       assert.equal(prover.source, source)
 
-      const [mine, theirs] = mailboxPair<ExecutorRequest, ExecutorReply>()
+      const [mine, theirs] = mailboxPair<ChannelMessage>()
       const metrics = createMasterMetrics(createMeterRegistry())
       createExecutor(theirs, { compress: stored, clock, log: silent, metrics })
       const executor = createExecutorClient(mine)

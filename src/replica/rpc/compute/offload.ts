@@ -42,7 +42,7 @@ export function createOffload(mailbox: ChannelMailbox, spools?: Spools): Offload
     }
     signal.addEventListener('abort', onAbort)
     if (onFetch !== undefined) fetchListeners.set(id, onFetch)
-    void queue.call('run', { id, call, head, client, timeoutMs, isAdmitted }).then((outcome) => {
+    void queue.request('run', { id, call, head, client, timeoutMs, isAdmitted }).then((outcome) => {
       if ('unfinishedSpool' in outcome) spools?.drop(outcome.unfinishedSpool)
       if ('spool' in outcome && signal.aborted) spools?.drop(outcome.spool)
       resolve(outcome)

@@ -66,7 +66,7 @@ export class ApplierClient {
    * @throws Fault feed/lost, or the error of the feed
    */
   async feedEnd(): Promise<number> {
-    const next = await this.#channel.call('feedEnd', undefined)
+    const next = await this.#channel.request('feedEnd', undefined)
     if (next === undefined) throw new Fault('feed/lost', 'cannot query the end position of the feed')
     return next
   }

@@ -16,7 +16,7 @@ function thread() {
   })
   const channel = new Channel<RpcThreadMethods, ApplierMethods>(mailbox(0))
   channel.serve({ update: (update) => void received.push(update) })
-  return { end: mailbox(1), received, request: () => channel.call('feedEnd', undefined) }
+  return { end: mailbox(1), received, request: () => channel.request('feedEnd', undefined) }
 }
 
 test('the multiplexer broadcasts each head change to every RPC thread', () => {

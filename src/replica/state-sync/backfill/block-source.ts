@@ -65,7 +65,7 @@ export function connectBlockSource(mailbox: ChannelMailbox, signal: AbortSignal)
   const channel = new Channel<NoMethods, BlockSource>(mailbox)
   return {
     async fetch({ newest, count }) {
-      const fetched = await orAborted(channel.call('fetch', { newest, count }), signal)
+      const fetched = await orAborted(channel.request('fetch', { newest, count }), signal)
       return signal.aborted ? PENDING : fetched
     },
     reject: (number) => channel.notify('reject', number),

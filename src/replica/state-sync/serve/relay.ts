@@ -16,7 +16,7 @@ interface RelayMethods {
  */
 export function relayTo(syncThread: ChannelMailbox): Exchange {
   const channel = new Channel<NoMethods, RelayMethods>(syncThread)
-  return (bytes) => channel.call('exchange', bytes)
+  return (bytes) => channel.request('exchange', bytes)
 }
 
 /**

@@ -97,7 +97,7 @@ export class Acceptor {
   async #pass(worker: Worker, accepted: Accepted): Promise<void> {
     this.#passing.set(worker, accepted)
     worker.connections++
-    await worker.channel.call('accept', accepted.port, accepted.socket).then(
+    await worker.channel.request('accept', accepted.port, accepted.socket).then(
       () => this.#release(worker, accepted) && accepted.socket.destroy(),
       () => this.#release(worker, accepted) && this.#enqueue(accepted), // the worker has exited
     )

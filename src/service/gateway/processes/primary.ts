@@ -161,7 +161,7 @@ class Primary {
   async takeUsageSamples(): Promise<UsageCounts> {
     const all: UsageCounts = { methods: new Map(), contracts: new Map() }
     await this.#askAll(GATHER_MS, async ({ channel }) => {
-      const own = await unlessClosed(channel.call('usageSamples', undefined))
+      const own = await unlessClosed(channel.request('usageSamples', undefined))
       for (const topic of ['methods', 'contracts'] as const)
         for (const [name, count] of own?.[topic] ?? [])
           all[topic].set(name, (all[topic].get(name) ?? 0) + count)
@@ -176,11 +176,11 @@ class Primary {
 
   async closeListeners(grace: Parameters<HttpListener['close']>[0]): Promise<void> {
     await this.#acceptor.close(this.#runtime.clock)
-    await this.#askAll(grace.graceMs, ({ channel }) => unlessClosed(channel.call('closeListeners', grace)))
+    await this.#askAll(grace.graceMs, ({ channel }) => unlessClosed(channel.request('closeListeners', grace)))
   }
 
   async answerWaiting(): Promise<void> {
-    await this.#askAll(GATHER_MS, ({ channel }) => unlessClosed(channel.call('answerWaiting', undefined)))
+    await this.#askAll(GATHER_MS, ({ channel }) => unlessClosed(channel.request('answerWaiting', undefined)))
   }
 
   #methodsFor(worker: Worker): Omit<PrimaryMethods, 'started' | 'failed'> {
@@ -239,7 +239,7 @@ class Primary {
     if (passing() >= PASSING_PEERS_MAX) return false
     this.#passingPeers.set(worker, passing() + 1)
     handleOf(socket).readStop() // a paused socket would still read ahead
-    void unlessClosed(worker.channel.call('acceptPeer', head, socket)).then(() => {
+    void unlessClosed(worker.channel.request('acceptPeer', head, socket)).then(() => {
       this.#passingPeers.set(worker, passing() - 1)
       socket.destroy()
     })
@@ -257,7 +257,7 @@ class Primary {
       totals: this.#totals(),
       slots: this.#slots.grant(worker.index),
     }
-    const report = await unlessClosed(worker.channel.call('report', known))
+    const report = await unlessClosed(worker.channel.request('report', known))
     if (report === undefined) return
     if (worker.report === undefined) this.#welcome(worker)
     Object.assign(worker, { report, missedBeats: 0, connections: report.connections })
@@ -275,7 +275,7 @@ class Primary {
     if (this.#isDraining) channel.notify('failReadiness', undefined)
     const collected = this.#runtime.meter.connectProcess(
       () =>
-        void unlessClosed(channel.call('metrics', undefined)).then((one) => one && collected.receive(one)),
+        void unlessClosed(channel.request('metrics', undefined)).then((one) => one && collected.receive(one)),
     )
     void exited.then(() => collected.remove())
   }
@@ -290,7 +290,7 @@ class Primary {
     const waiting = this.#relayed.get(to) ?? new Set()
     this.#relayed.set(to, waiting.add(giveUp))
     try {
-      return await Promise.race([unlessClosed(to.channel.call('filter', call)), givenUp])
+      return await Promise.race([unlessClosed(to.channel.request('filter', call)), givenUp])
     } finally {
       waiting.delete(giveUp)
     }

@@ -73,23 +73,23 @@ export async function runWorker(
       },
     },
     totals: () => totals,
-    refreshTotals: async () => void (totals = await primary.call('totals', undefined)),
+    refreshTotals: async () => void (totals = await primary.request('totals', undefined)),
   }
   const port = await openWorkerPort(setup, primary, runtime)
   primary.serve({ stop: () => stopped.resolve() })
-  await primary.call('subscribe', undefined)
+  await primary.request('subscribe', undefined)
 
   const gateway = await startGatewayIn(runtime, values, {
     directory,
     usesGossip: setup.usesGossip,
     sharing: (await openGroupConfig(values, port, runtime)) ?? groupOfWorkers(setup, port, primary),
     worker,
-    meter: { ...meter, render: () => primary.call('metrics', undefined) },
+    meter: { ...meter, render: () => primary.request('metrics', undefined) },
   })
   const { listeners } = await openPorts(values, gateway, {
     ...runtime,
     access,
-    collectReports: () => primary.call('clusterReports', undefined),
+    collectReports: () => primary.request('clusterReports', undefined),
   })
   const measureLoop = declareThreadMetrics(meter, 'gateway')
   primary.serve({
@@ -121,7 +121,7 @@ export async function runWorker(
   // The other workers keep the gateway ready, so there is no delay for load balancers.
   void signalled.then(async () => {
     await clock.sleep(SIGNAL_DELAY_MS)
-    if (!(await primary.call('retire', undefined))) return
+    if (!(await primary.request('retire', undefined))) return
     const limits = { timeoutMs: values.drainTimeoutMs, hasTraffic: true }
     await closeListeners({ ...gateway, listeners }, limits, clock)
     stopped.resolve()
@@ -175,8 +175,8 @@ function groupOfWorkers(
     settings: { ...values, listen, leaseDurationMs: LEASE_DURATION_MS },
     secret: groupSecret,
     control: {
-      list: (prefix) => primary.call('listGroup', prefix),
-      write: (...write) => primary.call('writeGroup', write),
+      list: (prefix) => primary.request('listGroup', prefix),
+      write: (...write) => primary.request('writeGroup', write),
     },
   }
 }
@@ -193,13 +193,13 @@ function shareState(
     filters: {
       index,
       count: values.processes,
-      send: (to, message) => primary.call('relay', { to, message }),
+      send: (to, message) => primary.request('relay', { to, message }),
       onMessage: (handle) => primary.serve({ filter: ({ from, message }) => handle(from, message) }),
     },
     tracking: {
       tracker,
-      commit: (change) => primary.call('track', change),
-      sync: () => primary.call('track', undefined),
+      commit: (change) => primary.request('track', change),
+      sync: () => primary.request('track', undefined),
     },
   }
 }
@@ -230,11 +230,11 @@ function followSettings(
     accounts,
     sharedLimits: new SharedLimits({
       clock: runtime.clock,
-      claim: (claim) => primary.call('claim', claim),
+      claim: (claim) => primary.request('claim', claim),
       report: (spending) => primary.notify('spend', spending),
     }),
     appendAudit: values.auditPath === undefined ? undefined : forwardAudit(primary, runtime),
-    usage: () => primary.call('usage', undefined),
+    usage: () => primary.request('usage', undefined),
     watchCertificate(onLoad) {
       onCertificate = onLoad
       if (current !== undefined) onLoad(current)
@@ -252,7 +252,7 @@ function forwardAudit(primary: PrimaryChannel, { clock, meter, scope }: Runtime)
     while (lines.length > 0) {
       await clock.sleep(AUDIT_BATCH_MS)
       queuedBytes = 0
-      await primary.call('audit', lines.splice(0))
+      await primary.request('audit', lines.splice(0))
     }
     sending = undefined
   }

@@ -21,14 +21,14 @@ process.on('SIGHUP', () => {}) // the primary decides what it means
 
 const primary: PrimaryChannel = new Channel(createProcessMailbox(process))
 try {
-  const setup = await primary.call('setup', undefined)
+  const setup = await primary.request('setup', undefined)
   assertRelease(setup.release)
   setProcessTitle(['gateway', 'worker', setup.values.id])
   await runWorker(setup, primary, signalled.promise)
 } catch (error) {
   const cause: unknown = error instanceof SuppressedError ? error.suppressed : error
   if (!(cause instanceof Fault)) throw cause
-  await primary.call('failed', { code: cause.code, message: cause.message })
+  await primary.request('failed', { code: cause.code, message: cause.message })
   process.exitCode = 1
 }
 exitWhenIdle()

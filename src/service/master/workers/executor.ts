@@ -9,7 +9,6 @@ import { createZstd } from '#io/node/compress/zstd.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import { createThreadMeter } from '#telemetry/node/process-meter.ts'
 import { createExecutor } from '#master/execute/executor.ts'
-import type { ExecutorReply, ExecutorRequest } from '#master/execute/messages.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import type { MasterOptions } from '#master/options.ts'
 import { localStorePath } from '#service/master/local-store-path.ts'
@@ -17,6 +16,7 @@ import { storeOpener } from '#service/replica/reader-store.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import type { RepositoryOptions } from '#snapshot/options.ts'
 import { runThread } from '#runtime/worker-entry.ts'
+import type { ChannelMailbox } from '#io/channel.ts'
 
 export interface ExecutorThreadData {
   readonly options: MasterOptions & RepositoryOptions & LogSettings
@@ -30,7 +30,7 @@ await runThread('executor', async ({ scope }) => {
   installCommittedWasm()
   // An open message port would keep the thread alive.
   scope.defer(() => follower.close())
-  const mailbox = createMailbox<ExecutorReply, ExecutorRequest>(follower)
+  const mailbox: ChannelMailbox = createMailbox(follower)
   const log = loggerFor(options.id, options)
   createExecutor(mailbox, {
     compress: createZstd(),
