@@ -44,6 +44,7 @@ interface OpenStore {
   close(): void
 }
 
+const NO_STORE = { reason: 'this master has none running (docs/operations/full-state.md#local-proving)' }
 const STORE_CLOSED = { obstacle: 'unproven', reason: 'the store is not open' } as const
 
 const WRONG_FLAT_STATE =
@@ -143,7 +144,7 @@ export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): voi
       buildPayload(feedFrame, {
         config: current().config,
         compress,
-        execute: (block, rules) => local?.prover.reexecute(block, rules) ?? STORE_CLOSED,
+        execute: (block, rules) => local?.prover.reexecute(block, rules) ?? NO_STORE,
       }),
     compare: (frames) => compareFrames(frames, deps.compress),
     undoTo({ number }) {

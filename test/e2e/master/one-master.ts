@@ -6,7 +6,6 @@ import '#test/support/wasm.ts'
 import { parseGenesis } from '#chain/fork/genesis-file.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createHttpClient } from '#io/node/http/client.ts'
-import { jsonWebToken } from '#io/node/http/json-web-token.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import { createWebSocketClient } from '#io/node/web-socket/client.ts'
 import type { Clock } from '#io/clock.ts'
@@ -14,13 +13,13 @@ import type { KeyValue } from '#io/storage/key-value.ts'
 import { type Logger, silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
-import { createEngineClient } from '#master/client/engine-client.ts'
 import { createExecutionClient } from '#master/client/client.ts'
 import { type Follower } from '#master/follower.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import type { FollowerOptions } from '#master/session/session.ts'
 import type { Store } from '#store/store.ts'
 import { stored } from '#store/testing/stored.ts'
+import { MASTER_DEFAULTS } from '#master/testing/defaults.ts'
 import { createInlineFollower } from '#sim/cluster/inline-follower.ts'
 import { genesisStore } from '#test/support/genesis-store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
@@ -46,15 +45,12 @@ export function startMaster(options: {
   readonly log?: Logger
   readonly clock?: Clock
   readonly more?: Partial<FollowerOptions>
-  /** The client's Engine API endpoint. */
-  readonly engine?: { readonly url: string; readonly secret: Uint8Array }
 }): RunningMaster {
   const clock = options.clock ?? createClock()
   const random = createRandom()
   const http = createHttpClient()
   const meter = createMeterRegistry()
   const log = options.log ?? silent
-  const { engine } = options
   const local = genesisStore(parseGenesis(options.genesisText), options.kv ?? memoryKeyValue(), {
     clock,
     log,
@@ -66,6 +62,7 @@ export function startMaster(options: {
   )
   const follower = createInlineFollower(
     {
+      ...MASTER_DEFAULTS,
       id: options.id ?? 'm1',
       cluster: undefined,
       heartbeatMs: 50,
@@ -83,12 +80,6 @@ export function startMaster(options: {
       log,
       openLog: options.openLog,
       compress: stored,
-      ...(engine && {
-        engine: createEngineClient(
-          { url: engine.url, token: (at) => jsonWebToken(engine.secret, at), timeoutMs: 10_000 },
-          { http, clock },
-        ),
-      }),
       metrics: createMasterMetrics(meter),
     },
   )

@@ -23,6 +23,7 @@ import { createInlineFollower } from '#sim/cluster/inline-follower.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { waitFor } from '#test/support/wait.ts'
+import { MASTER_DEFAULTS } from '#master/testing/defaults.ts'
 import { genesisStore } from '#test/support/genesis-store.ts'
 
 export interface MasterSetup {
@@ -124,7 +125,16 @@ async function runMaster(
   const openLog = async () => ({ ...feed, close: async () => {} })
   const genesis = store && parseGenesis(edit(readFileSync(store.genesisFile, 'utf8')))
   const master = createInlineFollower(
-    { id, datadirKey: 1, clientId: id, cluster: 'lied-to', heartbeatMs: 500, agree, forgeFrom: undefined },
+    {
+      ...MASTER_DEFAULTS,
+      id,
+      datadirKey: 1,
+      clientId: id,
+      cluster: 'lied-to',
+      heartbeatMs: 500,
+      agree,
+      forgeFrom: undefined,
+    },
     {
       ...(genesis && genesisStore(genesis, memoryKeyValue(), { clock, log, openLog })),
       heavy: client,
