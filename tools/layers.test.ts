@@ -50,6 +50,7 @@ const WITHOUT_CHANNEL = {
     'runtime/service',
     'runtime/worker',
     'runtime/worker-entry',
+    'service/master/import',
     'service/snapshot/forked-run',
     'service/snapshot/scheduled-run',
   ],
