@@ -14,6 +14,8 @@ import { BEHIND_BLOCKS_MAX } from '#master/session/health.ts'
 
 /** How long a probe must stay the head. A consensus client names its head in every slot of 12 s. */
 export const PROBE_MS = 15_000
+/** The head is probed again after this many blocks, because a slow consensus client may itself have named the first. */
+const SECOND_PROBE_BLOCKS = 16
 /** How long a node must be idle before a probe. It exceeds `PROBE_MS`, so that of two masters the first one goes on. */
 export const IDLE_MS = 20_000
 /** What replaces `IDLE_MS` once another program has moved the head back. */
@@ -28,7 +30,7 @@ export interface NodeReading {
   readonly connection: number | undefined
   /** How many blocks the node is behind the cluster's head. */
   readonly lag: number
-  /** True while the node is under maintenance, or syncs from its peers. */
+  /** True while the node is under maintenance, syncs from its peers, or while the masters dispute a block. */
   readonly isBusy: boolean
 }
 
@@ -41,7 +43,9 @@ export type CatchUpStep = 'level' | 'busy' | 'watching' | 'probing' | 'yielding'
 
 export class CatchUpPolicy {
   #last: NodeReading | undefined
-  #ownsHead = false
+  /** The blocks that this master has sent since the last sign of another program. */
+  #sent = 0
+  #lastSent: BlockRef | undefined
   /** When the current wait began. */
   #sinceMs = 0
   #idleMs = IDLE_MS
@@ -55,29 +59,29 @@ export class CatchUpPolicy {
     if (node.lag <= BEHIND_BLOCKS_MAX && !this.#isCatchingUp) return 'level'
     if (node.isBusy) return 'busy'
     const waitedMs = nowMs - this.#sinceMs
-    if (this.#ownsHead) return waitedMs >= PROBE_MS ? 'send' : 'probing'
+    if (this.#sent > 0) return waitedMs >= PROBE_MS ? 'send' : 'probing'
     if (waitedMs >= this.#idleMs) return 'send'
     return this.#idleMs > IDLE_MS ? 'yielding' : 'watching'
   }
 
   /** Records that the node has accepted `head` from this master. */
   moved(head: BlockRef, nowMs: number): void {
-    if (!this.#ownsHead) this.#sinceMs = nowMs
-    this.#ownsHead = true
+    if (++this.#sent === 1 || this.#sent === SECOND_PROBE_BLOCKS) this.#sinceMs = nowMs
+    this.#lastSent = head
     this.#last &&= { ...this.#last, head }
     this.#isCatchingUp = true
   }
 
   /** Starts the wait again, because another program has been active, or may have been unable to reach the node. */
   interrupt(nowMs: number): void {
-    this.#ownsHead = false
+    this.#sent = 0
     this.#sinceMs = nowMs
     this.#isCatchingUp = false
   }
 
   /** Returns whether this master has set the node's current head. */
   ownsHead(): boolean {
-    return this.#ownsHead
+    return this.#lastSent?.hash === this.#last?.head.hash
   }
 
   /** Returns how long the node must be idle before the next probe. */

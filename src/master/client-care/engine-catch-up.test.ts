@@ -13,7 +13,7 @@ import { IDLE_MS, PROBE_MS, YIELD } from './catch-up-policy.ts'
 import { type EngineCatchUpDeps, runEngineCatchUp } from './engine-catch-up.ts'
 
 /** Enough to catch up a node that nothing else drives. */
-const CATCH_UP_MS = IDLE_MS + PROBE_MS + 20_000
+const CATCH_UP_MS = IDLE_MS + 2 * PROBE_MS + 20_000
 const IMPORT_MS = 50
 const START = 100
 /** Branch 1 leaves branch 0 above this block. */
@@ -205,13 +205,30 @@ test('engine catch-up does not overwrite a head that is set while the node impor
   assert.deepEqual(world.changes, [])
 })
 
-test('engine catch-up follows a reorg of the blocks that it has sent', async () => {
-  await using world = createWorld(5)
+test('engine catch-up does not lock out a slow consensus client that names the probe itself', async () => {
+  await using world = createWorld()
   world.startMaster()
-  await world.clock.advance(CATCH_UP_MS)
-  Object.assign(world.feed, { head: 110, branch: 1 })
-  await world.clock.advance(3_000)
-  assert.deepEqual(world.node.head, refAt(110, 1))
+  await world.clock.advance(IDLE_MS + 2_000)
+  for (let slot = 0; slot < 10; slot++) {
+    world.name(START + 1)
+    await world.clock.advance(12_000)
+  }
+  assert.equal(world.node.head.number, START + 1)
+})
+
+test('engine catch-up follows a reorg of the blocks that it has sent, also after a reconnect', async () => {
+  for (const [connection, waitMs] of [
+    [1, 3_000],
+    [2, CATCH_UP_MS],
+  ] as const) {
+    await using world = createWorld(5)
+    world.startMaster()
+    await world.clock.advance(CATCH_UP_MS)
+    world.node.connection = connection
+    Object.assign(world.feed, { head: 110, branch: 1 })
+    await world.clock.advance(waitMs)
+    assert.deepEqual(world.node.head, refAt(110, 1))
+  }
 })
 
 for (const [debug, head, warning] of [

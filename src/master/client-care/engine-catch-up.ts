@@ -33,9 +33,9 @@ const NO_BLOCK = `0x${'00'.repeat(32)}`
 /** What the log and `drover maintain --status` say while the master sends nothing. */
 const STATES = {
   level: () => 'on: the node is at the head',
-  busy: () => 'waiting: the node is syncing or under maintenance',
+  busy: () => 'waiting: the node is syncing or under maintenance, or a block is disputed',
   watching: () => 'waiting: the node is behind, but its consensus client may be running',
-  probing: () => 'waiting: sent one block, to see whether a consensus client moves the head back',
+  probing: () => 'waiting: sent the first blocks, to see whether a consensus client moves the head back',
   yielding: (idleMs) =>
     `waiting: another program has moved the node's head back; no block is sent until the node has been idle for ${idleMs / 60_000} minutes, or this master restarts`,
 } satisfies Record<Exclude<CatchUpStep, 'send'>, (idleMs: number) => string>
@@ -108,7 +108,7 @@ class EngineCatchUp {
       finality: `${polledChain?.safe?.hash} ${polledChain?.finalized?.hash}`,
       connection: client.connection?.().id,
       lag: (readBack.heads()?.head.number ?? 0) - head.number,
-      isBusy: isLeased || conditions.has('master/client-syncing'),
+      isBusy: isLeased || conditions.has('master/client-syncing') || conditions.has('feed/disputed'),
     }
     const step = this.#policy.decide(reading, clock.nowMs())
     if (step === 'send') return head
