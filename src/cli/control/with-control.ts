@@ -12,7 +12,7 @@ import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { embeddedMemberOptions } from '#control/server/options.ts'
 import { checkAddresses } from '#options/check-addresses.ts'
 import { controlOptions, controlOptionError, type runtimeOptions } from '#options/roles/control.ts'
-import { readConfig, storedOptions } from '#service/control/stored-options.ts'
+import { readConfig, rejectStoredSettings, storedOptions } from '#service/control/stored-options.ts'
 
 const controlStoreOptions = {
   ...controlOptions,
@@ -54,7 +54,11 @@ export function withControl(role: DefinedCommand, { embedsMember = false } = {})
     if (control === undefined) return {}
     const check = (config: readonly Item[]): Record<string, string> => {
       const stored = storedOptions(config, { feed, generation })
-      resolveValues({ ...written, stored })
+      const { origins } = resolveOptions(options, { ...written, stored })
+      const unset = Object.entries(options).flatMap(([name, { flag }]) =>
+        origins[name] === 'default' || origins[name] === 'absent' ? flag : [],
+      )
+      rejectStoredSettings(config, role.name, unset)
       return stored
     }
     return check(

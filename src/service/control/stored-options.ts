@@ -45,11 +45,6 @@ export async function readConfig(
         const { items } = await control.list(CONFIG)
         check(items) // an invalid entry must not overwrite a valid cache
         cache.write(items)
-        for (const { key } of items.filter((item) => item.key.startsWith(`${CONFIG}settings/`)))
-          log.warn(
-            'stored settings no longer apply: move this one to the cluster file, and run drover control delete KEY',
-            { key },
-          )
         return items
       } catch (error) {
         const cached = cache.read()
@@ -92,4 +87,20 @@ export function storedOptions(
     ...(plan && { feed: plan.feed, generation: String(number) }),
     ...(plan?.agree !== undefined && { 'master-quorum': String(plan.agree) }),
   }
+}
+
+/**
+ * Rejects the settings that an earlier release has stored for a role, unless the process has its own value. With the
+ * default instead, a replica might prune the history that it was told to keep.
+ *
+ * @param unset the flags for which the process has no value of its own
+ * @throws Fault options/control
+ */
+export function rejectStoredSettings(config: readonly Item[], role: string, unset: readonly string[]): void {
+  const keys = unset.map((flag) => `${CONFIG}settings/${role.split(' ')[0]}/${flag}`)
+  const key = config.find((item) => keys.includes(item.key))?.key
+  if (key !== undefined)
+    throw controlOptionError(
+      `stored settings no longer apply: move ${key} to the cluster file, or run drover control delete ${key}`,
+    )
 }

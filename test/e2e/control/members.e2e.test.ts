@@ -53,8 +53,10 @@ test('a control store of three real members', async (t) => {
   await t.test('a feed host reads its generation, and a new member replaces the lost one', async () => {
     assert.equal((await run('generation', 'add', '127.0.0.1:1')).code, 0)
     assert.equal((await run('set', 'config/settings/feed/metrics-port', '0')).code, 0)
-    assert.ok(!('metrics' in (await feedHost.start())))
+    await assert.rejects(feedHost.start())
     await feedHost.waitForLog(/stored settings no longer apply.*feed\/metrics-port/)
+    assert.equal((await run('delete', 'config/settings/feed/metrics-port')).code, 0)
+    await feedHost.start()
     await replacement.start()
     const { output } = await run('add', `4=${listen}`, '--replace=1')
     assert.deepEqual(output.match(/^\d(?= .*(voter|leader))/gm), ['2', '3', '4'])
