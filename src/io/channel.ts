@@ -105,7 +105,7 @@ export class Channel<Own extends Methods<Own>, Remote extends Methods<Remote> = 
       this.#mailbox.post({ id, result }, this.#transfers[method as keyof Own]?.(result as never))
     try {
       const result = handler(argument, handle)
-      if (result instanceof Promise) result.then(succeed, fail)
+      if (result instanceof Promise) result.then(succeed).catch(fail)
       else succeed(result)
     } catch (error) {
       fail(error)
@@ -129,6 +129,16 @@ export async function unlessClosed<T>(call: Promise<T>): Promise<T | undefined> 
     if (faultCode(error) === 'scope/closed') return undefined
     throw error
   }
+}
+
+/** Makes a bug in a handler fail its own thread, whose state may be damaged, instead of the caller's. */
+export function crashOnBug<T>(result: Promise<T>): Promise<T> {
+  return new Promise((resolve, reject) => {
+    void result.then(resolve, (error: unknown) => {
+      if (!(error instanceof Fault)) throw error
+      reject(error)
+    })
+  })
 }
 
 /** A structured clone of a Fault would lose its code and detail. */

@@ -56,11 +56,11 @@ export function createRuntime(
   name: string,
   settings: LogSettings & HttpSettings & SecretSettings & TlsSettings & { readonly dataPath?: string },
 ): Runtime {
+  const log = loggerFor(name, settings)
   installCommittedWasm()
   const scope = openScope(name)
   const server = httpServerFor(settings)
   const clock = createClock()
-  const log = loggerFor(name, settings)
   const meter = createProcessMeter({ clock, log, scope })
   scope.spawn('measure this process', (signal) => measureProcess(settings.dataPath, { clock, meter }, signal))
   const addon = loadAddon()

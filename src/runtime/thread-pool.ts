@@ -17,10 +17,9 @@ export interface PoolSpec extends Pick<ThreadSpec, 'name' | 'entry' | 'resourceL
 /** Up to `size` threads that serve the methods `Remote`. The owner must stop them. */
 export class ThreadPool<Remote extends Methods<Remote>> {
   readonly #spec: PoolSpec
-  readonly #threads = new Map<
-    number,
-    { readonly channel: Channel<NoMethods, Remote>; stop(): Promise<void> }
-  >()
+  readonly #threads = new Map<number, { readonly channel: Channel<NoMethods, Remote>; stop(): void }>()
+  /** Threads that have left the pool, but may still hold a store open. */
+  #exited: Promise<unknown> = Promise.resolve()
 
   constructor(spec: PoolSpec) {
     this.#spec = spec
@@ -42,7 +41,8 @@ export class ThreadPool<Remote extends Methods<Remote>> {
 
   /** Closes all channels at once, and resolves when their threads have exited. The pool can be used again. */
   async stop(): Promise<void> {
-    await Promise.all([...this.#threads.values()].map((thread) => thread.stop()))
+    for (const thread of this.#threads.values()) thread.stop()
+    await this.#exited
   }
 
   #start(index: number): Channel<NoMethods, Remote> {
@@ -55,16 +55,16 @@ export class ThreadPool<Remote extends Methods<Remote>> {
       transfer: [port],
     })
     const channel = new Channel<NoMethods, Remote>(createMailbox(port1))
-    const stop = (reason?: unknown): Promise<void> => {
+    const stop = (reason?: unknown): void => {
       if (this.#threads.get(index)?.channel === channel) this.#threads.delete(index)
       channel.close(reason)
       port1.close()
       thread.stop()
-      return thread.exited
+      this.#exited = this.#exited.then(() => thread.exited)
     }
     thread.stopped.catch((error: unknown) => {
       onFailure?.(index, error)
-      return stop(error)
+      stop(error)
     })
     this.#threads.set(index, { channel, stop })
     return channel

@@ -40,7 +40,7 @@ export const replicaRpcLimits = {
   threadRestartsMax: {
     value: 5,
     unit: 'attempts',
-    what: 'RPC threads that may be replaced in a row, each failing within 10 s of the last restart',
+    what: 'RPC threads that may be replaced in a row, each failing within 30 s of the last restart',
     over: 'the process exits',
   },
   blockWaitMaxMs: {

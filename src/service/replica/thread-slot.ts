@@ -14,7 +14,7 @@ import type { RestartPolicy } from '#lib/restart-policy.ts'
 
 /** Fault code of a thread that crashed: a bug, a WebAssembly trap, or out of memory. */
 const CRASH_CODE = 'thread/failed'
-export const THREAD_RESTART = { minMs: 50, maxMs: 1_600, stableMs: 10_000 }
+export const THREAD_RESTART = { minMs: 50, maxMs: 1_600, stableMs: 30_000 }
 
 export interface ThreadSlot {
   thread(): Thread

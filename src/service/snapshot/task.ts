@@ -152,8 +152,8 @@ export function runScheduled<Values extends Settings>(
 
 /** Opens the repository, and serves metrics if `--metrics-port` is set. */
 async function setUp(values: Settings, scope: Scope, stop: AbortSignal) {
-  installCommittedWasm()
   const [clock, log] = [createClock(), loggerFor(values.logName ?? 'snapshot', values)]
+  installCommittedWasm()
   const deps = { compress: createZstd(), clock, random: createRandom(), log }
   const retry = createRetry(deps, anySignal(stop, scope.signal))
   const repository = await openSingleLocation({ ...values, retry }, scope.signal)

@@ -1,4 +1,4 @@
-/** Tests that a process which opens a store, as a snapshot or an export does, cannot undo a commit of its writer. */
+/** Tests that a process which opens a store, as a snapshot does, cannot undo a commit of its writer. */
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'

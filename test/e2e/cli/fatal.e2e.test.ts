@@ -84,7 +84,7 @@ for (const [stage, flags, code] of [
   })
 
 test('reportFatal silences a thread that logs without pause, and escapes its message', () => {
-  const from = (file: string): string => JSON.stringify(import.meta.resolve(`#cli/shared/${file}.ts`))
+  const from = (file: string): string => JSON.stringify(import.meta.resolve(`#runtime/${file}.ts`))
   const [main, worker] = [join(dir, 'main.mjs'), join(dir, 'worker.mjs')]
   writeFileSync(
     worker,

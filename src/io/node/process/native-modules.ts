@@ -17,11 +17,12 @@ export const NATIVE_MODULES = {
   lmdb: {
     path: `${LMDB_PREBUILD.directory}/prebuilds/${PLATFORM}/node.napi.node`,
     fallback:
-      'stores use the unpatched LMDB, with which a snapshot or an export can make a replica serve an older commit and restart',
+      'stores use the unpatched LMDB, with which a snapshot can make a replica serve an older commit and restart',
   },
   evm: {
     path: `${ROOT}crates/native/${PLATFORM}.node`,
-    fallback: 'the EVM and Keccak run as WebAssembly, which is slower',
+    fallback:
+      'the EVM and Keccak run as WebAssembly, which is slower; sockets cost more CPU, and freed memory is returned later',
   },
   secp256k1: {
     // Not the package's entry point, whose JavaScript fallback is slower than the WebAssembly module.

@@ -3,7 +3,7 @@
  * sync thread, beside the server that answers those replicas, and backfill reaches it through a mailbox.
  */
 import type { BlockRange, BlockSource } from '#link/codec/state-sync.ts'
-import { Channel, type ChannelMailbox, type NoMethods } from '#io/channel.ts'
+import { Channel, type ChannelMailbox, crashOnBug, type NoMethods } from '#io/channel.ts'
 import { orAborted } from '#lib/abort.ts'
 import type { Received } from './peer-blocks.ts'
 
@@ -49,7 +49,7 @@ export function serveBlockSource(source: BlockSource, mailbox: ChannelMailbox): 
   new Channel<BlockSource>(mailbox, { fetch: buffersOf }).serve({
     ...source,
     async fetch(range) {
-      const fetched = await source.fetch(range)
+      const fetched = await crashOnBug(source.fetch(range))
       // A frame may be a view of a larger buffer.
       return fetched && { ...fetched, frames: fetched.frames.map((frame) => new Uint8Array(frame)) }
     },

@@ -3,7 +3,7 @@
  * sync thread handles their requests, so that its reads never delay JSON-RPC callers.
  */
 import type { Exchange } from '#net/exchange.ts'
-import { Channel, type ChannelMailbox, type NoMethods } from '#io/channel.ts'
+import { Channel, type ChannelMailbox, crashOnBug, type NoMethods } from '#io/channel.ts'
 
 interface RelayMethods {
   readonly exchange: Exchange
@@ -25,5 +25,5 @@ export function relayTo(syncThread: ChannelMailbox): Exchange {
  */
 export function serveRelayed(rpcThread: ChannelMailbox, handle: Exchange): void {
   const channel = new Channel<RelayMethods>(rpcThread, { exchange: ({ buffer }) => [buffer as ArrayBuffer] })
-  channel.serve({ exchange: handle })
+  channel.serve({ exchange: (bytes) => crashOnBug(handle(bytes)) })
 }
