@@ -3,7 +3,7 @@
  * sync thread, beside the server that answers those replicas, and backfill reaches it through a mailbox.
  */
 import type { BlockRange, BlockSource } from '#link/codec/state-sync.ts'
-import { Channel, type ChannelMailbox, type NoMethods } from '#io/channel.ts'
+import { Channel, type ChannelMailbox, crashOnBug, type NoMethods } from '#io/channel.ts'
 import { orAborted } from '#lib/abort.ts'
 import type { Received } from './peer-blocks.ts'
 
@@ -49,7 +49,7 @@ export function serveBlockSource(source: BlockSource, mailbox: ChannelMailbox): 
   new Channel<BlockSource>(mailbox, { fetch: buffersOf }).serve({
     ...source,
     async fetch(range) {
-      const fetched = await source.fetch(range)
+      const fetched = await crashOnBug(source.fetch(range))
       // A frame may be a view of a larger buffer.
       return fetched && { ...fetched, frames: fetched.frames.map((frame) => new Uint8Array(frame)) }
     },
@@ -65,7 +65,7 @@ export function connectBlockSource(mailbox: ChannelMailbox, signal: AbortSignal)
   const channel = new Channel<NoMethods, BlockSource>(mailbox)
   return {
     async fetch({ newest, count }) {
-      const fetched = await orAborted(channel.call('fetch', { newest, count }), signal)
+      const fetched = await orAborted(channel.request('fetch', { newest, count }), signal)
       return signal.aborted ? PENDING : fetched
     },
     reject: (number) => channel.notify('reject', number),
