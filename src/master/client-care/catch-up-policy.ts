@@ -66,7 +66,8 @@ export class CatchUpPolicy {
 
   /** Records that the node has accepted `head` from this master. */
   moved(head: BlockRef, nowMs: number): void {
-    if (++this.#sent === 1 || this.#sent === SECOND_PROBE_BLOCKS) this.#sinceMs = nowMs
+    const isFar = (this.#last?.lag ?? 0) > SECOND_PROBE_BLOCKS
+    if (++this.#sent === 1 || (this.#sent === SECOND_PROBE_BLOCKS && isFar)) this.#sinceMs = nowMs
     this.#lastSent = head
     this.#last &&= { ...this.#last, head }
     this.#isCatchingUp = true
