@@ -13,12 +13,13 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { summary } from '#test/differential/attached/command.ts'
-import type { Query } from '#test/differential/attached/query.ts'
+import { asSent, type Query } from '#test/differential/attached/query.ts'
 import { createAttachedRunner } from '#test/differential/attached/run.ts'
 import { feedOpener } from '#runtime/feed.ts'
 import { withFeed } from '#test/e2e/cluster/published.ts'
 import { DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
 import { NO_SECURITY } from '#test/support/cluster.ts'
+import { jsonText } from '#test/differential/json-text.ts'
 import {
   SYNC_PROGRESS_METRIC,
   type Pool,
@@ -221,9 +222,10 @@ async function withoutClient({ rig, gateway, replicas }: Context, requests: numb
  * Returns true if a request needs the execution client: proofs and state roots need a trie, and a transaction
  * that is in no block may be in the client's pool.
  */
-async function needsClient({ method, params }: Query, { twin }: AttachedRig): Promise<boolean> {
+async function needsClient(query: Query, { twin }: AttachedRig): Promise<boolean> {
+  const { method, params } = query
   if (method === 'eth_getProof' || method === 'eth_simulateV1') return true
-  if (hasOversizedOverride(params)) return true
+  if (hasOversizedOverride(query)) return true
   return (
     method.endsWith('TransactionByHash') && (await result(twin, 'eth_getTransactionReceipt', params)) === null
   )
@@ -232,9 +234,9 @@ async function needsClient({ method, params }: Query, { twin }: AttachedRig): Pr
 /** Replicas leave a block override to the node if its value needs more bits than this. */
 const OVERRIDE_BITS = { number: 53n, time: 53n, baseFeePerGas: 64n, blobBaseFee: 128n }
 
-function hasOversizedOverride(params: Query['params']): boolean {
+function hasOversizedOverride(query: Query): boolean {
   return Object.entries(OVERRIDE_BITS).some(([name, bits]) => {
-    const [, value = '0'] = new RegExp(`"${name}":"(0x[\\da-f]+)"`).exec(JSON.stringify(params)) ?? []
+    const [, value = '0'] = new RegExp(`"${name}":"(0x[\\da-f]+)"`).exec(jsonText(asSent(query).params)) ?? []
     return BigInt(value) >= 1n << bits
   })
 }
