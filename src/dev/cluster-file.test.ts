@@ -1,16 +1,27 @@
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { after } from 'node:test'
 import { type ClusterFile, parseClusterFile } from '#cluster-file/cluster-file.ts'
 import { PROCESS_OPTIONS, ROLES } from '#cluster-file/layout.ts'
 import { findMachine, optionsFor } from '#cluster-file/machine.ts'
+import { silent } from '#io/logger.ts'
 import type { OptionSpec } from '#lib/options.ts'
 import { openScope } from '#lib/scope.ts'
 import { parseOptions, resolveOptions } from '#options/parse.ts'
 import { logOptions } from '#runtime/logging.ts'
-import { type DevNode, readEditedFile, reserveLayout, writeClusterFile } from './cluster-file.ts'
+import { freePort } from '#test/support/free-port.ts'
+import {
+  type DevNode,
+  readEditedFile,
+  requireNodeIn,
+  reserveLayout,
+  writeClusterFile,
+} from './cluster-file.ts'
+import { resolveClusterId } from './data-directory.ts'
+import { startCluster } from './dev.ts'
+import { describeSecret, unsetOverrides, withheldVariables } from './environment.ts'
 import { completeOptions, devOptions, roleOptions } from './options.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'drover-dev-file-'))
@@ -23,7 +34,7 @@ async function write(args: readonly string[], changes: Partial<DevNode> = {}): P
   const values = completeOptions(
     parseOptions(devOptions, { args: [`--client=${node.url}`, ...args], environment: {} }),
   )
-  return writeClusterFile(path, values, { node, layout: await reserveLayout(values, scope) })
+  return writeClusterFile(path, values, { cluster: 'dev', node, layout: await reserveLayout(values, scope) })
 }
 
 /** By flag, or else by type. */
@@ -138,4 +149,79 @@ test('mistakes among machines with one address are reported', async () => {
     ['control:', 'control:\n  etcd: http://e1:2379', /cannot be combined/],
   ] as const)
     assert.throws(() => parseClusterFile(text.replace(from, to), { path, environment: {} }), { message })
+})
+
+const ANVIL = { chain: '31337', genesisPath: 'genesis.json', isDev: true }
+
+function optionOf(file: ClusterFile, role: string, flag: string): string | undefined {
+  return optionsFor(role, { file, machine: file.machines[0] })[flag]?.text
+}
+
+test('the first file already has the preferred ports, or the next free ones', async () => {
+  const [port, other] = [await freePort(), await freePort()]
+  const portsWith = async (dashboard: number) => {
+    const file = await write([`--port=${port}`, `--dashboard-port=${dashboard}`])
+    return ['gateway', 'dashboard'].map((role) => Number(optionOf(file, role, 'port')))
+  }
+  assert.deepEqual(await portsWith(other), [port, other])
+  assert.deepEqual(
+    (await portsWith(port)).map((one) => Math.sign(one - port)),
+    [0, 1],
+  )
+})
+
+test('each new trial has its own cluster ID', async () => {
+  assert.notEqual(await resolveClusterId(dir, silent), await resolveClusterId(dir, silent))
+})
+
+test('replicas are given the masters of a dev node only with its genesis', async () => {
+  const file = await write([], ANVIL)
+  assert.equal(optionOf(file, 'replica', 'masters'), optionOf(file, 'master', 'listen'))
+  assert.equal(optionOf(file, 'replica', 'genesis'), join(dir, 'genesis.json'))
+  assert.equal(optionOf(await write([], { isDev: true }), 'replica', 'masters'), undefined)
+})
+
+test('an edited file must follow the node that the flags select', async () => {
+  const url = 'ws://127.0.0.1:8546'
+  assert.equal(requireNodeIn(await write([], ANVIL), undefined), url)
+  assert.equal(requireNodeIn(await write([]), url), url)
+  assert.ok(requireNodeIn(await write([], { url: 'ipc:geth.ipc' }), 'ipc:geth.ipc'))
+  for (const change of [{ chain: '1' }, { genesisPath: undefined }, { url: 'ws://node.test:8546' }]) {
+    const file = await write([], { ...ANVIL, ...change })
+    for (const flag of [undefined, 'ws://127.0.0.1:9546'])
+      assert.throws(() => requireNodeIn(file, flag), { code: 'options/invalid' })
+  }
+})
+
+test("nothing is written beside another cluster's file", async () => {
+  await using scope = openScope('dev')
+  writeFileSync(path, 'cluster: main')
+  const values = completeOptions(parseOptions(devOptions, { args: [`--datadir=${dir}`], environment: {} }))
+  const unused = () => assert.fail()
+  await assert.rejects(startCluster(values, { log: silent, scope, step: unused, onFindings: unused }), {
+    code: 'options/exists',
+  })
+  assert.deepEqual(readdirSync(dir), ['drover.yaml'])
+})
+
+test("a variable that the file refers to remains, and only masters get the node's URL", async (t) => {
+  const url = 'wss://rpc.test/v2/hunter2'
+  const text = (await write([], { url })).text.replace('NODE_RPC_URL', 'DROVER_CLIENT')
+  const environment = { NODE_RPC_URL: url, DROVER_CLIENT: url, DROVER_PORT: '1' }
+  t.mock.property(process, 'env', environment)
+  const file = parseClusterFile(`${text}# port: \${DROVER_PORT}`, { path, environment })
+  unsetOverrides(file)
+  assert.deepEqual(Object.keys(environment), ['NODE_RPC_URL', 'DROVER_CLIENT'])
+  for (const one of file.machines.flatMap(({ processes }) => processes))
+    assert.deepEqual(withheldVariables(one), one.role === 'master' ? [] : Object.keys(environment))
+})
+
+test('describeSecret names the secret that the roles use', async (t) => {
+  const file = await write([])
+  t.mock.property(process, 'env', {})
+  assert.equal(describeSecret(file), `${join(dir, 'secret')} (for --secret-file)`)
+  process.env['DROVER_SECRET_FILE'] = '/mine'
+  assert.equal(describeSecret(file), '/mine (for --secret-file)')
+  process.env['DROVER_SECRET'] = 'hunter2'
+  assert.equal(describeSecret(file), 'in DROVER_SECRET')
 })

@@ -6,7 +6,7 @@
  */
 import { hash } from 'node:crypto'
 import { existsSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
-import { resolve } from 'node:path'
+import { dirname, resolve } from 'node:path'
 import { type ClusterFile, parseClusterFile } from '#cluster-file/cluster-file.ts'
 import { keyOf, type Keys, type Role, ROLES, SECTIONS, TOP_KEYS } from '#cluster-file/layout.ts'
 import { checkRendered, inline } from '#cluster-file/create.ts'
@@ -16,11 +16,16 @@ import { Fault } from '#lib/fault.ts'
 import type { Scope } from '#lib/scope.ts'
 import { redactUrl } from '#lib/url-format.ts'
 import { formatValue } from '#options/format.ts'
+import { listenOnFreePort } from './free-port.ts'
+import { DEV_CHAIN_ID } from './genesis.ts'
 import { type DevOptions, roleOptions } from './options.ts'
 
 /** Stands in the file for a URL that may contain an API key. */
 export const NODE_URL_VARIABLE = 'NODE_RPC_URL'
+export const CLUSTER_FILE = 'drover.yaml'
 export const SECRET_FILE = 'secret'
+/** Name of the generated genesis file in the data directory of a cluster that runs its own anvil. */
+export const DEV_GENESIS_FILE = 'genesis.json'
 const ADDRESS = '127.0.0.1'
 const MARK = '# Written by drover dev, checksum'
 const HEADER = `# Each start rewrites this file, until you edit it. From then on, drover dev runs it as it is.
@@ -40,17 +45,18 @@ export interface DevNode {
   readonly isDev: boolean
 }
 
-/** Reserves the ports of all processes until `scope` closes. */
-export async function reserveLayout(
-  { masters, replicas, gateways }: DevOptions,
-  scope: Scope,
-): Promise<Layout> {
+/**
+ * Reserves the internal ports until `scope` closes. It also chooses the public ones, so that the file has them even if
+ * the startup fails.
+ */
+export async function reserveLayout(values: DevOptions, scope: Scope): Promise<Layout> {
+  const { masters, replicas, gateways } = values
   const one = async () => ({
     listen: `${ADDRESS}:${await reservePort(scope)}`,
     port: await reservePort(scope),
   })
   const reserve = (length: number) => Promise.all(Array.from({ length }, one))
-  return {
+  const layout = {
     feed: await reserve(1),
     // A store inside the gateways would not let the last one of them serve alone.
     control: await reserve(gateways > 1 ? 1 : 0),
@@ -59,6 +65,27 @@ export async function reserveLayout(
     gateway: await reserve(gateways),
     dashboard: await reserve(1),
   }
+  if (gateways === 1) await choosePublicPort('gateway', { values, layout })
+  await choosePublicPort('dashboard', { values, layout })
+  return layout
+}
+
+/** Gives the only process of a role the first free port, from the preferred one on, with which `start` succeeds. */
+export function choosePublicPort(
+  role: 'gateway' | 'dashboard',
+  { values, layout }: { readonly values: DevOptions; readonly layout: Layout },
+  start?: () => Promise<unknown>,
+): Promise<void> {
+  const [preferred, flag, others] =
+    role === 'gateway'
+      ? [values.port, '--port', layout.dashboard]
+      : [values.dashboardPort, '--dashboard-port', layout.gateway]
+  return listenOnFreePort(preferred, flag, async (port) => {
+    if (others.some((other) => other.port === port))
+      throw new Fault('net/port-in-use', `another role has port ${port}`)
+    for (const only of layout[role]) only.port = port
+    await start?.()
+  })
 }
 
 /** Returns the file at `path` if the user has edited it. @throws Fault options/exists, options/config-file */
@@ -74,11 +101,36 @@ export function readEditedFile(path: string): ClusterFile | undefined {
   )
 }
 
+/**
+ * Returns the URL at which a master of an edited file expects the node of `--client` or, without that flag, anvil.
+ *
+ * @throws Fault options/invalid if none follows that node
+ */
+export function requireNodeIn(
+  { path, machines, document }: ClusterFile,
+  clientUrl: string | undefined,
+): string {
+  const masters = machines.flatMap(({ processes }) => processes).filter(({ role }) => role === 'master')
+  const normalize = (url: string) => resolve(url.replace(/^(ipc|unix):/, ''))
+  for (const { options } of masters) {
+    const url = options['client']?.text ?? ''
+    const isAnvil =
+      document.options['chain']?.text === `${DEV_CHAIN_ID}` &&
+      options['genesis']?.text === resolve(dirname(path), DEV_GENESIS_FILE) &&
+      url.startsWith(`ws://${ADDRESS}:`)
+    if (clientUrl === undefined ? isAnvil : normalize(url) === normalize(clientUrl)) return url
+  }
+  throw new Fault(
+    'options/invalid',
+    `${path} has been edited, and its masters do not follow ${clientUrl === undefined ? 'the anvil of drover dev' : redactUrl(clientUrl)}: make --client and master.client match, or start it with drover run --config`,
+  )
+}
+
 /** Writes the file, and returns it as every command reads it. @throws Fault options/invalid */
 export function writeClusterFile(
   path: string,
   values: DevOptions,
-  { node, layout }: { readonly node: DevNode; readonly layout: Layout },
+  { cluster, node, layout }: { readonly cluster: string; readonly node: DevNode; readonly layout: Layout },
 ): ClusterFile {
   const machines = Array.from({ length: Math.max(...ROLES.map((role) => layout[role].length)) }, (_, i) =>
     renderMachine(layout, i),
@@ -88,7 +140,7 @@ export function writeClusterFile(
     return lines.length > 0 ? [`${name}:`, ...lines] : []
   })
   const top = renderKeys({
-    cluster: 'dev',
+    cluster,
     chain: node.chain,
     datadir: '.',
     secretFile: SECRET_FILE,
@@ -140,7 +192,17 @@ function sectionsOf(
       stateSyncEnode: undefined, // it copies the state from a replica
       ...(isOnDemand && { localProving: 'off' }),
     },
-    replica: { rpcThreads: 1, ...given('replica'), ...(isOnDemand && { state: 'on-demand' }) },
+    replica: {
+      rpcThreads: 1,
+      ...given('replica'),
+      ...(isOnDemand && { state: 'on-demand' }),
+      // Discovery skips the masters of a dev node. With a genesis, they only serve traces beyond the state history.
+      ...(isDev &&
+        genesisPath !== undefined && {
+          genesis: genesisPath,
+          masters: layout.master.map(({ listen }) => listen).join(),
+        }),
+    },
     // No load balancer needs notice, and a service manager may send SIGTERM to all processes at once.
     gateway: { drainDelay: '0s', drainTimeout: '500ms', ...given('gateway') },
     dashboard: given('dashboard'),

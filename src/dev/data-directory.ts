@@ -8,13 +8,19 @@ import { chainFiles } from './chain-files.ts'
 import { devGenesis } from './genesis.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { lockHolderPid, lockDirectory } from '#io/node/disk/directory-lock.ts'
-import { type Scope } from '#lib/scope.ts'
+import { openScope, type Scope } from '#lib/scope.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
-import { SECRET_FILE } from './cluster-file.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
+import type { Logger } from '#io/logger.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import { openSegmentedLog } from '#io/record-log/segmented-log.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
+import { checksum } from '#io/node/checksum/crc32c.ts'
+import { createDisk } from '#io/node/disk/disk.ts'
+import { DEV_GENESIS_FILE, SECRET_FILE } from './cluster-file.ts'
 import type { DevOptions } from './options.ts'
 
-/** Name of the generated genesis file in the data directory of a cluster that runs its own anvil. */
-export const DEV_GENESIS_FILE = 'genesis.json'
 /** Longest wait for a previous cluster to release its locks. */
 const PREVIOUS_CLUSTER_MS_MAX = 30_000
 const PROBE_EVERY_MS = 25
@@ -40,6 +46,22 @@ export async function prepareDataDirectory(values: DevOptions, scope: Scope): Pr
   if (!existsSync(secret))
     writeFileSync(secret, `${randomBytes(32).toString('hex')}\n`, { mode: 0o600, flush: true })
   return dir
+}
+
+/** Returns the cluster ID in the directory's feed, or a new one if that is empty. @throws Fault feed/*, codec/* */
+export async function resolveClusterId(dir: string, log: Logger): Promise<string> {
+  const [path, newId] = [join(dir, 'feed'), `dev-${randomBytes(4).toString('hex')}`]
+  if (!existsSync(path)) return newId
+  await using scope = openScope('read the cluster ID')
+  scope.defer(lockDirectory(path, { code: 'feed/locked', what: 'feed' }))
+  const disk = createDisk(path, floorOf('metadata'))
+  const feed = await openSegmentedLog(
+    { segmentBytesMax: Infinity },
+    { disk, checksum, log, clock: createClock(), random: createRandom() },
+  )
+  scope.defer(() => feed.close())
+  const [first] = await feed.read(feed.bounds().first, { maxBytes: 1 })
+  return first === undefined ? newId : decodeRecord(first.bytes).cluster
 }
 
 /** Deletes the control store, whose members and gateways are known by the ports of the previous start. */

@@ -28,25 +28,27 @@ import { checkMachine } from '#cluster-file/inputs.ts'
 import { PROCESS_OPTIONS, type Role } from '#cluster-file/layout.ts'
 import { findMachine } from '#cluster-file/machine.ts'
 import type { Member } from '#cluster-file/processes.ts'
-import { optionsIn } from '#cluster-file/topology.ts'
 import { fetchChainId } from '#doctor/require-client.ts'
 import { reservePort } from '#io/node/net/reserve-port.ts'
 import { redactUrl } from '#lib/url-format.ts'
-import { environmentName } from '#options/parse.ts'
 import { Processes, type Running } from '#service/run/processes.ts'
 import {
+  choosePublicPort,
+  CLUSTER_FILE,
+  DEV_GENESIS_FILE,
   type DevNode,
   NODE_URL_VARIABLE,
   readEditedFile,
+  requireNodeIn,
   reserveLayout,
-  SECRET_FILE,
   writeClusterFile,
 } from './cluster-file.ts'
-import { DEV_GENESIS_FILE, prepareDataDirectory, resetControlStore } from './data-directory.ts'
+import { prepareDataDirectory, resetControlStore, resolveClusterId } from './data-directory.ts'
+import { describeSecret, unsetOverrides, withheldVariables } from './environment.ts'
 import { offerFaults } from './faults.ts'
 import { listenOnFreePort } from './free-port.ts'
 import { startLoadBalancer } from './load-balancer.ts'
-import { type DevOptions, devOptions } from './options.ts'
+import type { DevOptions } from './options.ts'
 
 /**
  * Longest wait for the cluster to serve requests. After it, the addresses are printed even if the cluster is
@@ -112,24 +114,32 @@ interface DevDeps {
 /** Starts all processes, and waits briefly until they serve. @throws Fault options/*, dev/*, net/port-in-use */
 export async function startCluster(values: DevOptions, deps: DevDeps): Promise<DevCluster> {
   const { log, scope, step } = deps
+  if (values.clientUrl !== undefined) process.env[NODE_URL_VARIABLE] = values.clientUrl
+  const edited =
+    values.dataPath === undefined ? undefined : readEditedFile(resolve(values.dataPath, CLUSTER_FILE))
+  const editedUrl = edited && requireNodeIn(edited, values.clientUrl)
   const attached = values.clientUrl === undefined ? undefined : await attach(values.clientUrl, values, deps)
   scope.signal.throwIfAborted()
   const dir = await prepareDataDirectory(values, scope)
-  const config = join(dir, 'drover.yaml')
-  const edited = readEditedFile(config)
+  const config = join(dir, CLUSTER_FILE)
   if (edited === undefined) resetControlStore(dir)
   else
     log.warn('the cluster file has been edited, so it replaces the options: delete it to apply them', {
       file: config,
     })
-  const anvil = attached ? undefined : await startOwnAnvil(values, { dir, edited }, deps)
+  const cluster = edited?.document.options['cluster']?.text ?? (await resolveClusterId(dir, log))
+  const anvil = attached ? undefined : await startOwnAnvil(values, { dir, url: editedUrl }, deps)
   const node = attached ?? {
     url: (anvil as Anvil).webSocket,
     chain: `${DEV_CHAIN_ID}`,
     genesisPath: DEV_GENESIS_FILE,
     isDev: true,
   }
-  const { processes, port, markStarted } = await startRoles(values, { config, edited, node }, deps)
+  const { processes, port, secret, markStarted } = await startRoles(
+    values,
+    { config, cluster, edited, node },
+    deps,
+  )
 
   const of = (role: Member) => processes.filter(({ process }) => process.role === role)
   const rpc = `http://127.0.0.1:${port}`
@@ -164,13 +174,8 @@ export async function startCluster(values: DevOptions, deps: DevDeps): Promise<D
         ['feed', `${address} (for --feed)`] as const,
         ['gossip', `${address} (for --join)`] as const,
       ]),
-      ['secret', `${join(dir, SECRET_FILE)} (for --secret-file)`],
-      [
-        'client',
-        anvil === undefined
-          ? redactUrl(nodeUrlIn(edited) ?? node.url)
-          : `${anvil.http} (anvil, with generated traffic)`,
-      ],
+      ['secret', secret],
+      ['client', anvil === undefined ? redactUrl(node.url) : `${anvil.http} (anvil, with generated traffic)`],
       ['datadir', values.dataPath === undefined ? `${dir} (removed on exit)` : dir],
     ],
   }
@@ -181,9 +186,15 @@ async function startRoles(
   values: DevOptions,
   {
     config,
+    cluster,
     edited,
     node,
-  }: { readonly config: string; readonly edited: ClusterFile | undefined; readonly node: DevNode },
+  }: {
+    readonly config: string
+    readonly cluster: string
+    readonly edited: ClusterFile | undefined
+    readonly node: DevNode
+  },
   deps: DevDeps,
 ) {
   const { scope, step } = deps
@@ -193,8 +204,8 @@ async function startRoles(
   const { supervisor, markStarted } = createSupervisor({ retriesPorts: edited === undefined }, deps)
   const of = (role: Member) => supervisor.running.filter(({ process }) => process.role === role)
   const ready = (role: Member) => of(role).map(({ child }) => child.ready)
-  const startUpTo = async (last: Member): Promise<void> => {
-    const file = readEditedFile(config) ?? writeClusterFile(config, written, { node, layout })
+  const startUpTo = async (last: Member): Promise<ClusterFile> => {
+    const file = readEditedFile(config) ?? writeClusterFile(config, written, { cluster, node, layout })
     unsetOverrides(file)
     const { processes } = checkMachine({ file, machine: await findMachine(file, undefined) })
     scope.signal.throwIfAborted()
@@ -202,34 +213,25 @@ async function startRoles(
       processes.filter(({ role }) => STAGES[role] <= STAGES[last]),
       file,
     )
+    return file
   }
-  const startPublic = async (
-    role: 'gateway' | 'dashboard',
-    preferred: number,
-    flag: string,
-  ): Promise<unknown> => {
-    const [only, second] = layout[role]
-    if (edited || !only || second)
-      return startUpTo(role).then(() => step(of(role).length > 1 ? `${role}s` : role, ready(role)))
-    return listenOnFreePort(preferred, flag, async (port) => {
-      only.port = port
-      await startUpTo(role)
-      await step(role, ready(role))
-    })
+  const startPublic = (role: 'gateway' | 'dashboard'): Promise<unknown> => {
+    const start = () => startUpTo(role).then(() => step(of(role).length > 1 ? `${role}s` : role, ready(role)))
+    return edited || layout[role].length > 1 ? start() : choosePublicPort(role, { values, layout }, start)
   }
 
-  await startUpTo('feed')
+  const secret = describeSecret(await startUpTo('feed'))
   await step('feed', ready('feed'))
   if (of('control').length > 0) await step('control store', ready('control'))
   await startUpTo('replica')
   await step('masters', ready('master'))
   await step('replicas', ready('replica'))
-  await startPublic('gateway', values.port, '--port')
+  await startPublic('gateway')
   const ports = of('gateway').map(portOf)
   const balance = (port: number) => startLoadBalancer(port, ports, scope).then(() => port)
   const port = ports.length === 1 ? ports[0] : await listenOnFreePort(values.port, '--port', balance)
-  await startPublic('dashboard', values.dashboardPort, '--dashboard-port')
-  return { processes: supervisor.running, port, markStarted }
+  await startPublic('dashboard')
+  return { processes: supervisor.running, port, secret, markStarted }
 }
 
 /**
@@ -241,6 +243,7 @@ function createSupervisor({ retriesPorts }: { readonly retriesPorts: boolean }, 
   const supervisor = new Processes({
     log,
     args: [],
+    withheldVariables,
     hooks: (name) => ({
       restart: () => isUp,
       onExit(reason, code) {
@@ -261,17 +264,6 @@ function createSupervisor({ retriesPorts }: { readonly retriesPorts: boolean }, 
   return { supervisor, markStarted: () => void (isUp = true) }
 }
 
-/** A variable overrides the file, so DROVER_PORT would apply to every role, and DROVER_FEED may name another cluster's feed. */
-function unsetOverrides({ machines }: ClusterFile): void {
-  const flags = machines.flatMap(({ processes }) => processes).flatMap(({ options }) => Object.keys(options))
-  for (const flag of [...flags, ...Object.values(devOptions).map((spec) => spec.flag)])
-    if (flag !== 'secret-file') delete process.env[environmentName(flag)]
-}
-
-function nodeUrlIn(file: ClusterFile | undefined): string | undefined {
-  return file && optionsIn(file.document, 'master')['client']?.text
-}
-
 function portOf({ process: { role, options } }: Running): number {
   return Number(options['port']?.text ?? PROCESS_OPTIONS[role as Role].port.default)
 }
@@ -287,7 +279,6 @@ async function attach(url: string, values: DevOptions, { onFindings }: DevDeps):
   const chain = values.chain ?? (await fetchChainId(url))?.toString()
   if (chain === undefined)
     throw new Fault('options/missing', 'the node did not report its chain: name it with --chain')
-  process.env[NODE_URL_VARIABLE] = url
   const isName = PRESET_NAMES.includes(chain.toLowerCase()) || !Number.isNaN(Number(chain))
   const genesisPath = values.genesisPath && resolve(values.genesisPath)
   return { url, chain: isName ? chain : resolve(chain), genesisPath, isDev: profile.isDev }
@@ -330,12 +321,12 @@ function failScope(scope: Scope, fault: Fault): Fault {
 
 async function startOwnAnvil(
   { blockTimeMs, dataPath }: DevOptions,
-  { dir, edited }: { readonly dir: string; readonly edited: ClusterFile | undefined },
+  { dir, url }: { readonly dir: string; readonly url: string | undefined },
   { log, scope, step }: DevDeps,
 ): Promise<Anvil | undefined> {
   const onExit = (reason: string): Fault =>
     failScope(scope, new Fault('dev/client-failed', `anvil exited (${reason}); restart drover dev`))
-  const proxyPort = Number(URL.parse(nodeUrlIn(edited) ?? '')?.port) || (await reservePort(scope))
+  const proxyPort = Number(URL.parse(url ?? '')?.port) || (await reservePort(scope))
   const starting = startAnvil(
     { dir, genesisFile: join(dir, DEV_GENESIS_FILE), proxyPort, blockTimeMs, log, onExit },
     scope,

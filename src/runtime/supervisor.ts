@@ -58,8 +58,8 @@ export function superviseChild(
   argv: readonly string[],
   options: {
     readonly log: Logger
-    /** Returns what to add to the child's environment, at each start. */
-    readonly variables?: () => Readonly<Record<string, string>>
+    /** Returns what to add to the child's environment, at each start. Undefined removes a variable. */
+    readonly variables?: () => Readonly<Record<string, string | undefined>>
     /** Overrides the time that a ready child has to stop. */
     readonly stopMs?: number
     /** Receives each line that the child prints. Without it, the child shares this process's output. */

@@ -32,6 +32,8 @@ interface Settings {
   readonly log: Logger
   /** Further arguments of every process. */
   readonly args: readonly string[]
+  /** Returns the variables that a process does not inherit. */
+  withheldVariables?(process: Process): readonly string[]
   /** Returns what to do with the output and the exit of a process. */
   hooks(name: string): Pick<Parameters<typeof superviseChild>[2], 'onLine' | 'restart' | 'onExit'>
 }
@@ -93,7 +95,7 @@ export class Processes {
   }
 
   #start(process: Process, file: ClusterFile): Running {
-    const { args, hooks, log } = this.#settings
+    const { args, hooks, log, withheldVariables } = this.#settings
     const { command, machine = '' } = process
     const name = nameOf(process, file)
     const argv = [
@@ -106,9 +108,10 @@ export class Processes {
       ...args,
     ]
     const isRead = (path: string): boolean => Object.values(process.options).some(({ text }) => text === path)
+    const withheld = Object.fromEntries(withheldVariables?.(process).map((one) => [one, undefined]) ?? [])
     const child = superviseChild(name, [MAIN, ...argv], {
       log,
-      variables: () => ({ ...this.#variables, ...credentialVariables(log, isRead) }),
+      variables: () => ({ ...withheld, ...this.#variables, ...credentialVariables(log, isRead) }),
       stopMs: stopMsOf(process),
       ...hooks(name),
     })

@@ -94,7 +94,7 @@ test('drover run continues a trial, adds a replica, and spreads it over machines
 
   const network = `127.${randomInt(1, 255)}.${randomInt(255)}`
   for (const i of [1, 2]) edit('address: 127.0.0.1', `address: ${network}.${i}`)
-  edit(/\b(listen|port|adminPort): [\d.:]+,?/g, '')
+  edit(/\b(listen|port|adminPort|metricsPort): [\d.:]+,?/g, '')
   for (const machine of ['dev1', 'dev2']) await start('run', `--config=${config}`, `--machine=${machine}`)
   await untilHealthy(2)
   assert.equal(await result(`http://${network}.1:8545`, 'eth_chainId'), '0x7a69')
