@@ -278,9 +278,7 @@ function hasCursors({ params }: Subscription): boolean {
   return WITH_CURSORS.includes(params[0])
 }
 
-/**
- * Exponential backoff with jitter, so that the clients of a restarted gateway do not all reconnect at once.
- */
+/** Exponential backoff with jitter, so that the callers of a restarted gateway do not all reconnect at once. */
 function backoffMs(attempt: number): number {
   return Math.min(BACKOFF_MS_MAX, BACKOFF_MS_MIN * 2 ** attempt) * (0.5 + Math.random() / 2)
 }

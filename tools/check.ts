@@ -9,6 +9,7 @@ import { checkFolderCycles } from './folder-cycles.ts'
 import { brokenLinks } from './links.ts'
 import { checkRuleSetBoundaries } from './rule-set-boundaries.ts'
 import { unlistedPages } from './site-pages.ts'
+import { checkTerms } from './terms.ts'
 
 interface Verdict {
   readonly name: string
@@ -67,6 +68,7 @@ const verdicts = await Promise.all([
   runInProcess('client names', async () => checkClientNames()),
   runInProcess('retry reasons', async () => (await import('./retry-sources.ts')).checkRetrySources()),
   runInProcess('docstrings', async () => checkDocstrings()),
+  runInProcess('terms', async () => checkTerms()),
 ])
 
 for (const { name, ok, output, seconds } of verdicts) {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { nameViolations } from './client-names.ts'
 
-test("nameViolations reports a test for a client's name outside the table of remedies", () => {
+test("nameViolations reports a test for an execution client's name outside the table of remedies", () => {
   for (const text of [
     'return /^(anvil|HardhatNetwork)\\//.test(name)',
     "if (name.startsWith('Geth/')) return",

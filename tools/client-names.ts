@@ -1,12 +1,12 @@
 /**
- * Rejects code that branches on an execution client's name. Behaviour must follow from the client's profile; only
+ * Rejects code that branches on an execution client's name. Behaviour must follow from the node's profile; only
  * the table of remedies may look at the name.
  */
 import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Source } from './folder-cycles.ts'
 
-/** `io/` knows no execution client, and its versions are those of protocols. */
+/** `io/` knows no node, and its versions are those of protocols. */
 const EXEMPT = /^src\/master\/profile\/remedies\.ts$|^src\/io\/|\.test\.ts$|\/testing\//
 const NAMES = 'geth|reth|nethermind|erigon|besu|bor|anvil|hardhat\\w*'
 
@@ -26,7 +26,7 @@ export function checkClientNames(): readonly string[] {
   )
 }
 
-/** Returns a message for each line of code that tests for a client's name. */
+/** Returns a message for each line of code that tests for an execution client's name. */
 export function nameViolations({ path, text }: Source): string[] {
   if (EXEMPT.test(path)) return []
   return text
@@ -34,6 +34,6 @@ export function nameViolations({ path, text }: Source): string[] {
     .flatMap((line, at) =>
       /^\s*(\/\/|\/?\*)/.test(line) || !FORBIDDEN.some((pattern) => pattern.test(line))
         ? []
-        : `${path}:${at + 1} tests for a client's name: probe its behaviour instead (src/master/profile/probe.ts)`,
+        : `${path}:${at + 1} tests for an execution client's name: probe its behaviour instead (src/master/profile/probe.ts)`,
     )
 }

@@ -113,9 +113,9 @@ try {
 
 function skipReason(method: string): string | undefined {
   if (method.startsWith('testing_'))
-    return 'Drover does not build blocks, and does not let callers build them on an execution client'
+    return 'Drover does not build blocks, and does not let callers build them on a node'
   const needsClient = methodOf(method)?.where === 'master'
-  return needsClient && noGeth !== undefined ? `it needs an execution client, and ${noGeth}` : undefined
+  return needsClient && noGeth !== undefined ? `it needs a node, and ${noGeth}` : undefined
 }
 
 function selectFiles(flag: string, folder: string, list: (dir: string) => readonly string[], kind: string) {

@@ -22,12 +22,12 @@
  *   --attached          judges a cluster that is attached to a geth with a history, while blocks come:
  *     --accounts N      accounts at genesis, with three slots each
  *     --history N       blocks before the cluster starts
- *     --finality N      blocks between the client's finalized block and its head
+ *     --finality N      blocks between the node's finalized block and its head
  *     --older N         blocks below the cluster's first head that are asked for too
  *     --subject WHO     attached; state-sync, which also syncs the full state; genesis, for a cluster that reads the whole chain; client, for geth itself
  *     --client NAME     geth; or reth, which is the binary in DROVER_RETH, or else geth behind the reth profile
  *     --reorg-every N   blocks between reorganisations of depth 1 to 8; 0: none
- *     --kill-every N    blocks between kills of a master or replica, or restarts of the client; 0: none
+ *     --kill-every N    blocks between kills of a master or replica, or restarts of the node; 0: none
  */
 import { once } from 'node:events'
 import { resolve } from 'node:path'

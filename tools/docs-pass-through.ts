@@ -24,23 +24,23 @@ export function renderForwardedMethods(): string {
   )
   return `# Forwarded methods and tracers
 
-This page lists the methods, tracers and subscriptions that only execution clients have, and that a gateway
+This page lists the methods, tracers and subscriptions that only nodes have, and that a gateway
 [passes through](../operations/forwarding.md). It is generated from the pass-through table by \`node tools/docs.ts\`.
 
 "Block" gives the positions of the parameters that select a block, counted from 0. With \`?\`, a missing value means the
 served head. "Cost" is in [cost units](api-keys.md#cost-units). The entries for Erigon, Nethermind, Besu, bor and BSC (BNB Smart Chain) were read from
 their sources, and what a node offers also depends on its version and flags.
 
-| method | clients | block | default | cost |
+| method | execution clients | block | default | cost |
 |---|---|---|---|---|
 ${methods.join('\n')}
 
-| tracer | clients | default |
+| tracer | execution clients | default |
 |---|---|---|
 ${tracers.join('\n')}
 | any script (\`jsTracers\`) | geth, reth, Erigon, Nethermind, bor, BSC | off: JavaScript |
 
-| subscription | clients | default |
+| subscription | execution clients | default |
 |---|---|---|
 ${subscriptions.join('\n')}
 `

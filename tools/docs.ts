@@ -216,14 +216,14 @@ ${rows.join('\n')}
 
 Where a retry cannot help, the HTTP status is 200, and the error is not one of the above:
 
-* An execution client's error, such as that for pruned state, reaches the caller as it is, [in geth's words](differences-from-geth.md).
+* A node's error, such as that for pruned state, reaches the caller as it is, [in geth's words](differences-from-geth.md).
 * A request that outlasts \`--request-timeout\` fails with geth's \`-32002\`.
 * A request that exceeds a size limit fails with a message that [states the limit](limits.md).
 * If an option is missing, the error has the code \`-32000\` and names the option:
 
 | missing | calls that fail | [condition](metrics.md#conditions) |
 |---|---|---|
-| a gateway's \`--masters\` | transactions, and reads that only an execution client can serve | \`gateway/no-masters\` |
+| a gateway's \`--masters\` | transactions, and reads that only a node can serve | \`gateway/no-masters\` |
 | a replica with \`--serve state\` or \`--serve index\`, where none stores everything | those that read the missing part | \`gateway/part-missing\` |
 | an attached replica's \`--masters\` | reads of state from before the feed, unless a gateway forwards them | \`replica/no-masters\` |
 | \`--trie\` | proofs and simulations, unless a gateway forwards them | |
@@ -254,10 +254,10 @@ This page lists the JSON-RPC methods that Drover supports. It is generated from 
 \`?\` marks an optional parameter, or a result that may be \`null\`. Capitalised types are those of the
 [execution API](https://ethereum.github.io/execution-apis/), and the other types are explained at the end.
 
-In the last column, "client" is a master's execution client. Where it is listed with "replica", it serves only what no
+Where the last column lists both "replica" and "node", the node serves only what no
 replica has: pending state, its transaction pool, and data older than the feed. That requires a gateway that is linked
 to a master. Over a WebSocket, Drover also supports \`eth_subscribe\`, \`eth_unsubscribe\` and \`debug_subscribe\`
-([subscriptions](../develop/subscriptions.md)). A gateway also [passes through](../operations/forwarding.md) the client's other read-only methods.
+([subscriptions](../develop/subscriptions.md)). A gateway also [passes through](../operations/forwarding.md) the node's other read-only methods.
 
 | method | parameters | result | description | served by |
 |---|---|---|---|---|
@@ -275,9 +275,9 @@ function typeText({ type, isList, mayBeNull }: Signature['result']): string {
 }
 
 function servedBy({ where, forwarded }: Method): string {
-  if (where === 'master') return 'client'
+  if (where === 'master') return 'node'
   if (where === 'gateway') return 'gateway, replica'
-  return forwarded ? 'replica, client' : 'replica'
+  return forwarded ? 'replica, node' : 'replica'
 }
 
 function alertRows(): readonly string[] {

@@ -18,7 +18,7 @@ const RULES: readonly (readonly [pattern: RegExp, allowed: readonly string[]])[]
   [
     /code: CODE\.limit|failed\(\s*'limit'|[^=!]= CODE\.limit$/,
     [
-      'src/rpc/dialect/client-errors.ts', // a client's own error, on which masters and gateways fail over
+      'src/rpc/dialect/client-errors.ts', // a node's own error, on which masters and gateways fail over
       'src/replica/rpc/methods/logs.ts', // a refusal of a size, in the form that indexers parse
     ],
   ],

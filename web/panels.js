@@ -31,7 +31,7 @@ export function renderTraffic({ perSecond, methods, failed }) {
   )
 }
 
-const ROLE_LABELS = { client: 'execution client', master: 'master', replica: 'replica', gateway: 'gateway' }
+const ROLE_LABELS = { client: 'node', master: 'master', replica: 'replica', gateway: 'gateway' }
 
 /**
  * Renders CPU, memory and disk usage, averaged by role so that one replica can be compared with one node.
@@ -77,8 +77,8 @@ export function renderEvents(events) {
 }
 
 /**
- * Renders each replica's state sync and backfill progress, and the requests that still need the execution
- * client. The panel is hidden unless the cluster is attached to a running node.
+ * Renders each replica's state sync and backfill progress, and the requests that still need the node.
+ * The panel is hidden unless the cluster is attached to a running node.
  * @param {ClusterStatus['independence']} progress
  */
 export function renderSyncProgress(progress) {
@@ -93,8 +93,5 @@ export function renderSyncProgress(progress) {
   const local =
     progress.provingLocally &&
     `<p>Proving blocks on a local store: ${escapeHtml(progress.provingLocally)}.</p>`
-  setHtml(
-    'sync',
-    `${rows.join('')}${local}<p class="muted">Still served by the execution client: ${needs}.</p>`,
-  )
+  setHtml('sync', `${rows.join('')}${local}<p class="muted">Still served by the node: ${needs}.</p>`)
 }

@@ -86,7 +86,7 @@ function headStat({ served: head }) {
   return stat('Head', formatCount(head.number), `${rollbackText}${finality}`)
 }
 
-/** Summarises the time from the execution client to the served head. @param {ClusterStatus} status */
+/** Summarises the time from the node to the served head. @param {ClusterStatus} status */
 function propagationStat({ blocks }) {
   const delaysMs = blocks
     .flatMap(({ servedAt, firstSeenAt, replaced }) =>

@@ -23,7 +23,8 @@ export function renderMemberLabels(members, gateways) {
     const isShared = member.role === 'gateway' && gateways.length > 1
     const level = isShared && serving > 0 && serving < gateways.length ? 'warning' : levelOf(member)
     const state = isShared ? `${serving} of ${gateways.length}` : escapeHtml(stateText(member, isLeaderKnown))
-    const label = `${statusIcon(level)}<b>${escapeHtml(member.id)}</b><span title="${state}">${state}</span>`
+    const name = member.role === 'client' ? 'node' : escapeHtml(member.id)
+    const label = `${statusIcon(level)}<b>${name}</b><span title="${state}">${state}</span>`
     return `<div class="${level}">${label}</div>${i === lastRowAboveFeed(members) ? '<i>feed</i>' : ''}`
   })
   setHtml('members', rows.join(''))
@@ -47,14 +48,14 @@ function stateText({ state, role, behind, active, version }, isLeaderKnown) {
 }
 
 /**
- * Renders the selected block's delay at each member, relative to the execution client, and its summary line.
+ * Renders the selected block's delay at each member, relative to the node, and its summary line.
  * @param {readonly Member[]} members
  * @param {BlockTimeline | undefined} block
  */
 export function renderBlockDetails(members, block) {
   if (block === undefined) {
     setHtml('delays', '')
-    return setHtml('block-summary', 'Waiting for the next block from the execution client.')
+    return setHtml('block-summary', 'Waiting for the next block from the node.')
   }
   const rows = members.map((member, i) => {
     const at = arrivalTime(member, block)

@@ -1,6 +1,6 @@
 /**
  * Renders the block timeline as SVG, with one column per block and one row per member. A line runs from the
- * block at the execution client to the master that published it, crosses the feed, and branches to a dot where
+ * block at the node to the master that published it, crosses the feed, and branches to a dot where
  * each member received the block. All rows share one time axis, so simultaneous events line up. Columns are
  * keyed by block hash: a new block shifts the existing columns left without recreating them.
  */

@@ -18,7 +18,7 @@ groups:
           severity: warning
         annotations:
           summary: Waiting for the first block
-          description: "Requests are served as soon as one replica has it. If this lasts, check the master’s log: it begins a feed only after its execution client has synced."
+          description: "Requests are served as soon as one replica has it. If this lasts, check the master’s log: it begins a feed only after its node has synced."
           runbook: docs/operations/runbooks.md#drovergatewayhasnohead
       - alert: DroverNoRoutableReplicas
         expr: drover_gateway_routable_replicas == 0
@@ -27,7 +27,7 @@ groups:
           severity: critical
         annotations:
           summary: No replica is available
-          description: "Reads go to an execution client if one has the served head, and otherwise fail. Check the first replica’s log: one cause often stops all replicas."
+          description: "Reads go to a node if one has the served head, and otherwise fail. Check the first replica’s log: one cause often stops all replicas."
           runbook: docs/operations/runbooks.md#drovernoroutablereplicas
       - alert: DroverMastersDisagree
         expr: max by (cluster) (drover_replica_condition{code="feed/disputed"}) == 1
@@ -44,8 +44,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Execution client is down
-          description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}. No new blocks arrive. Transactions are rejected. If attached to a running node: Transactions are rejected, and so are reads that need the execution client. Restart the execution client. The masters resume automatically.'
+          summary: Node is down
+          description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}. No new blocks arrive. Transactions are rejected. If attached to a running node: Transactions are rejected, and so are reads that need the node. Restart the node. The masters resume automatically.'
           runbook: docs/operations/runbooks.md#droverclientdown
       - alert: DroverChainStalled
         expr: max by (cluster) (drover_replica_condition{code="chain/stalled"}) == 1 unless on (cluster) min by (cluster) (drover_master_condition{code="master/client-unreachable"}) == 1
@@ -54,7 +54,7 @@ groups:
           severity: critical
         annotations:
           summary: Chain stalled
-          description: Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}. Drover is working, but the execution client has no newer block. Check the execution client and its consensus client.
+          description: Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}. Drover is working, but the node has no newer block. Check the node and its consensus client.
           runbook: docs/operations/runbooks.md#droverchainstalled
       - alert: DroverFeedStalled
         expr: up{job="drover-feed-host"} == 0 or min by (cluster) (drover_master_condition{code="feed/unreachable"}) == 1
@@ -81,7 +81,7 @@ groups:
           severity: critical
         annotations:
           summary: All masters are down
-          description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which is falling behind. Transactions are rejected. If attached to a running node: Transactions are rejected, and so are reads that need the execution client. Start a master. It resumes from the end of the feed.'
+          description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which is falling behind. Transactions are rejected. If attached to a running node: Transactions are rejected, and so are reads that need the node. Start a master. It resumes from the end of the feed.'
           runbook: docs/operations/runbooks.md#droverallmastersdown
       - alert: DroverMastersStalled
         expr: max by (cluster) (drover_master_client_head_block) > max by (cluster) (drover_master_head_block) and on (cluster) sum by (cluster) (increase(drover_master_frames_published_total[1m])) == 0 and on (cluster) max by (cluster) (drover_master_condition{code="feed/unreachable"}) == 0
@@ -99,7 +99,7 @@ groups:
           severity: warning
         annotations:
           summary: Masters are catching up
-          description: The execution client is {{ $value }} blocks ahead of the feed. Unless the gateways follow the node, reads are stale and receipts do not arrive. Wait. If the lag grows, the masters’ machine is too slow.
+          description: The node is {{ $value }} blocks ahead of the feed. Unless the gateways follow the node, reads are stale and receipts do not arrive. Wait. If the lag grows, the masters’ machine is too slow.
           runbook: docs/operations/runbooks.md#drovermastersbehind
       - alert: DroverServedHeadBehind
         expr: drover_gateway_condition{code="gateway/head-behind"} == 1 or on (cluster) max by (cluster) (drover_master_client_head_block) - on (cluster) max by (cluster) (drover_gateway_head_block) > 10
@@ -107,7 +107,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Served head is behind the execution client
+          summary: Served head is behind the node
           description: Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, and eth_syncing reports the lag. Check the feed, the masters and the replicas, in this order.
           runbook: docs/operations/runbooks.md#droverservedheadbehind
       - alert: DroverServedHeadOld
@@ -117,7 +117,7 @@ groups:
           severity: critical
         annotations:
           summary: Served head is old
-          description: Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which is older than five block times. Check that the execution client is synced and has a consensus client, and that the clocks are right.
+          description: Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which is older than five block times. Check that the node is synced and has a consensus client, and that the clocks are right.
           runbook: docs/operations/runbooks.md#droverservedheadold
       - alert: DroverPeerUnreachable
         expr: sum by (cluster, job, instance) (drover_peers_unreachable) > 0
@@ -162,7 +162,7 @@ groups:
           severity: warning
         annotations:
           summary: Following without rules
-          description: The execution client serves calls, estimates, traces and fees. See drover status or a master's log for the reason, and whether to upgrade drover or set --trust-rules-at.
+          description: The node serves calls, estimates, traces and fees. See drover status or a master's log for the reason, and whether to upgrade drover or set --trust-rules-at.
           runbook: docs/operations/runbooks.md#droverfollowingwithoutrules
       - alert: DroverStateSyncNoSource
         expr: drover_replica_condition{code="state-sync/no-source"} == 1
@@ -171,7 +171,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }}: state sync has no source"
-          description: Requests are served, but state that is read for the first time comes from the execution client. Name a node of this chain that serves snap/1, such as geth or Nethermind, with --state-sync-enode, or load a dump with `drover state import`.
+          description: Requests are served, but state that is read for the first time comes from the node. Name a node of this chain that serves snap/1, such as geth or Nethermind, with --state-sync-enode, or load a dump with `drover state import`.
           runbook: docs/operations/runbooks.md#droverstatesyncnosource
       - alert: DroverReplicaBadFrame
         expr: drover_replica_condition{code="replica/bad-frame"} == 1
@@ -188,7 +188,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the replica cannot fetch state from before its feed: reads of that state need an execution client"
+          summary: "{{ $labels.instance }}: the replica cannot fetch state from before its feed: reads of that state need a node"
           description: Start the replica with --masters.
           runbook: docs/operations/runbooks.md#droverreplicanomasters
       - alert: DroverReplicaTraceFormatMismatch
@@ -197,8 +197,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: an execution client has trace_* in another format than the cluster, so their results differ"
-          description: "Set --trace-format on all replicas: to the client's format once your callers expect it, or else to the present one. The log names both."
+          summary: "{{ $labels.instance }}: a node has trace_* in another format than the cluster, so their results differ"
+          description: "Set --trace-format on all replicas: to the node's format once your callers expect it, or else to the present one. The log names both."
           runbook: docs/operations/runbooks.md#droverreplicatraceformatmismatch
       - alert: DroverReplicaShortHistory
         expr: drover_replica_condition{code="replica/short-history"} == 1
@@ -224,7 +224,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: state sync is stalled: the execution client serves the missing state"
+          summary: "{{ $labels.instance }}: state sync is stalled: the node serves the missing state"
           description: See the replica's log for the reason; it retries automatically.
           runbook: docs/operations/runbooks.md#droverstatesyncstalled
       - alert: DroverTrieNoState
@@ -251,7 +251,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: the copy of the state does not match the state root: state is fetched from the execution client until the copy is repaired"
+          summary: "{{ $labels.instance }}: the copy of the state does not match the state root: state is fetched from the node until the copy is repaired"
           description: A replica with --trie repairs it from a node that serves snap/1 or from another replica with --trie; see the log if the condition lasts.
           runbook: docs/operations/runbooks.md#drovertriemismatch
       - alert: DroverReplicaWrongState
@@ -278,7 +278,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: backfill is stalled: the execution client serves the older blocks"
+          summary: "{{ $labels.instance }}: backfill is stalled: the node serves the older blocks"
           description: See the replica's log for the reason, such as an unreachable master or low disk space; it retries automatically.
           runbook: docs/operations/runbooks.md#droverbackfillstalled
       - alert: DroverFeedUnreachable
@@ -323,8 +323,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: too few masters confirm new blocks: the head waits for as many execution clients as --master-quorum requires"
-          description: Check the other masters and their execution clients; masters with the same --client-id count once.
+          summary: "{{ $labels.instance }}: too few masters confirm new blocks: the head waits for as many nodes as --master-quorum requires"
+          description: Check the other masters and their nodes; masters with the same --client-id count once.
           runbook: docs/operations/runbooks.md#droverfeedunconfirmed
       - alert: DroverMemoryLow
         expr: drover_memory_pressure == 1
@@ -350,8 +350,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the head follows the execution client, because the feed or the replicas have stalled"
-          description: Check the feed, the masters and the replicas; until then the execution client serves the new blocks, which are unproven.
+          summary: "{{ $labels.instance }}: the head follows the node, because the feed or the replicas have stalled"
+          description: Check the feed, the masters and the replicas; until then the node serves the new blocks, which are unproven.
           runbook: docs/operations/runbooks.md#drovergatewayfollowingnode
       - alert: DroverGatewayHeadHeld
         expr: drover_gateway_condition{code="gateway/head-held"} == 1
@@ -359,8 +359,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the head is stalled, and does not follow the execution client because of the load or of --follow-node"
-          description: Repair the feed, the masters or the replicas, or set --follow-node always if the execution client can carry the load.
+          summary: "{{ $labels.instance }}: the head is stalled, and does not follow the node because of the load or of --follow-node"
+          description: Repair the feed, the masters or the replicas, or set --follow-node always if the node can carry the load.
           runbook: docs/operations/runbooks.md#drovergatewayheadheld
       - alert: DroverGatewayDuplicateId
         expr: drover_gateway_condition{code="gateway/duplicate-id"} == 1
@@ -422,7 +422,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the gateway has no masters: transactions and the reads that need an execution client fail"
+          summary: "{{ $labels.instance }}: the gateway has no masters: transactions and the reads that need a node fail"
           description: List the internal addresses of the masters in --masters, or start a master with --join.
           runbook: docs/operations/runbooks.md#drovergatewaynomasters
       - alert: DroverGatewayPartMissing
@@ -440,8 +440,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: maintenance of an execution client is taking longer than announced"
-          description: Drover maintain --status shows which execution client is affected.
+          summary: "{{ $labels.instance }}: maintenance of a node is taking longer than announced"
+          description: Drover maintain --status shows which node is affected.
           runbook: docs/operations/runbooks.md#drovermaintenanceoverdue
       - alert: DroverMasterIdInUse
         expr: drover_master_condition{code="master/id-in-use"} == 1
@@ -458,8 +458,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the execution client is syncing: a new feed begins only after it has synced"
-          description: Wait; if the master's log shows no progress, check the client's peers and its consensus client.
+          summary: "{{ $labels.instance }}: the node is syncing: a new feed begins only after it has synced"
+          description: Wait; if the master's log shows no progress, check the node's peers and its consensus client.
           runbook: docs/operations/runbooks.md#drovermasterclientsyncing
       - alert: DroverMasterClientUnreachable
         expr: drover_master_condition{code="master/client-unreachable"} == 1
@@ -467,8 +467,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the execution client is unreachable"
-          description: Check the execution client, the network and the --client address.
+          summary: "{{ $labels.instance }}: the node is unreachable"
+          description: Check the node, the network and the --client address.
           runbook: docs/operations/runbooks.md#drovermasterclientunreachable
       - alert: DroverMasterClientUnsupported
         expr: drover_master_condition{code="master/client-unsupported"} == 1
@@ -476,8 +476,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: the execution client serves neither witnesses nor proofs below its head: this master publishes no blocks"
-          description: The master's log and drover doctor name the client's flag to set; the master resumes by itself.
+          summary: "{{ $labels.instance }}: the node serves neither witnesses nor proofs below its head: this master publishes no blocks"
+          description: The master's log and drover doctor name the node's flag to set; the master resumes by itself.
           runbook: docs/operations/runbooks.md#drovermasterclientunsupported
       - alert: DroverMasterClientBehind
         expr: drover_master_condition{code="master/client-behind"} == 1
@@ -485,7 +485,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the execution client is behind the cluster's head"
+          summary: "{{ $labels.instance }}: the node is behind the cluster's head"
           description: Check its consensus client and its peers; --engine and --peer-clients help it catch up.
           runbook: docs/operations/runbooks.md#drovermasterclientbehind
       - alert: DroverMasterReorgTooDeep
@@ -494,8 +494,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the execution client's branch forks below the oldest block that can be undone: this master publishes no blocks"
-          description: If the client is on a stale branch, check its consensus client; if the chain has reorged below the feed's start block or finalized block, start a new feed.
+          summary: "{{ $labels.instance }}: the node's branch forks below the oldest block that can be undone: this master publishes no blocks"
+          description: If the node is on a stale branch, check its consensus client; if the chain has reorged below the feed's start block or finalized block, start a new feed.
           runbook: docs/operations/runbooks.md#drovermasterreorgtoodeep
       - alert: DroverMasterPipelineFailed
         expr: drover_master_condition{code="master/pipeline-failed"} == 1
@@ -512,7 +512,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the local store cannot be used: this master needs its execution client's state for each block"
+          summary: "{{ $labels.instance }}: the local store cannot be used: this master needs its node's state for each block"
           description: See the master's log for the reason, such as low disk space; it retries automatically. To run without a local store, pass --local-proving off.
           runbook: docs/operations/runbooks.md#drovermasterlocalstore
       - alert: DroverForkAhead
@@ -522,7 +522,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }}: the chain has scheduled a fork for which this release has no trusted rules"
-          description: Upgrade drover before the fork, replicas first, or make sure that the execution clients can serve all calls; drover status shows its name and date.
+          description: Upgrade drover before the fork, replicas first, or make sure that the nodes can serve all calls; drover status shows its name and date.
           runbook: docs/operations/runbooks.md#droverforkahead
       - alert: DroverForkStopped
         expr: drover_replica_condition{code="fork/stopped"} == 1 or drover_master_condition{code="fork/stopped"} == 1
@@ -531,7 +531,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }}: a master has stopped at a block that no source proves: its head stays at that block's parent, and it keeps retrying"
-          description: The master's log and drover status give the reason for each source; make the execution client offer one of them, or upgrade drover.
+          description: The master's log and drover status give the reason for each source; make the node offer one of them, or upgrade drover.
           runbook: docs/operations/runbooks.md#droverforkstopped
       - alert: DroverForkPassed
         expr: drover_replica_condition{code="fork/passed"} == 1
@@ -539,7 +539,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: the masters have rules for the head that this replica lacks: execution clients serve calls, fees, transactions and receipts"
+          summary: "{{ $labels.instance }}: the masters have rules for the head that this replica lacks: nodes serve calls, fees, transactions and receipts"
           description: Upgrade this replica; its store is kept.
           runbook: docs/operations/runbooks.md#droverforkpassed
       - alert: DroverForkClientOutdated
@@ -548,8 +548,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the execution client does not schedule a fork of this chain, and will leave the chain at that fork"
-          description: Upgrade the execution client; if the fork was postponed, upgrade drover or correct the config file.
+          summary: "{{ $labels.instance }}: the node does not schedule a fork of this chain, and will leave the chain at that fork"
+          description: Upgrade the node; if the fork was postponed, upgrade drover or correct the config file.
           runbook: docs/operations/runbooks.md#droverforkclientoutdated
       - alert: DroverForkSchedulesDiffer
         expr: drover_replica_condition{code="fork/schedules-differ"} == 1
@@ -557,8 +557,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the masters' execution clients disagree about an upcoming fork"
-          description: Upgrade all execution clients before the fork.
+          summary: "{{ $labels.instance }}: the masters' nodes disagree about an upcoming fork"
+          description: Upgrade all nodes before the fork.
           runbook: docs/operations/runbooks.md#droverforkschedulesdiffer
       - alert: DroverGatewayDiffersFromNode
         expr: drover_gateway_condition{code="gateway/differs-from-node"} == 1
@@ -566,8 +566,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: replicas answer a request differently from the execution client"
-          description: Drover status shows the request and the field; upgrade the older of drover and the client, or list the method or tracer in --prefer-node.
+          summary: "{{ $labels.instance }}: replicas answer a request differently from the node"
+          description: Drover status shows the request and the field; upgrade the older of drover and the node, or list the method or tracer in --prefer-node.
           runbook: docs/operations/runbooks.md#drovergatewaydiffersfromnode
       - alert: DroverGatewayReplicaDiffers
         expr: drover_gateway_condition{code="gateway/replica-differs"} == 1
@@ -575,7 +575,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: one replica answers a request differently from the others and the execution client"
+          summary: "{{ $labels.instance }}: one replica answers a request differently from the others and the node"
           description: Drover status names the replica, the request and the field; stop that replica, and rebuild its store.
           runbook: docs/operations/runbooks.md#drovergatewayreplicadiffers
       - alert: DroverMemberUnreachable
@@ -647,6 +647,6 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Too few execution clients are serving during maintenance
-          description: Start the other clients or end the maintenance. Run drover maintain --status to see who holds the lease.
+          summary: Too few nodes are serving during maintenance
+          description: Start the other nodes or end the maintenance. Run drover maintain --status to see who holds the lease.
           runbook: docs/operations/runbooks.md#drovermaintenancetoofewclients

@@ -1,5 +1,5 @@
 /**
- * Checker for P6 (no collective stall): operators never hold permission to stall two execution clients at
+ * Checker for P6 (no collective stall): operators never hold permission to stall two nodes at
  * once, and every maintenance window ends. Mutual exclusion is checked only from the permissions that
  * operators received and from their actions, not from the leases on the feed.
  */
@@ -8,9 +8,9 @@ import type { FeedMonitor } from '#sim/cluster/feed-monitor.ts'
 import type { World } from '#sim/world/world.ts'
 
 export interface MaintenanceMonitor {
-  /** Records that an operator received permission to stall the master's execution client. */
+  /** Records that an operator received permission to stall the master's node. */
   onGranted(master: string): void
-  /** Records that the operator has finished and the execution client is running again. */
+  /** Records that the operator has finished and the node is running again. */
   onWorkDone(master: string): void
   /** Records that the lease was released. */
   onReleased(master: string): void
@@ -29,14 +29,14 @@ export function createMaintenanceMonitor(world: World, feed: FeedMonitor): Maint
   let count = 0
   return {
     onGranted(master) {
-      world.trace.line('operator', `may stall the execution client of ${master}`)
+      world.trace.line('operator', `may stall the node of ${master}`)
       for (const other of stalled)
-        world.violate('P6', `the execution clients of ${other} and ${master} may be stalled at the same time`)
+        world.violate('P6', `the nodes of ${other} and ${master} may be stalled at the same time`)
       stalled.add(master)
       open.add(master)
     },
     onWorkDone(master) {
-      world.trace.line('operator', `finished work on the execution client of ${master}`)
+      world.trace.line('operator', `finished work on the node of ${master}`)
       stalled.delete(master)
     },
     onReleased(master) {
@@ -45,7 +45,7 @@ export function createMaintenanceMonitor(world: World, feed: FeedMonitor): Maint
     },
     count: () => count,
     pendingWork() {
-      if (open.size > 0) return `the execution client of ${[...open].join(', ')} is under maintenance`
+      if (open.size > 0) return `the node of ${[...open].join(', ')} is under maintenance`
       const reader = new ReadBack('reader', NOT_RANDOM, { onAlarm() {}, onLease() {} })
       for (const record of feed.records()) reader.apply(record)
       const [lease] = reader.leases.open()

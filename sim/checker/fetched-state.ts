@@ -17,8 +17,8 @@ import type { Checker, CheckerDeps } from './checker.ts'
 
 export interface FetchedStateChecker extends Checker {
   /**
-   * Returns the number of results for state that no block on the feed had changed. Such state came from an
-   * execution client or from the base store.
+   * Returns the number of results for state that no block on the feed had changed. Such state came from a
+   * node or from the base store.
    */
   reads(): number
 }

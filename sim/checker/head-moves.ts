@@ -1,8 +1,8 @@
 /**
- * Checker for P10 (no fork stops the head). It watches each replica that is behind an execution client, for as long as
+ * Checker for P10 (no fork stops the head). It watches each replica that is behind a node, for as long as
  * no process between them restarts:
- * - If that client offers a source that is honest and complete, the replica's head moves within a deadline.
- * - If no client offers any, and the old rules cannot execute the next block, the gateway shows `fork/stopped`.
+ * - If that node offers a source that is honest and complete, the replica's head moves within a deadline.
+ * - If no node offers any, and the old rules cannot execute the next block, the gateway shows `fork/stopped`.
  */
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import type { SimClient } from '#sim/client/client.ts'
@@ -16,7 +16,7 @@ import { openStore } from '#store/open-store.ts'
 import { inSnapshot } from '#store/store.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
 
-/** After a source has failed or a gap, a master may be backing off from a block and from the client's P2P port. */
+/** After a source has failed or a gap, a master may be backing off from a block and from the node's P2P port. */
 const MOVES_WITHIN_MS = { usually: 3_000, afterFailure: 15_000 }
 /** A master may first wait a second for the input of execution. */
 const REPORTS_WITHIN_MS = 1_500
@@ -43,7 +43,7 @@ export function createHeadMovesChecker(deps: CheckerDeps, plan: ForkPlan): Check
     const store = openStore(disk.kv, { compress: noCompression })
     return store.identity() && inSnapshot(store, ({ heads }) => consensus.block(heads.head.hash))
   }
-  /** Returns the client's first block above `head`, unless it is behind, or a gap has to be crossed first. */
+  /** Returns the node's first block above `head`, unless it is behind, or a gap has to be crossed first. */
   const nextBlock = (head: BuiltBlock, client: SimClient): BuiltBlock | undefined => {
     const common = commonAncestor(head, client.head())
     return client.head().number > head.number && !isPruned(common)

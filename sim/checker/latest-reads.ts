@@ -1,6 +1,6 @@
 /**
- * Availability check for execution clients that drop blocks: once the cluster has served state, no read of
- * state at `latest` may fail, although its block may be gone from the clients by the time it is forwarded. The
+ * Availability check for nodes that drop blocks: once the cluster has served state, no read of
+ * state at `latest` may fail, although its block may be gone from the nodes by the time it is forwarded. The
  * exception is a request with a minimum block, if a reorg has left the served head below it.
  * Applies only to scenarios whose one fault is the reorg.
  */

@@ -83,7 +83,7 @@ function blockContaining(transaction: string, bound: BuiltBlock): BuiltBlock | u
 /**
  * Reports whether a non-retryable error is acceptable for the query: for blocks off the served chain, for
  * safe or finalized blocks that do not exist yet, and for state older than the history window when no
- * master's execution client is reachable.
+ * master's node is reachable.
  */
 function mayBeRejected(
   query: Query,
@@ -97,7 +97,7 @@ function mayBeRejected(
     case 'code':
     case 'call':
     case 'proof': {
-      if (isAttached && query.kind === 'proof') return true // only an execution client can serve proofs
+      if (isAttached && query.kind === 'proof') return true // only a node can serve proofs
       const at = resolveSelector(query.selector, bound)
       return at === undefined || at.number < bound.number - horizonBlocks || isPruned(at)
     }

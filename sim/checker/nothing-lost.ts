@@ -1,7 +1,7 @@
 /**
  * Checker for P5 (nothing lost, nothing applied twice):
  * - Every acknowledged record is on the feed, unchanged. The feed monitor also checks this during the run.
- * - Every accepted transaction has reached an execution client.
+ * - Every accepted transaction has reached a node.
  * - Every table of a replica's store equals that of a store rebuilt from the feed in one pass without faults.
  */
 import type { Genesis } from '#chain/fork/genesis.ts'
@@ -49,9 +49,7 @@ export function createNothingLostChecker(
         if (item.result !== query.transaction)
           fail(`${exchange.user} sent ${query.transaction} and got the hash ${String(item.result)}`)
         if (!cluster.clients.some(({ client }) => client.hasReceived(query.transaction)))
-          fail(
-            `transaction ${query.transaction} of ${exchange.user} was accepted, but no execution client received it`,
-          )
+          fail(`transaction ${query.transaction} of ${exchange.user} was accepted, but no node received it`)
       }
     },
     onEnd() {

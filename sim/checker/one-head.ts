@@ -27,7 +27,7 @@ interface Observation {
   readonly block: BuiltBlock
   readonly finalized: number | undefined
   readonly safe: BuiltBlock | undefined
-  /** The simulated clients return their head as the `pending` block. */
+  /** The simulated nodes return their head as the `pending` block. */
   readonly revealed: BuiltBlock | undefined
   readonly user: string
 }

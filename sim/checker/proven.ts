@@ -61,7 +61,7 @@ export function createProvenChecker({ world, consensus, cluster }: CheckerDeps):
         if (at === undefined) continue
         const check = (proof: Proof) => failureOf(() => resultDifference(query, proof, at))
         const difference = check(item.result as Proof)
-        // Forwarded responses are not verified, so a client's lie may arrive, but no other damage.
+        // Forwarded responses are not verified, so a node's lie may arrive, but no other damage.
         const isClientsLie = () =>
           hasLied && exchange.isForwarded && check(withoutLie(item.result as Proof)) === undefined
         if (difference !== undefined && !isClientsLie())

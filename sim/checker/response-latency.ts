@@ -3,7 +3,7 @@
  * another replica in time. Applies only to scenarios in which no other fault takes down a replica, a link or
  * the gateway.
  *
- * While a reorg to a shorter branch is deferred, the execution clients have left the served head. That time does
+ * While a reorg to a shorter branch is deferred, the nodes have left the served head. That time does
  * not count for a request that depends on them: one that is forwarded (gateway/forward/hold.ts), or finds no replica.
  */
 import type { Exchange } from '#sim/user/exchange.ts'
@@ -37,7 +37,7 @@ export function createResponseLatencyChecker({ world, cluster, consensus }: Chec
     },
     onExchange(exchange) {
       const { user, sentMs, receivedMs, queries } = exchange
-      // A read of `pending` also waits for the served head to reach the execution client's.
+      // A read of `pending` also waits for the served head to reach the node's.
       if (queries.some(({ kind }) => kind === 'pending')) return
       const latencyMs = receivedMs - sentMs
       if (latencyMs > LATENCY_MS_MAX + deferredMs(exchange))

@@ -4,7 +4,7 @@
  * - P1: no replica runs a call at such a block, and the node runs it at the requested block.
  * - Once all masters have a reason, the replicas take calls back.
  *
- * The simulated client returns the block's hash for the users' call, and an EVM returns nothing, so each result shows
+ * The simulated node returns the block's hash for the users' call, and an EVM returns nothing, so each result shows
  * who produced it.
  */
 import { type BuiltBlock } from '#sim/client/block-builder.ts'

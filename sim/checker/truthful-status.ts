@@ -5,7 +5,7 @@
  * - it is not critical while callers are served;
  * - it is critical or unknown while no caller is served;
  * - it is healthy once the cluster has recovered;
- * - a master whose client is far behind has a condition that says so.
+ * - a master whose node is far behind has a condition that says so.
  */
 import type { Verdict } from '#dashboard/contract.ts'
 import { statusFromReports } from '#dashboard/model/view-model.ts'
@@ -120,7 +120,7 @@ export class StatusChecker {
     world.trace.line('status', text)
     for (const { name, head = 0, feedHead = 0, conditions } of reports.reports)
       if (feedHead - head > LAG_BLOCKS.stale && !conditions.some((code) => code.startsWith('master/client-')))
-        world.violate('status', `the client of ${name} is far behind, but no condition says so`)
+        world.violate('status', `the node of ${name} is far behind, but no condition says so`)
     const truth =
       phase === 'recovered' && verdict.level !== 'ok' ? 'the cluster has recovered' : this.#refute(verdict)
     if (truth !== undefined) world.violate('status', `${truth}, but the verdict is ${text}`)

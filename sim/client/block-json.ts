@@ -1,4 +1,4 @@
-/** The JSON in which an honest simulated client returns a block, its transactions and its receipts. */
+/** The JSON in which an honest simulated node returns a block, its transactions and its receipts. */
 import { blockSize } from '#chain/block/block-rlp.ts'
 import type { Block } from '#chain/block/frame.ts'
 import type { JsonObject } from '#chain/codec/json-fields.ts'

@@ -1,6 +1,6 @@
 /**
- * Simulated execution client. It imports new blocks with a delay, sometimes fails to notify its subscribers,
- * and can be restarted. A restart may lose the most recent blocks until the client imports them again; older
+ * Simulated node. It imports new blocks with a delay, sometimes fails to notify its subscribers,
+ * and can be restarted. A restart may lose the most recent blocks until the node imports them again; older
  * blocks survive.
  */
 import { snapDialer } from '#devp2p/testing/snap-node.ts'
@@ -25,7 +25,7 @@ import { handleRpc, type TxPool } from './rpc-handler.ts'
 import { isRetained } from './state-rpc.ts'
 
 export interface ClientFaults {
-  /** Range of the delay before the client imports a new block, in milliseconds. Sampled for each block. */
+  /** Range of the delay before the node imports a new block, in milliseconds. Sampled for each block. */
   importDelayMs: { min: number; max: number }
   responseDelayMs: { min: number; max: number }
   /** Probability that subscribers are not notified of a new head. */
@@ -52,7 +52,7 @@ const RECONNECT_MS_MAX = 1_200
 /** The first message code of snap/1, after those of devp2p and eth/69. */
 const SNAP_CODES_FROM = 34
 
-/** One execution client. It outlives the incarnations of its process, as a data directory does. */
+/** One node. It outlives the incarnations of its process, as a data directory does. */
 export class SimClient {
   readonly url: string
   readonly offer: Offer | undefined
@@ -88,17 +88,17 @@ export class SimClient {
     return this.#view.head
   }
 
-  /** Reports whether the client has ever added this block to its chain without announcing it as a head. */
+  /** Reports whether the node has ever added this block to its chain without announcing it as a head. */
   hasPassedOver(block: BuiltBlock): boolean {
     return this.#unannounced.has(block)
   }
 
-  /** Reports whether the client has ever received this transaction. */
+  /** Reports whether the node has ever received this transaction. */
   hasReceived(hash: string): boolean {
     return this.#received.has(hash)
   }
 
-  /** Returns a dialer that reaches this client's P2P port. Its connections bypass the simulated network. */
+  /** Returns a dialer that reaches this node's P2P port. Its connections bypass the simulated network. */
   dialer(clock: Clock): PeerDialer {
     const { consensus, random, retainedStates, offer } = this.#deps
     const served = (): BuiltBlock[] =>
@@ -230,7 +230,7 @@ export class SimClient {
     const { head, finalized } = this.#view
     const lost = Math.min(random.between(1, BLOCKS_LOST_MAX), head.number - finalized.number)
     const back = ancestor(head, lost)
-    // Drop blocks on other branches too, because a client never has a block without its parent.
+    // Drop blocks on other branches too, because a node never has a block without its parent.
     for (const hash of this.#known)
       if ((consensus.block(hash)?.number ?? 0) > back.number) this.#known.delete(hash)
     this.#view = { head: back, safe: finalized, finalized }

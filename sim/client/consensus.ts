@@ -1,8 +1,8 @@
 /**
- * Simulated consensus layer: decides which block is the head for each execution client, and when.
+ * Simulated consensus layer: decides which block is the head for each node, and when.
  *
  * One canonical branch grows. It is occasionally reorged, to depth 8 or 64, onto a longer, equal or shorter
- * branch. Clients may also be split between two branches for a while, until one branch wins. Finalized blocks
+ * branch. Nodes may also be split between two branches for a while, until one branch wins. Finalized blocks
  * are on every branch. `settle` ends reorgs and splits, and leaves a single branch that only grows.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
@@ -12,7 +12,7 @@ import type { World } from '#sim/world/world.ts'
 import type { BlockBuilder, BuiltBlock } from './block-builder.ts'
 import type { Fork } from './fork.ts'
 
-/** The heads that a consensus client reports to its execution client. */
+/** The heads that a consensus client reports to its node. */
 export interface ClientView {
   readonly head: BuiltBlock
   readonly safe: BuiltBlock
@@ -44,7 +44,7 @@ export interface Depths {
 export const SHALLOW: Depths = { reorgMax: 8, finalityLag: { min: 2, max: 9 }, initialBlocks: 0 }
 export const DEEP: Depths = { reorgMax: 64, finalityLag: { min: 48, max: 72 }, initialBlocks: 66 }
 /**
- * Depths for clients with a short state history: a feed must start at a finalized block whose state is still
+ * Depths for nodes with a short state history: a feed must start at a finalized block whose state is still
  * available.
  */
 export const SHORT_HISTORY: Omit<Depths, 'initialBlocks'> = {
@@ -190,7 +190,7 @@ export class Consensus {
     if (depth > 0) this.#other.tip = this.#branchOff(depth, this.#random.between(1, depth))
     this.#world.trace.line(
       'chain',
-      `clients ${[...clients].join(', ')} follow another branch: ${describe(this.#other.tip)}`,
+      `nodes ${[...clients].join(', ')} follow another branch: ${describe(this.#other.tip)}`,
     )
   }
 
@@ -201,7 +201,7 @@ export class Consensus {
     )
       this.#main.tip = this.#other.tip
     this.#other = undefined
-    this.#world.trace.line('chain', `all clients follow one branch: ${describe(this.#main.tip)}`)
+    this.#world.trace.line('chain', `all nodes follow one branch: ${describe(this.#main.tip)}`)
   }
 
   #finalize(): void {
@@ -220,7 +220,7 @@ export class Consensus {
   #moveSafe(): void {
     const { tip } = this.#main
     const candidate = ancestor(tip, this.#random.between(0, Math.min(3, tip.number - this.#finalized.number)))
-    // A client's safe block decreases only when its branch is reorged.
+    // A node's safe block decreases only when its branch is reorged.
     if (candidate.number > this.#safe.number || ancestorAt(tip, this.#safe.number) !== this.#safe)
       this.#safe = candidate
     this.#everSafe.add(this.#safe)

@@ -54,7 +54,7 @@ export function hasReachedFork({ key, at }: Fork, block: Pick<Header, 'number' |
   return (key.endsWith('Time') ? block.timestamp : block.number) >= at
 }
 
-/** Returns the chain config of a client that names the fork. A dot in its key nests it. */
+/** Returns the chain config of a node that names the fork. A dot in its key nests it. */
 export function configNaming({ key, at }: Fork): object {
   const [outer = '', inner] = key.split('.')
   return { ...CONFIG, [outer]: inner === undefined ? at : { [inner]: at } }

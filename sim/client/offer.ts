@@ -1,4 +1,4 @@
-/** The sources of state changes that a simulated client offers on a chain with a fork, and the lies that it may tell. */
+/** The sources of state changes that a simulated node offers on a chain with a fork, and the lies that it may tell. */
 
 export const CHANGE_SOURCES = ['bal', 'outcome', 'tracer', 'snap'] as const
 export type ChangeSourceName = (typeof CHANGE_SOURCES)[number]
@@ -12,7 +12,7 @@ export type ChangeSourceName = (typeof CHANGE_SOURCES)[number]
 export const LIES = ['hidden', 'added', 'altered', 'nodes', 'body', 'receipts', 'json'] as const
 export type Lie = (typeof LIES)[number]
 
-/** What a client of a chain with a fork currently serves. */
+/** What a node of a chain with a fork currently serves. */
 export interface Offer {
   /** Its chain config. */
   config: object

@@ -1,5 +1,5 @@
 /**
- * JSON-RPC handler of the simulated execution client. Serves the methods that a master calls, using the
+ * JSON-RPC handler of the simulated node. Serves the methods that a master calls, using the
  * blocks from the block builder.
  */
 import type { Transaction } from '#chain/transaction/transaction.ts'
@@ -95,7 +95,7 @@ function addToPool(hash: string, pool: TxPool): Outcome {
 }
 
 /**
- * Resolves a block selector. Like geth, it finds any block that the client has imported by its hash,
+ * Resolves a block selector. Like geth, it finds any block that the node has imported by its hash,
  * canonical or not.
  */
 function resolveBlock(selector: unknown, view: ClientView, known: FindBlock): BuiltBlock | undefined {

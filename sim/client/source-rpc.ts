@@ -1,6 +1,6 @@
 /**
- * The methods with which a master follows the simulated client without rules: raw blocks, receipts, and the sources
- * of state changes. The client offers some of those sources, and may lie in any of these responses.
+ * The methods with which a master follows the simulated node without rules: raw blocks, receipts, and the sources
+ * of state changes. The node offers some of those sources, and may lie in any of these responses.
  */
 import { encodeBlock } from '#chain/block/block-rlp.ts'
 import type { JsonObject } from '#chain/codec/json-fields.ts'
@@ -17,7 +17,7 @@ import { isRetained, NOT_FOUND, type Outcome, type StateHistory } from './state-
 
 const STRANGER = toHex(address(0xbad))
 
-/** Handles one of these methods. Returns undefined for any other, and for one that the client does not offer. */
+/** Handles one of these methods. Returns undefined for any other, and for one that the node does not offer. */
 export function handleSourceMethod(
   method: string,
   params: readonly unknown[],

@@ -1,6 +1,6 @@
 /**
- * State methods of the simulated execution client: accounts, storage, proofs and witnesses. Like geth with
- * default flags, a client may retain the state of recent blocks only, and then rejects requests for older
+ * State methods of the simulated node: accounts, storage, proofs and witnesses. Like geth with
+ * default flags, a node may retain the state of recent blocks only, and then rejects requests for older
  * state with geth's error messages.
  */
 import { bigintTo, fromHex, equalBytes, toHex } from '#lib/bytes.ts'
@@ -18,16 +18,16 @@ export type Outcome = string | { readonly errorMessage: string }
 
 export const NOT_FOUND: Outcome = { errorMessage: 'header not found' }
 
-/** Number of blocks below its head for which a client retains state. geth retains 128. */
+/** Number of blocks below its head for which a node retains state. geth retains 128. */
 export const RETAINED_STATES = 8
 
 export interface StateHistory {
   readonly view: ClientView
   /** Infinity for an archive node. */
   readonly retainedStates: number
-  /** Like reth, the client forgets side chains and serves proofs only at its head. */
+  /** Like reth, the node forgets side chains and serves proofs only at its head. */
   readonly dropsBlocks: boolean
-  /** The client serves no witnesses, and proofs only at its head. */
+  /** The node serves no witnesses, and proofs only at its head. */
   readonly servesNoState: boolean
   /** Undefined unless the chain has a fork. */
   readonly offer: Offer | undefined

@@ -1,6 +1,6 @@
 /**
- * Builds the full account and storage tries of a state, as an execution client stores them. They provide the
- * state root for headers, and the nodes for eth_getProof and witnesses. They are built from the reference
+ * Builds the full account and storage tries of a state, as a node stores them. They provide the
+ * state root for headers, and trie nodes for eth_getProof and witnesses. They are built from the reference
  * model, so no expected root is computed by production code.
  */
 import { encodeRlp } from '#chain/codec/rlp.ts'

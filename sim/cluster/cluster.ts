@@ -1,5 +1,5 @@
 /**
- * Assembles a simulated cluster: execution clients, masters, a feed host, replicas and gateways, each running
+ * Assembles a simulated cluster: nodes, masters, a feed host, replicas and gateways, each running
  * as a simulated process.
  */
 import type { Gateway } from '#gateway/gateway.ts'
@@ -93,9 +93,9 @@ export interface ClusterOptions {
   readonly horizonBlocks: number
   /** True if the feed starts at a block of already running nodes, and no process has the genesis. */
   readonly isAttached: boolean
-  /** Like reth, the execution clients forget side chains and serve proofs only at their head. */
+  /** Like reth, the nodes forget side chains and serve proofs only at their head. */
   readonly dropsBlocks: boolean
-  /** What each execution client offers, on a chain with a fork. */
+  /** What each node offers, on a chain with a fork. */
   readonly offers: readonly Offer[] | undefined
   /** The gateways' request timeout. */
   readonly requestTimeMaxMs: number

@@ -12,7 +12,7 @@ import { type ChainDeps, identifyChain } from '#master/source/chain-source.ts'
 import { forgingSource } from '#sim/fault/dishonest-master.ts'
 import type { ChannelMessage } from '#io/channel.ts'
 
-/** The simulated client serves witnesses, so masters never request access lists. */
+/** The simulated node serves witnesses, so masters never request access lists. */
 const NO_ACCESS_LISTS: BestEffortCalls = { request: async () => [] }
 
 /**

@@ -95,7 +95,7 @@ class ReferenceForkChoice {
   #quorum = 1
   /** True if a fence has invalidated the head's frame. */
   #isHeadInvalid = false
-  /** For each valid complete frame, its delta hash and the execution clients that produced the same delta. */
+  /** For each valid complete frame, its delta hash and the nodes that produced the same delta. */
   readonly #deltas = new Map<BuiltBlock, { readonly hash: string; readonly clients: Set<unknown> }>()
   #dispute: { readonly block: BuiltBlock; readonly by: string } | undefined
   readonly #fenced = new Map<string, number>()

@@ -1,5 +1,5 @@
 /**
- * Determines for the checkers which state of an attached cluster only the execution clients can serve, and
+ * Determines for the checkers which state of an attached cluster only the nodes can serve, and
  * which state even they have pruned.
  */
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
@@ -10,10 +10,7 @@ import { startBlockOfFeed } from './decisions.ts'
 export interface StateAvailability {
   /** Returns the start block of an attached cluster's feed, once it is known. */
   startBlock(): BuiltBlock | undefined
-  /**
-   * Reports whether every execution client has pruned the block's state. A replica may never have had all of
-   * it.
-   */
+  /** Reports whether every node has pruned the block's state. A replica may never have had all of it. */
   isPruned(block: BuiltBlock): boolean
 }
 

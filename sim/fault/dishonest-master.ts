@@ -20,7 +20,7 @@ import type { Prover } from '#master/source/prover.ts'
 const FORGED_ADDRESS = new Uint8Array(20).fill(0xff)
 
 export interface Dishonesty {
-  /** Index of the dishonest master. It claims the same execution client as the next master. */
+  /** Index of the dishonest master. It claims the same node as the next master. */
   readonly masterIndex: number
   /** Number of the first forged block. */
   readonly from: number

@@ -205,7 +205,7 @@ function collectiveFaults({ world: { scheduler, seed }, network, cluster }: Deps
         return (stalls[seed % stalls.length] ?? killAll)()
       }),
     replicaOutage: (random) => during(2_000, 3_500, random.chance(0.5) ? killAll : () => pauseAll(replicas)),
-    // Long enough for the clients to prune the state at the end of the feed, unless blocks are slow.
+    // Long enough for the nodes to prune the state at the end of the feed, unless blocks are slow.
     masterOutage: (random) => during(random.between(2_000, 4_500), 7_000, () => killAll(masters)),
     throttle: () => during(400, 1_000 - TICK_MS, () => pauseAll(cluster.processes)),
   }
@@ -323,7 +323,7 @@ function clientFaults({ world, cluster }: Deps): Effects {
   }
 }
 
-/** Faults that make a master switch between its local store and its client's state. */
+/** Faults that make a master switch between its local store and its node's state. */
 function localStoreFaults({ world, cluster }: Deps): Effects {
   const masters = cluster.masters.flatMap(({ process: { name }, local }, i) =>
     local ? { name, local, client: cluster.clients[i]?.client } : [],
@@ -342,7 +342,7 @@ function localStoreFaults({ world, cluster }: Deps): Effects {
     clientLosesWitnesses(random) {
       const { name, client } = random.pick(masters)
       if (client === undefined || cluster.monitor.records().length === 0) return
-      world.trace.line(name, 'has a client without witnesses or old proofs')
+      world.trace.line(name, 'has a node without witnesses or old proofs')
       client.faults.servesNoState = true
       world.scheduler.after(
         random.between(500, 4_000),
@@ -353,7 +353,7 @@ function localStoreFaults({ world, cluster }: Deps): Effects {
   }
 }
 
-/** Faults in what the execution clients offer for blocks without rules. They hit one client or all of them. */
+/** Faults in what the nodes offer for blocks without rules. They hit one node or all of them. */
 function sourceFaults({ world, consensus, cluster }: Deps): Effects {
   const clients = cluster.clients.flatMap(({ process: { name }, client: { offer } }) =>
     offer ? { name, offer } : [],

@@ -1,6 +1,6 @@
 /**
- * The `unknown-forks` scenario: the chain's fork, what each execution client offers, and what the operator does about
- * the fork. The operator changes one master or client at a time, and may leave some of them as they are.
+ * The `unknown-forks` scenario: the chain's fork, what each node offers, and what the operator does about
+ * the fork. The operator changes one master or node at a time, and may leave some of them as they are.
  */
 import { decodeRecord } from '#feed/codec/record.ts'
 import type { Prng } from '#lib/prng.ts'
@@ -12,17 +12,19 @@ import type { Cluster } from '#sim/cluster/cluster.ts'
 import type { World } from '#sim/world/world.ts'
 
 const KEYS = ['futureTime', 'futureBlock', 'future.first']
-/** The fork's block, counted from the clients' head at the start. An attached feed may start after it. */
+/** The fork's block, counted from the nodes' head at the start. An attached feed may start after it. */
 const FORK_DISTANCE = { min: -5, max: 8 }
 const STEP_MS = { min: 100, max: 1_200 }
 
 export class ForkPlan {
   readonly fork: Fork
-  /** When the clients' configs name the fork. With `later`, an upgrade adds the key once blocks after it are proven. */
+  /** When the nodes' configs name the fork. With `later`, an upgrade adds the key once blocks after it are proven. */
   readonly naming: 'always' | 'later' | 'never'
-  /** One for each client. */
+  /** One for each node. */
   readonly offers: readonly Offer[]
-  /** `trust` sets `--trust-rules-at`. `upgrade` makes the client name the fork, which gives Drover the rules of Prague. */
+  /**
+   * `trust` sets `--trust-rules-at`. `upgrade` makes the node name the fork, which gives Drover the rules of Prague.
+   */
   readonly #action: 'trust' | 'upgrade' | 'none'
   readonly #random: Prng
   /** The number of masters that the operator will change, and has changed. */
@@ -86,7 +88,7 @@ export class ForkPlan {
     if (this.#action !== 'none') step()
   }
 
-  /** Ends all lies and outages, and enables snap/1 on each client whose sources are not enough. */
+  /** Ends all lies and outages, and enables snap/1 on each node whose sources are not enough. */
   heal(): void {
     for (const offer of this.offers) {
       Object.assign(offer, { isWithheld: false, lie: undefined })
@@ -123,7 +125,7 @@ interface OperatorDeps {
   readonly cluster: Cluster
 }
 
-/** Reports whether a client has a source from which every block can be proven. */
+/** Reports whether a node has a source from which every block can be proven. */
 export function offersCompleteSource(offer: Offer | undefined, { change }: Fork): boolean {
   if (offer === undefined || offer.lie !== undefined) return false
   return offer.sources.some((name) => offers(offer, name) && (name !== 'tracer' || change !== 'secretCredit'))

@@ -42,7 +42,7 @@ export interface Moment {
   readonly sent: readonly Message[]
   readonly nodes: readonly NodeView[]
   /**
-   * Message counts of each broadcast so far. As in the article, the client's message to the origin counts as
+   * Message counts of each broadcast so far. As in the article, the caller's message to the origin counts as
    * the first.
    */
   readonly broadcasts: readonly Readonly<

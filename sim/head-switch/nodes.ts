@@ -1,4 +1,4 @@
-/** The execution clients of the head switch simulation, as their masters report them to a gateway. */
+/** The nodes of the head switch simulation, as their masters report them to a gateway. */
 import type { DecidedHead } from '#chain/block/decided-head.ts'
 import type { Node } from '#gateway/head/machine/follow-node.ts'
 import { RECENT_BLOCKS } from '#chain/block/client-chain.ts'

@@ -150,10 +150,7 @@ export function createCheckers(
   }
 }
 
-/**
- * Checks liveness: a healed cluster must serve every request, except for state that its execution clients
- * have pruned.
- */
+/** Checks liveness: a healed cluster must serve every request, except for state that its nodes have pruned. */
 function checkLiveness(
   { user, outcome, queries }: Exchange,
   { world: { violate }, consensus, cluster }: CheckerDeps,

@@ -1,5 +1,5 @@
 /**
- * Convergence check for a healed cluster: every replica and gateway must be at the execution clients' head,
+ * Convergence check for a healed cluster: every replica and gateway must be at the nodes' head,
  * every gateway must be linked to every master, and every local store must be in use.
  */
 import { ancestorAt, type Consensus } from '#sim/client/consensus.ts'
@@ -47,7 +47,7 @@ function gatewayDivergence(cluster: Cluster, index: number, hash: string): strin
 }
 
 /**
- * Reports whether any replica's head is on a branch that the execution clients have abandoned. If they have
+ * Reports whether any replica's head is on a branch that the nodes have abandoned. If they have
  * pruned the state at the fork point, the feed resumes only once a block above that branch is finalized.
  */
 export function hasNonCanonicalHead({ replicas }: Cluster, consensus: Consensus): boolean {

@@ -86,7 +86,7 @@ const ATTACHED_CHANCE: Partial<Record<ScenarioName, number>> = {
   status: 0,
 }
 const DEFAULT_ATTACHED_CHANCE = 0.5
-/** Maximum number of blocks that execution clients have before a cluster attaches to them. */
+/** Maximum number of blocks that nodes have before a cluster attaches to them. */
 const BLOCKS_BEFORE_MAX = 20
 
 /** Returns undefined if the cluster starts at genesis. Only then can its stores keep a state trie. */
@@ -178,7 +178,7 @@ export function drawSizes(options: ScenarioOptions, random: Prng): Sizes {
   }
   if (['zones', 'hosts', 'status'].includes(scenario)) Object.assign(sizes, ZONES_SIZES)
   if (scenario === 'status') sizes.streams = 1 // its runs are long
-  // The clients must keep the state of the served head until it follows them.
+  // The nodes must keep the state of the served head until it follows them.
   if (scenario === 'stalls') sizes.blockMs = 1_200
   const paced = isMaintenance ? { ...sizes, blockMs: random.pick(MAINTENANCE_BLOCK_MS) } : sizes
   return blockMs === undefined ? paced : { ...paced, blockMs }

@@ -3,7 +3,7 @@
  *
  * In the fault phase, faults are injected, users send requests, and the checkers test safety. In the recovery
  * phase all faults are healed, and a single branch grows by a few blocks and stops. Every replica and gateway
- * must then reach the execution clients' head within a bounded time. Finally, all data that should be
+ * must then reach the nodes' head within a bounded time. Finally, all data that should be
  * identical is compared. The first violation ends the run.
  */
 import { CALLER_SILENCE_MS_MAX } from '#net/heartbeat.ts'
@@ -222,7 +222,7 @@ function createSimulation(options: ScenarioOptions, world: World) {
   const hosts = hasHosts
     ? (options.scenario === 'status' ? createStatusScenario : createHosts)(options, callerDeps)
     : undefined
-  const summary = `${options.scenario}, ${sizes.masters} masters, ${sizes.replicas} replicas, a block every ${sizes.blockMs} ms${tries === undefined ? '' : ', state tries'}${isAttached ? `, attached to clients with ${blocksBefore} blocks` : ''}${forkPlan?.describe() ?? ''}`
+  const summary = `${options.scenario}, ${sizes.masters} masters, ${sizes.replicas} replicas, a block every ${sizes.blockMs} ms${tries === undefined ? '' : ', state tries'}${isAttached ? `, attached to nodes with ${blocksBefore} blocks` : ''}${forkPlan?.describe() ?? ''}`
   return { world, consensus, cluster, checkers, faults, users, operators, zones, hosts, summary }
 }
 
@@ -279,7 +279,7 @@ function createUsers(
           timeoutMs: deps.timeoutMs,
           requestsCode: isAttached,
           requestsCalls: hasFork,
-          // A gateway passes on the proofs of a client that lies.
+          // A gateway passes on the proofs of a node that lies.
           requestsProofs: (isAttached && !hasFork) || cluster.replicas.every(({ trie }) => trie),
         }),
       ),

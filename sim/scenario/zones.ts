@@ -1,7 +1,7 @@
 /**
  * The `zones` scenario: a cluster with production timers across three zones. Each zone has one host with a
- * gateway, a replica, a control member and a caller. The first two hosts also run a master and its execution
- * client, and the feed has a host of its own in the first zone.
+ * gateway, a replica, a control member and a caller. The first two hosts also run a master and its node,
+ * and the feed has a host of its own in the first zone.
  *
  * The callers are open-loop: they send reads to their zone's gateway at a fixed mean rate, however slow the
  * responses are, and never retry.

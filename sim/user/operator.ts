@@ -1,6 +1,6 @@
 /**
  * Simulated operators. A maintenance operator requests a lease from one master as `drover maintain` does,
- * stalls its execution client for a while, and releases the lease, retrying if a response is lost. A fencing
+ * stalls its node for a while, and releases the lease, retrying if a response is lost. A fencing
  * operator fences a dishonest master.
  */
 import { signRequest } from '#net/admin-auth.ts'
@@ -17,7 +17,7 @@ import type { Dishonesty } from '#sim/fault/dishonest-master.ts'
 export interface OperatorDeps {
   readonly network: Network
   readonly master: string
-  /** Pauses the execution client until `resume` is called. */
+  /** Pauses the node until `resume` is called. */
   readonly stall: () => void
   readonly resume: () => void
   readonly monitor: MaintenanceMonitor

@@ -2,7 +2,7 @@
  * Checker for gateway subscriptions. A subscriber must be notified of every served head, and of the logs of
  * every block that joins or leaves the served chain, without gaps or duplicates (P5) and never before the
  * block is served (P3). A block may join the chain without a notification as a head only if a subscriber of some
- * execution client would have got none either. The checker resubscribes after each gateway restart.
+ * node would have got none either. The checker resubscribes after each gateway restart.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
@@ -110,7 +110,7 @@ class Subscriber {
     this.#dueHeads.delete(head)
     for (let below = head.parent; below !== undefined && !isOnChain(last, below); below = below.parent)
       if (!this.#maySkip(below))
-        return `a subscriber was not notified of ${describe(below)}, which was the head of every client that had it`
+        return `a subscriber was not notified of ${describe(below)}, which was the head of every node that had it`
     // An ancestor may follow: the served head steps down if the chain returns to it from another branch.
     return head === last ? `a subscriber was notified twice of head ${describe(head)}` : undefined
   }

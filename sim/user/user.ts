@@ -19,7 +19,7 @@ export interface UserDeps {
   readonly gateways: readonly string[]
   readonly block: (hash: string) => BuiltBlock | undefined
   /**
-   * Returns the newest block, which some execution clients may not have yet. The user queries its
+   * Returns the newest block, which some nodes may not have yet. The user queries its
    * transactions as if it had sent them.
    */
   readonly newest: () => BuiltBlock
@@ -28,7 +28,7 @@ export interface UserDeps {
   /** Range of the think time between a response and the next request, in milliseconds. */
   readonly thinkMs: { readonly min: number; readonly max: number }
   readonly timeoutMs?: number | undefined
-  /** True if every replica can serve eth_getProof or forward it to an execution client. */
+  /** True if every replica can serve eth_getProof or forward it to a node. */
   readonly requestsProofs: boolean
   /** True if replicas may not have the contract's code locally. */
   readonly requestsCode: boolean
@@ -101,7 +101,7 @@ function drawQueries(random: Prng, seen: readonly BuiltBlock[], newest: BuiltBlo
     queries.push({ kind: random.pick(['receipt', 'transaction'] as const), transaction: toHex(sent.hash) })
   if (random.chance(0.05)) queries.push({ kind: 'pending' })
   // This transaction is already in a block. The gateway either finds it there or keeps rebroadcasting it to
-  // every execution client.
+  // every node.
   if (sent !== undefined && random.chance(0.08))
     queries.push({ kind: 'send', raw: toHex(sent.raw), transaction: toHex(sent.hash) })
   if (seen.length > 0 && random.chance(0.7)) queries.push(drawQueryAbout(random.pick(seen), random, stateAt))

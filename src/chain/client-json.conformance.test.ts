@@ -1,7 +1,4 @@
-/**
- * Checks that headers and transactions are rebuilt byte for byte from recorded responses of execution
- * clients.
- */
+/** Checks that headers and transactions are rebuilt byte for byte from recorded responses of nodes. */
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -28,7 +25,7 @@ function responses(method: string): Json[] {
   )
 }
 
-test('headerFromJson reproduces the hashes in recorded client responses', needs('execution-apis'), () => {
+test('headerFromJson reproduces the hashes in recorded node responses', needs('execution-apis'), () => {
   const blocks = [...responses('eth_getBlockByNumber'), ...responses('eth_getBlockByHash')]
   for (const block of blocks) {
     const header = headerFromJson(block)
@@ -42,7 +39,7 @@ test('headerFromJson reproduces the hashes in recorded client responses', needs(
 })
 
 test(
-  'transactionFromJson reproduces the hashes and senders in recorded client responses',
+  'transactionFromJson reproduces the hashes and senders in recorded node responses',
   needs('execution-apis'),
   () => {
     const inBlocks = [...responses('eth_getBlockByNumber'), ...responses('eth_getBlockByHash')].flatMap(
@@ -64,7 +61,7 @@ test(
         (error) => faultCode(error) === 'chain/transaction-mismatch',
       )
       const unsigned = transactionFromJson({ ...json, r: '0x0', s: '0x0' })
-      assert.notEqual(toHex(unsigned.hash), json['hash'], 'a client made up the hash of what nobody signed')
+      assert.notEqual(toHex(unsigned.hash), json['hash'], 'a node made up the hash of what nobody signed')
       assert.throws(
         () => transactionFromJson({ ...json, type: '0x6a' }),
         (error) => faultCode(error) === 'chain/unknown-transaction-type',

@@ -1,6 +1,6 @@
 /**
- * The settings of an execution client that its callers can observe. A master learns them, and announces them on the
- * feed so that replicas and gateways respond as that client does (docs/production/move-traffic.md).
+ * The settings of a node that its callers can observe. A master learns them, and announces them on the
+ * feed so that replicas and gateways respond as that node does (docs/production/move-traffic.md).
  */
 
 /**
@@ -32,7 +32,7 @@ export function exceeds(count: number, limit: number): boolean {
   return limit > 0 && count > limit
 }
 
-/** Combines the settings of several clients into those that all of them accept. */
+/** Combines the settings of several nodes into those that all of them accept. */
 export function strictestSettings(clients: readonly ClientSettings[]): ClientSettings {
   const entries = CLIENT_SETTINGS.flatMap((name) => {
     const known = clients.flatMap((client) => client[name] ?? [])

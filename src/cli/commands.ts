@@ -9,7 +9,7 @@ export const registry: Registry = [
   },
   {
     name: 'doctor',
-    summary: 'Check a cluster file and this machine, or an execution client',
+    summary: 'Check a cluster file and this machine, or a node',
     load: async () => (await import('./doctor/doctor.ts')).doctorCommand,
   },
   {
@@ -64,7 +64,7 @@ export const registry: Registry = [
   },
   {
     name: 'snapshot list',
-    summary: 'List snapshots and execution client backups',
+    summary: 'List snapshots and node backups',
     load: async () => (await import('./snapshot/repository.ts')).listCommand,
   },
   {
@@ -89,7 +89,7 @@ export const registry: Registry = [
   },
   {
     name: 'snapshot client',
-    summary: "Back up an execution client's data directory",
+    summary: "Back up a node's data directory",
     load: async () => (await import('./snapshot/client.ts')).clientCommand,
   },
   {

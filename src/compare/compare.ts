@@ -13,7 +13,7 @@ import { CLIENT_FAILED } from '#rpc/compare/judge.ts'
 import { ruleProbes } from './rule-probes.ts'
 import { Report } from './report.ts'
 
-/** The run stops after this many calls in a row that the client has failed, so that it does not add to an overload. */
+/** The run stops after this many calls in a row that the node has failed, so that it does not add to an overload. */
 const CLIENT_FAILURES_MAX = 20
 type Requests = Generator<Request> | AsyncGenerator<Request>
 
@@ -25,7 +25,7 @@ export const compareOptions = {
     required: true,
     secret: 'url',
     value: 'url',
-    help: 'Execution client: ipc:PATH, ws:// or http://',
+    help: 'Node: ipc:PATH, ws:// or http://',
   },
   gatewayUrl: {
     flag: 'gateway',
@@ -114,7 +114,7 @@ export async function runComparison(values: OptionValues<typeof compareOptions>)
       if (call !== request.calls[0]) return
       clientFailures = verdict.kind === 'skipped' && verdict.reason === CLIENT_FAILED ? clientFailures + 1 : 0
       if (clientFailures >= CLIENT_FAILURES_MAX)
-        abortReason ??= `the client failed ${clientFailures} requests in a row`
+        abortReason ??= `the node failed ${clientFailures} requests in a row`
     },
   })
   let source: Requests | undefined
@@ -137,7 +137,7 @@ export async function runComparison(values: OptionValues<typeof compareOptions>)
     await requireSameChain(first)
     const block = await comparison.commonBlock(first)
     await requireGateway(first)
-    if (block.lag > 2) notes.push(`The gateway was ${block.lag} blocks behind the client.`)
+    if (block.lag > 2) notes.push(`The gateway was ${block.lag} blocks behind the node.`)
     coverage.addModules((await first.client.call('rpc_modules')).result)
     const sample = path === undefined ? await sampleBlocks(first.client, block.number) : undefined
     const given =
@@ -183,7 +183,7 @@ async function requireGateway({ client, gateway }: Pair): Promise<void> {
   if (typeof ours === 'string' && ours === theirs.result && !ours.startsWith('drover/'))
     throw new Fault(
       'options/wrong-port',
-      `--gateway is the execution client ${JSON.stringify(ours)}, not a gateway: use the URL that drover dev or drover gateway prints`,
+      `--gateway is the node ${JSON.stringify(ours)}, not a gateway: use the URL that drover dev or drover gateway prints`,
     )
 }
 
@@ -196,6 +196,6 @@ async function requireSameChain({ client, gateway }: Pair): Promise<void> {
   if (theirs !== ours && !Number.isNaN(theirs) && !Number.isNaN(ours))
     throw new Fault(
       'compare/diverged',
-      `the client is on chain ${theirs}, but the gateway is on chain ${ours}: check both addresses`,
+      `the node is on chain ${theirs}, but the gateway is on chain ${ours}: check both addresses`,
     )
 }

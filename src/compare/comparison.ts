@@ -1,9 +1,9 @@
 /**
- * Sends requests to a client and a gateway at the same block, and reports a verdict for each call.
+ * Sends requests to a node and a gateway at the same block, and reports a verdict for each call.
  *
  * Block tags are replaced by the newest block that both have. That is not enough on a live chain, so a mismatch is
  * sent again in three cases: a reorg has replaced the block meanwhile, the call reads a head that has moved, or the
- * client was ahead and one side lacked what the other returned.
+ * node was ahead and one side lacked what the other returned.
  * Any other mismatch is reported at once, even if a second attempt would hide it.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -25,16 +25,16 @@ import {
 import type { Endpoint } from './endpoint.ts'
 import { judge, judgeGenerated, type Verdict } from '#rpc/compare/judge.ts'
 
-/** The common block is looked up again after this long, so that the client never prunes its state. */
+/** The common block is looked up again after this long, so that the node never prunes its state. */
 const BLOCK_AGE_MS_MAX = 1_000
-/** How long to wait until both are on the same branch, or until the gateway has the client's head. */
+/** How long to wait until both are on the same branch, or until the gateway has the node's head. */
 const CATCH_UP_MS_MAX = 20_000
 const POLL_INTERVAL_MS = 200
 const ATTEMPTS_MAX = 3
 const EXCUSES = {
   reorg: 'a reorg replaced the block',
-  ahead: 'the gateway was behind the client',
-  behind: 'the gateway was behind the client',
+  ahead: 'the gateway was behind the node',
+  behind: 'the gateway was behind the node',
   moment: 'it differs, but the two sides had different heads or suggested tips',
 }
 
@@ -47,7 +47,7 @@ export interface CommonBlock {
   readonly number: number
   readonly hash: string
   readonly tags: Tags
-  /** Blocks by which the gateway was behind the client. */
+  /** Blocks by which the gateway was behind the node. */
   readonly lag: number
 }
 
@@ -97,7 +97,7 @@ export class Comparison {
       const block = await this.commonBlock(pair)
       const request = { isBatch: given.isBatch, calls: calls.map((call) => pinCall(call, block.tags)) }
       const sent = pair.client.send(request)
-      // The client would reject a transaction that the gateway has just given it.
+      // The node would reject a transaction that the gateway has just given it.
       if (hasSubmission) await sent
       const [client, gateway] = await Promise.all([
         sent,
@@ -128,7 +128,7 @@ export class Comparison {
   }
 
   /**
-   * Finds a movement of the chain that may explain mismatches. `ahead` means that the client was ahead and the gateway
+   * Finds a movement of the chain that may explain mismatches. `ahead` means that the node was ahead and the gateway
    * has caught up since, and `behind` that it has not.
    */
   async #explain(
@@ -165,7 +165,7 @@ export class Comparison {
   }
 }
 
-/** Makes a replica run the calls itself, which it would otherwise forward to the client that it is compared with. */
+/** Makes a replica run the calls itself, which it would otherwise forward to the node that it is compared with. */
 function wrapped({ isBatch, calls }: Request): Request {
   const method = 'drover_callWithNearestRules'
   return { isBatch, calls: calls.map((call) => ({ method, params: [call.method, call.params] })) }
@@ -227,7 +227,7 @@ async function findCommonBlock({ client, gateway }: Pair): Promise<CommonBlock> 
     if (performance.now() > untilMs)
       throw new Fault(
         'compare/diverged',
-        `block ${number} is ${hash ?? 'unavailable'} at the client, but ${ourHash ?? 'unavailable'} at the gateway: check that both follow the same chain`,
+        `block ${number} is ${hash ?? 'unavailable'} at the node, but ${ourHash ?? 'unavailable'} at the gateway: check that both follow the same chain`,
       )
   }
 }

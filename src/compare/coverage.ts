@@ -24,12 +24,12 @@ export class Coverage {
     }
   }
 
-  /** Adds the namespaces that no table has, from the client's result of `rpc_modules`. */
+  /** Adds the namespaces that no table has, from the node's result of `rpc_modules`. */
   addModules(modules: unknown): void {
-    if (!modules) this.#reasons.set('other namespaces', 'the client does not answer rpc_modules')
+    if (!modules) this.#reasons.set('other namespaces', 'the node does not answer rpc_modules')
     for (const namespace of Object.keys(modules ?? {}))
       if (!METHOD_NAMES.some((method) => method.startsWith(`${namespace}_`)))
-        this.#reasons.set(`${namespace}_*`, 'the client has this namespace, but Drover knows no read in it')
+        this.#reasons.set(`${namespace}_*`, 'the node has this namespace, but Drover knows no read in it')
   }
 
   record(call: Call, verdict: Verdict): void {

@@ -20,7 +20,7 @@ export interface Sample {
   readonly recent: readonly [Block, ...Block[]]
 }
 
-/** Reads the blocks that requests are about. Returns undefined if the client returns no recent one. */
+/** Reads the blocks that requests are about. Returns undefined if the node returns no recent one. */
 export async function sampleBlocks(
   client: { call(method: string, ...params: unknown[]): Promise<Reply> },
   head: number,

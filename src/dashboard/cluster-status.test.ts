@@ -33,17 +33,11 @@ test('the report of one gateway is enough for a verdict', () => {
   const unreachable = replica('r2', { phase: 'unreachable', routable: false, phaseSeconds: 30 })
   assert.equal(title(report({ replicas: [replica('r1'), unreachable] })), 'Replica r2 is down')
   assert.equal(title(report({ masters: [master('m1', { client: 'unlinked' })] })), 'Master is down')
-  assert.equal(
-    title(report({ masters: [master('m1', { client: 'unreachable' })] })),
-    'Execution client is down',
-  )
+  assert.equal(title(report({ masters: [master('m1', { client: 'unreachable' })] })), 'Node is down')
   const rejecting = master('m1', { conditions: ['master/block-rejected'] })
   assert.equal(title(report({ masters: [rejecting] })), 'Master stalled')
   assert.match(title(report({ masters: [rejecting, master('m2')] })), /^m1: a block .* was rejected$/)
-  assert.equal(
-    title(report({ conditions: ['gateway/head-behind'] })),
-    'Served head is behind the execution client',
-  )
+  assert.equal(title(report({ conditions: ['gateway/head-behind'] })), 'Served head is behind the node')
   assert.equal(
     title(report({ replicas: [replica('r1', { conditions: ['head/stale'] })] })),
     'Served head is old',
@@ -52,9 +46,9 @@ test('the report of one gateway is enough for a verdict', () => {
   assert.equal(title(report({ replicas: [stalled] })), 'Chain stalled')
 })
 
-test('the verdict is only a warning while one execution client is connected', () => {
+test('the verdict is only a warning while one node is connected', () => {
   const masters = [master('m1', { client: 'silent' }), master('m2')]
-  assert.equal(title(report({ masters })), 'm1 cannot reach its execution client')
+  assert.equal(title(report({ masters })), 'm1 cannot reach its node')
 })
 
 test('replica lag is relative to block time: 20 blocks count at 1 block/s, but not at 20 blocks/s', () => {
@@ -141,8 +135,8 @@ const FAULTS: readonly (readonly [string, CutCluster, side: string, title: strin
       'a master from its node',
       { isCut: between('m1', 'n1'), conditions: { m1: ['master/client-behind'] } },
       'g1',
-      'warning: m1 cannot reach its execution client',
-      'm1 cannot reach its execution client',
+      'warning: m1 cannot reach its node',
+      'm1 cannot reach its node',
     ],
     [
       'all gateways from a master',

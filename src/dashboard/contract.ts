@@ -20,11 +20,11 @@ export interface ClusterStatus extends Network {
   }
   readonly verdict: Verdict
   readonly served: ServedHead | null
-  /** In the order in which blocks propagate: execution client, masters, replicas, gateways. */
+  /** In the order in which blocks propagate: node, masters, replicas, gateways. */
   readonly members: readonly Member[]
   /** What callers get at each gateway. */
   readonly gateways: readonly Gateway[]
-  /** In order of arrival at the execution client, oldest first. Reorged blocks keep their position. */
+  /** In order of arrival at the node, oldest first. Reorged blocks keep their position. */
   readonly blocks: readonly BlockTimeline[]
   /** Newest first. */
   readonly events: readonly ClusterEvent[]
@@ -107,7 +107,7 @@ export interface Gateway {
   readonly reachesMaster: boolean | null
 }
 
-/** How far an attached cluster is from serving reads without its execution client. */
+/** How far an attached cluster is from serving reads without its node. */
 export interface Independence {
   /** Each replica's progress in state sync, the build of its trie and block backfill. */
   readonly syncProgress: readonly {
@@ -119,7 +119,7 @@ export interface Independence {
   }[]
   /** The masters that prove blocks on a local store, separated by commas. */
   readonly provingLocally: string
-  /** Descriptions of the requests that only the execution client can serve. */
+  /** Descriptions of the requests that only the node can serve. */
   readonly needsClient: readonly string[]
 }
 
@@ -173,7 +173,7 @@ export interface MemberSummary {
   readonly role: MemberRole
   readonly state: MemberState
   readonly since: number | null
-  /** Lag in blocks: of a master behind its client, or of a replica behind the feed. */
+  /** Lag in blocks: of a master behind its node, or of a replica behind the feed. */
   readonly behind: number | null
   /** Estimated time until a lagging member has caught up, at its rate of the last few seconds. */
   readonly catchUpMs: number | null
@@ -189,7 +189,7 @@ export interface Member extends MemberSummary {
   /** Its internal address. */
   readonly address: string | null
   readonly head: number | null
-  /** Version of the execution client. */
+  /** Version of the node. */
   readonly version: string | null
   /** Recent periods in which the member was not at the head, newest last. `to` is null for an ongoing one. */
   readonly outages: readonly Outage[]
@@ -209,12 +209,12 @@ export interface ResourceUsage {
   readonly diskBytes: number | null
 }
 
-/** When a block reached each stage, from the execution client to the served head. */
+/** When a block reached each stage, from the node to the served head. */
 export interface BlockTimeline {
   readonly number: number
   readonly hash: string
   readonly transactions: number | null
-  /** When the execution client received the block. */
+  /** When the node received the block. */
   readonly firstSeenAt: number
   /** When its frame was complete on the feed, which master published it, and its size. */
   readonly published: { readonly at: number; readonly by: string; readonly bytes: number } | null
@@ -235,7 +235,7 @@ export interface ClusterEvent {
 /** Who served the gateway's reads in the last minute. Each share is a fraction of `total`, from 0 to 1. */
 export interface Reads {
   readonly total: number
-  /** The share that needed no execution client and no upstream. Null if there were no reads. */
+  /** The share that needed no node and no upstream. Null if there were no reads. */
   readonly withoutNode: number | null
   /** The share that replicas served, but that was also compared with a dev node. */
   readonly compared: number

@@ -91,7 +91,7 @@ export function isGatewayReport(value: unknown): value is GatewayReport {
   )
 }
 
-/** Returns true if some replica still depends on the execution client for part of the state. */
+/** Returns true if some replica still depends on the node for part of the state. */
 export function hasPartialState({ replicas }: Pick<GatewayReport, 'replicas'>): boolean {
   return replicas.some(lacksState)
 }

@@ -18,11 +18,11 @@ export interface ProblemValues {
   readonly isOne: boolean
   /** The served head: `block 5,166`. */
   readonly head: string
-  /** How far the execution client is ahead: `1,200 blocks`. */
+  /** How far the node is ahead: `1,200 blocks`. */
   readonly ahead: string
   /** Estimated time to catch up: `4 s`; null if unknown. */
   readonly left: string | null
-  /** Describes which requests fail while no execution client is reachable. */
+  /** Describes which requests fail while no node is reachable. */
   readonly rejected: string
   /**
    * A condition's texts from telemetry/condition-table.ts: `the disk is full`, `block writes are paused`,
@@ -89,19 +89,15 @@ export const PROBLEMS = {
     level: 'warning',
     title: 'Waiting for the first block',
     effect: 'Requests are served as soon as one replica has it.',
-    advice:
-      'If this lasts, check the master’s log: it begins a feed only after its execution client has synced.',
+    advice: 'If this lasts, check the master’s log: it begins a feed only after its node has synced.',
   }),
-  noReplica: ({
-    head,
-    callers = 'Reads go to an execution client if one has the served head, and otherwise fail.',
-  }) => ({
+  noReplica: ({ head, callers = 'Reads go to a node if one has the served head, and otherwise fail.' }) => ({
     level: 'critical',
     title: 'No replica is available',
     effect: callers,
     advice:
       head === 'no block'
-        ? 'Check the first replica’s log. In a new cluster, replicas wait until the execution client has synced.'
+        ? 'Check the first replica’s log. In a new cluster, replicas wait until the node has synced.'
         : 'Check the first replica’s log: one cause often stops all replicas.',
   }),
   gatewayRefuses: ({ isAnyReady, finding = '', cause = '', callers = '' }) => ({
@@ -118,15 +114,15 @@ export const PROBLEMS = {
   }),
   clientDown: ({ head, rejected }) => ({
     level: 'critical',
-    title: 'Execution client is down',
+    title: 'Node is down',
     effect: `Reads are served at ${head}. No new blocks arrive. ${rejected}`,
-    advice: 'Restart the execution client. The masters resume automatically.',
+    advice: 'Restart the node. The masters resume automatically.',
   }),
   chainStalled: ({ head }) => ({
     level: 'critical',
     title: 'Chain stalled',
-    effect: `Reads are served at ${head}. Drover is working, but the execution client has no newer block.`,
-    advice: 'Check the execution client and its consensus client.',
+    effect: `Reads are served at ${head}. Drover is working, but the node has no newer block.`,
+    advice: 'Check the node and its consensus client.',
   }),
   feedStalled: ({ finding, outcome = UNLESS_FOLLOWING }) => ({
     level: 'critical',
@@ -159,12 +155,12 @@ export const PROBLEMS = {
   mastersCatchUp: ({ ahead, left, outcome = UNLESS_FOLLOWING }) => ({
     level: 'warning',
     title: `Masters are catching up${timeLeft(left)}`,
-    effect: `The execution client is ${ahead} ahead of the feed. ${outcome}`,
+    effect: `The node is ${ahead} ahead of the feed. ${outcome}`,
     advice: 'Wait. If the lag grows, the masters’ machine is too slow.',
   }),
   headBehind: ({ head }) => ({
     level: 'critical',
-    title: 'Served head is behind the execution client',
+    title: 'Served head is behind the node',
     effect: `Reads are served at ${head}, and eth_syncing reports the lag.`,
     advice: 'Check the feed, the masters and the replicas, in this order.',
   }),
@@ -178,8 +174,7 @@ export const PROBLEMS = {
     level: 'critical',
     title: 'Served head is old',
     effect: `Reads are served at ${head}, which is older than five block times.`,
-    advice:
-      'Check that the execution client is synced and has a consensus client, and that the clocks are right.',
+    advice: 'Check that the node is synced and has a consensus client, and that the clocks are right.',
   }),
   noMasterReachable: ({ who, isOne, rejected, cause = '' }) => ({
     level: 'critical',
@@ -224,7 +219,7 @@ export const PROBLEMS = {
   }),
   maintenance: ({ who, callers = '', failures }) => ({
     level: 'warning',
-    title: `The execution client of ${who} is under maintenance`,
+    title: `The node of ${who} is under maintenance`,
     effect: sentences(callers, failures),
     advice: 'Wait until it has ended. drover maintain --status shows the lease and its reason.',
   }),
@@ -232,8 +227,7 @@ export const PROBLEMS = {
     level: 'warning',
     title: finding,
     effect: sentences(callers, failures),
-    advice:
-      'Start the execution client, or run drover doctor on that machine. The master resumes automatically.',
+    advice: 'Start the node, or run drover doctor on that machine. The master resumes automatically.',
   }),
   unreachable: ({ who, finding = `${who} cannot reach another member`, callers = '', failures }) => ({
     level: 'warning',
@@ -319,7 +313,7 @@ export const PROBLEMS = {
     level: 'warning',
     title: 'Following without rules',
     effect: sentences(
-      'The execution client serves calls, estimates, traces and fees.',
+      'The node serves calls, estimates, traces and fees.',
       rules === undefined ? '' : describeRules(rules),
     ),
     advice: sentence(rules?.remedy ?? CONDITIONS['fork/no-rules'].remedy),
@@ -327,7 +321,7 @@ export const PROBLEMS = {
   noStateSource: ({ who }) => ({
     level: 'warning',
     title: `${who}: state sync has no source`,
-    effect: 'Requests are served, but state that is read for the first time comes from the execution client.',
+    effect: 'Requests are served, but state that is read for the first time comes from the node.',
     advice: sentence(CONDITIONS['state-sync/no-source'].remedy),
   }),
 } as const satisfies Readonly<Record<string, (values: ProblemValues) => ProblemText>>
@@ -335,13 +329,13 @@ export const PROBLEMS = {
 export type Problem = keyof typeof PROBLEMS
 
 /**
- * Describes which requests fail while the execution client is unreachable.
+ * Describes which requests fail while the node is unreachable.
  *
- * @param hasPartialState true if some state exists only on the execution client
+ * @param hasPartialState true if some state exists only on the node
  */
 export function describeRejectedRequests(hasPartialState: boolean): string {
   return hasPartialState
-    ? 'Transactions are rejected, and so are reads that need the execution client.'
+    ? 'Transactions are rejected, and so are reads that need the node.'
     : 'Transactions are rejected.'
 }
 
@@ -350,9 +344,7 @@ export function describeRejectedRequests(hasPartialState: boolean): string {
  * the full state.
  */
 export function describeMissingState(hasPartialState: boolean): string {
-  return hasPartialState
-    ? 'State that no replica has stays readable until the execution client prunes it.'
-    : ''
+  return hasPartialState ? 'State that no replica has stays readable until the node prunes it.' : ''
 }
 
 /** Capitalizes `text` and appends a full stop. An empty string stays empty. */
@@ -393,12 +385,12 @@ export function sentences(...all: readonly string[]): string {
 /** How each source proves a block. A master of a later release may report another one. */
 const PROVEN_BY: Readonly<Record<string, string>> = {
   execute: "executing them on the master's own state",
-  witness: "executing them on the client's witnesses",
-  proofs: "executing them on the client's proofs",
+  witness: "executing them on the node's witnesses",
+  proofs: "executing them on the node's proofs",
   bal: 'their access lists',
   outcome: "reth's execution outcomes",
-  walk: "comparing their tries over the client's P2P port",
-  hints: "the client's traces and proofs",
+  walk: "comparing their tries over the node's P2P port",
+  hints: "the node's traces and proofs",
 } satisfies Partial<Record<Source, string>>
 
 /** Says why the rules are not trusted, how blocks are proven meanwhile, and how well the rules have matched. */

@@ -4,9 +4,7 @@
  */
 import type { MemberState } from './contract.ts'
 
-/**
- * The threshold that masters apply to their execution clients: a lag of more than 3 blocks and more than 2 s.
- */
+/** The threshold that masters apply to their nodes: a lag of more than 3 blocks and more than 2 s. */
 const BLOCKS_TOLERATED = 3
 const TIME_TOLERATED_MS = 2_000
 const BLOCK_TIME_MS_DEFAULT = 1_000
@@ -29,7 +27,7 @@ export function replicaState(
 }
 
 /**
- * Returns the combined state of the cluster's execution clients. One connected client is sufficient.
+ * Returns the combined state of the cluster's nodes. One connected node is sufficient.
  *
  * @param isStalled true if some replica receives heartbeats, but no master has a new block
  */

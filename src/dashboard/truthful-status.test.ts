@@ -75,13 +75,10 @@ const CASES: Readonly<Record<string, readonly [CutCluster, RegExp]>> = {
     { stopped: ['g3', 'r3'], refuses: true },
     /^warning: Drover is starting or stopped on 10.0.0.3/,
   ],
-  'one node that has rewound': [
-    { conditions: { m1: BEHIND } },
-    /^warning: m1: the execution client is behind/,
-  ],
+  'one node that has rewound': [{ conditions: { m1: BEHIND } }, /^warning: m1: the node is behind/],
   'all nodes having rewound, once replicas take the chain for stalled': [
     { conditions: { m1: BEHIND, m2: BEHIND, r1: STALE, r2: STALE, r3: STALE } },
-    /^critical: m1 and m2: the execution client is behind.*Transactions are rejected/,
+    /^critical: m1 and m2: the node is behind.*Transactions are rejected/,
   ],
   'all nodes having left the finalized block': [
     { conditions: { m1: FORKED, m2: FORKED, r1: STALE, r2: STALE, r3: STALE } },

@@ -72,7 +72,7 @@ const has = (...conditions: readonly string[]): Partial<MemberSummary> => ({ con
 /** A cluster that is attached to a running node. */
 const ATTACHED = { chain: { hasPartialState: true } }
 
-const CLIENT_CUT = 'm2 cannot reach its execution client'
+const CLIENT_CUT = 'm2 cannot reach its node'
 const clientCut = (...otherCuts: readonly string[]): Partial<VerdictInput> => ({
   network: { ...cluster().network, cuts: [...otherCuts, CLIENT_CUT], clients: [CLIENT_CUT] },
 })
@@ -93,7 +93,7 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   [
     'blocks without trusted rules',
     cluster({ m1: has('fork/no-rules'), r1: has('fork/no-rules') }, { rules: UNTRUSTED }),
-    "warning: Following without rules. The execution client serves calls, estimates, traces and fees. This release does not know the fork moonTime 9. Blocks are proven by comparing their tries over the client's P2P port (walk). Blocks that the nearest rules have matched in a row: 1,200. → Upgrade drover.",
+    "warning: Following without rules. The node serves calls, estimates, traces and fees. This release does not know the fork moonTime 9. Blocks are proven by comparing their tries over the node's P2P port (walk). Blocks that the nearest rules have matched in a row: 1,200. → Upgrade drover.",
   ],
   [
     'a master that is down, which the lack of rules does not hide',
@@ -128,7 +128,7 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   [
     'a cluster before its first block',
     cluster({}, { served: null, isNew: true }),
-    'warning: Waiting for the first block. Requests are served as soon as one replica has it. → If this lasts, check the master’s log: it begins a feed only after its execution client has synced.',
+    'warning: Waiting for the first block. Requests are served as soon as one replica has it. → If this lasts, check the master’s log: it begins a feed only after its node has synced.',
   ],
   [
     'a cluster without replicas',
@@ -136,29 +136,29 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
     'warning: No replica is available. The gateway is serving. → Check the first replica’s log: one cause often stops all replicas.',
   ],
   [
-    'an execution client that is down',
+    'a node that is down',
     cluster({ client: down() }, NO_SENDS),
-    'critical: Execution client is down. Reads are served at block 5,166. No new blocks arrive. Transactions are rejected. → Restart the execution client. The masters resume automatically.',
+    'critical: Node is down. Reads are served at block 5,166. No new blocks arrive. Transactions are rejected. → Restart the node. The masters resume automatically.',
   ],
   [
     'a chain without new blocks',
     cluster({ client: { state: 'stalled' } }),
-    'critical: Chain stalled. Reads are served at block 5,166. Drover is working, but the execution client has no newer block. → Check the execution client and its consensus client.',
+    'critical: Chain stalled. Reads are served at block 5,166. Drover is working, but the node has no newer block. → Check the node and its consensus client.',
   ],
   [
-    'an execution client that is down while replicas have partial state',
+    'a node that is down while replicas have partial state',
     cluster({ client: down() }, { ...ATTACHED, ...NO_SENDS }),
-    'critical: Execution client is down. Reads are served at block 5,166. No new blocks arrive. Transactions are rejected, and so are reads that need the execution client. → Restart the execution client. The masters resume automatically.',
+    'critical: Node is down. Reads are served at block 5,166. No new blocks arrive. Transactions are rejected, and so are reads that need the node. → Restart the node. The masters resume automatically.',
   ],
   [
     'an attached cluster without masters',
     cluster({ m1: down(), m2: down() }, { ...ATTACHED, ...NO_SENDS }),
-    'critical: All masters are down. Reads are served at block 5,166, which is falling behind. Transactions are rejected, and so are reads that need the execution client. → Start a master. It resumes from the end of the feed.',
+    'critical: All masters are down. Reads are served at block 5,166, which is falling behind. Transactions are rejected, and so are reads that need the node. → Start a master. It resumes from the end of the feed.',
   ],
   [
     'an attached cluster whose masters are far behind',
     cluster({ m1: lagging({ active: true }) }, { ...ATTACHED, ...STALE }),
-    'critical: Masters are catching up. The execution client is 1,200 blocks ahead of the feed. Reads are served at block 5,166, which is falling behind, and receipts do not arrive. State that no replica has stays readable until the execution client prunes it. → Wait. If the lag grows, the masters’ machine is too slow.',
+    'critical: Masters are catching up. The node is 1,200 blocks ahead of the feed. Reads are served at block 5,166, which is falling behind, and receipts do not arrive. State that no replica has stays readable until the node prunes it. → Wait. If the lag grows, the masters’ machine is too slow.',
   ],
   [
     'a feed that no master can reach',
@@ -176,19 +176,19 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
     'critical: r1 and r2: the disk is full. Block writes are paused. Reads are served at block 5,166, which is falling behind, and receipts do not arrive. → Free disk space; writing resumes automatically.',
   ],
   [
-    'one of two execution clients being down',
+    'one of two nodes being down',
     cluster({ m2: has('master/client-unreachable') }),
-    'warning: m2: the execution client is unreachable. No request failed in the last minute. → Check the execution client, the network and the --client address.',
+    'warning: m2: the node is unreachable. No request failed in the last minute. → Check the node, the network and the --client address.',
   ],
   [
-    'a master that cannot reach its execution client',
+    'a master that cannot reach its node',
     cluster({}, clientCut()),
-    'warning: m2 cannot reach its execution client. The gateway is serving. No request failed in the last minute. → Start the execution client, or run drover doctor on that machine. The master resumes automatically.',
+    'warning: m2 cannot reach its node. The gateway is serving. No request failed in the last minute. → Start the node, or run drover doctor on that machine. The master resumes automatically.',
   ],
   [
-    'an execution client that is down for maintenance',
+    'a node that is down for maintenance',
     cluster({ m2: { state: 'maintaining' } }, clientCut()),
-    'warning: The execution client of m2 is under maintenance. The gateway is serving. No request failed in the last minute. → Wait until it has ended. drover maintain --status shows the lease and its reason.',
+    'warning: The node of m2 is under maintenance. The gateway is serving. No request failed in the last minute. → Wait until it has ended. drover maintain --status shows the lease and its reason.',
   ],
   [
     'a stalled served head',
@@ -213,7 +213,7 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   [
     'masters that are catching up',
     cluster({ m1: lagging({ active: true, catchUpMs: 240_000 }) }),
-    'warning: Masters are catching up: about 4 min left. The execution client is 1,200 blocks ahead of the feed. The gateway is serving. → Wait. If the lag grows, the masters’ machine is too slow.',
+    'warning: Masters are catching up: about 4 min left. The node is 1,200 blocks ahead of the feed. The gateway is serving. → Wait. If the lag grows, the masters’ machine is too slow.',
   ],
   [
     'a replica that is down',
@@ -247,7 +247,7 @@ for (const [what, facts, text] of CASES)
 
 test('computeVerdict reports the more severe of two problems', () => {
   const { title, since } = computeVerdict(cluster({ r2: down(), client: down(7_000) }))
-  assert.deepEqual([title, since], ['Execution client is down', 7_000])
+  assert.deepEqual([title, since], ['Node is down', 7_000])
 })
 
 test('maintenance hides neither another cut nor that it is overdue', () => {
@@ -282,7 +282,7 @@ test('masters that have not read the feed are no outage while their nodes serve 
   const joining = lagging({ behind: null })
   const members = { gateway: has('gateway/following-node'), m1: joining, m2: joining }
   const served = cluster(members, { gateways: [{ ...GATEWAY, service: 'through the node' }] })
-  assert.equal(computeVerdict(served).effect, 'The gateway sends reads to an execution client.')
+  assert.equal(computeVerdict(served).effect, 'The gateway sends reads to a node.')
   assert.match(computeVerdict(cluster(members, NO_SENDS)).effect, /Transactions are rejected/)
 })
 

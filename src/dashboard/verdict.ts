@@ -54,7 +54,7 @@ export interface NetworkFacts extends Pick<Network, 'lostHosts' | 'feed' | 'cont
   readonly isolatedHost?: string | undefined
   /** Paths that are cut although both ends are up. */
   readonly cuts: readonly string[]
-  /** Those of `cuts` that are between a master and its execution client. */
+  /** Those of `cuts` that are between a master and its node. */
   readonly clients: readonly string[]
   /** Feed hosts, brokers and control members that nobody reaches. */
   readonly services: readonly string[]
@@ -245,7 +245,7 @@ function isBehind({ conditions }: MemberSummary): boolean {
   return conditions.includes('gateway/head-behind')
 }
 
-/** Returns true for a master whose execution client is far behind the served chain, or has left it for good. */
+/** Returns true for a master whose node is far behind the served chain, or has left it for good. */
 function hasLostChain({ conditions }: MemberSummary): boolean {
   return conditions.includes('master/client-behind') || conditions.includes('master/reorg-too-deep')
 }
@@ -401,7 +401,9 @@ function describeHarm({ gateways, chain: { hasPartialState } }: Facts): string[]
   ].flatMap((text) => text || [])
 }
 
-/** Names the feed's disk and those with the least space. They may be the cause of any problem, even of an execution client's exit. */
+/**
+ * Names the feed's disk and those with the least space. They may be the cause of any problem, even of a node's exit.
+ */
 function describeLowDisks({ lowDisks }: NetworkFacts): string[] {
   return lowDisks
     .toSorted((a, b) => Number(b.role === 'feed') - Number(a.role === 'feed') || a.freeBytes - b.freeBytes)
@@ -481,7 +483,7 @@ const FAILS_REQUESTS = ['is failing requests', 'are failing requests']
 const SERVICE_TEXTS = {
   refusing: ['refuses reads', 'refuse reads'],
   'finalized blocks only': ['serves finalized blocks only', 'serve finalized blocks only'],
-  'through the node': ['sends reads to an execution client', 'send reads to an execution client'],
+  'through the node': ['sends reads to a node', 'send reads to a node'],
   'stale head': ['serves an old head', 'serve an old head'],
   unknown: ['does not respond', 'do not respond'],
   serving: ['is serving', 'are serving'],

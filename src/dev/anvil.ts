@@ -1,5 +1,5 @@
 /**
- * Starts anvil, the dev cluster's execution client, under a watchdog process. With `--datadir`, its chain
+ * Starts anvil, the dev cluster's node, under a watchdog process. With `--datadir`, its chain
  * survives a restart. Everyone else reaches it through a proxy, so that it can be stopped without losing the chain.
  */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'

@@ -38,7 +38,7 @@ export async function prepareDataDirectory(values: DevOptions, scope: Scope): Pr
     if (existsSync(join(dir, 'feed')))
       throw new Fault(
         'options/invalid',
-        `${dir} was created for an external execution client: pass --client again, or choose another --datadir`,
+        `${dir} was created for an external node: pass --client again, or choose another --datadir`,
       )
     writeFileSync(genesis, JSON.stringify(devGenesis(Math.floor(Date.now() / 1_000)), null, 2))
   }

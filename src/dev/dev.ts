@@ -55,7 +55,7 @@ import type { DevOptions } from './options.ts'
  * still catching up.
  */
 const SERVING_MS_MAX = 8_000
-/** Timeout of a call while the client is checked. It equals the masters' default. */
+/** Timeout of a call while the node is checked. It equals the masters' default. */
 const CLIENT_TIMEOUT_MS = 10_000
 const PROBE_EVERY_MS = 25
 /** The stage in which each process starts. */
@@ -175,7 +175,7 @@ export async function startCluster(values: DevOptions, deps: DevDeps): Promise<D
         ['gossip', `${address} (for --join)`] as const,
       ]),
       ['secret', secret],
-      ['client', anvil === undefined ? redactUrl(node.url) : `${anvil.http} (anvil, with generated traffic)`],
+      ['node', anvil === undefined ? redactUrl(node.url) : `${anvil.http} (anvil, with generated traffic)`],
       ['datadir', values.dataPath === undefined ? `${dir} (removed on exit)` : dir],
     ],
   }
@@ -285,7 +285,7 @@ async function attach(url: string, values: DevOptions, { onFindings }: DevDeps):
 }
 
 /**
- * Makes the checks of `drover doctor`, so that an invalid file or an unusable client gives one clear error instead
+ * Makes the checks of `drover doctor`, so that an invalid file or an unusable node gives one clear error instead
  * of one from each role.
  *
  * @throws Fault options/*, and the error with which a master would exit

@@ -31,7 +31,7 @@ export const roleOptions = {
     help: 'Keep state tries on the replicas, so that they serve eth_getProof and eth_simulateV1',
   },
   trustRulesAt: masterOptions.trustRulesAt,
-  stateSyncEnodes: { ...stateSyncOptions.stateSyncEnodes, group: 'Execution client' },
+  stateSyncEnodes: { ...stateSyncOptions.stateSyncEnodes, group: 'Node' },
   lenientParams: gatewayOptions.lenientParams,
   forwardMethods: { ...routeOptions.forwardMethods, group: 'JSON-RPC' },
   denyMethods: { ...routeOptions.denyMethods, group: 'JSON-RPC' },
@@ -82,7 +82,7 @@ export const devOptions = {
     type: 'integer',
     min: 1,
     max: 8,
-    help: 'Number of masters, all following the same client (default: 2, or 1 with --client)',
+    help: 'Number of masters, all following the same node (default: 2, or 1 with --client)',
   },
   replicas: { flag: 'replicas', type: 'integer', default: '2', min: 1, max: 16, help: 'Number of replicas' },
   gateways: {
@@ -112,23 +112,23 @@ export const devOptions = {
     address: 'client',
     secret: 'url',
     value: 'url',
-    group: 'Execution client',
-    help: 'Follow this execution client instead of anvil: ipc:PATH, ws:// or http://',
+    group: 'Node',
+    help: 'Follow this node instead of anvil: ipc:PATH, ws:// or http://',
   },
   chain: masterOptions.chain,
   genesisPath: {
     flag: 'genesis',
     type: 'text',
     value: 'file',
-    group: 'Execution client',
-    help: "geth-format genesis file, to execute the client's chain from block 0. Without it, the cluster starts at a recent block",
+    group: 'Node',
+    help: "geth-format genesis file, to execute the node's chain from block 0. Without it, the cluster starts at a recent block",
   },
   state: {
     ...stateSyncOptions.stateMode,
     choices: ['sync', 'on-demand'],
     default: 'sync',
-    group: 'Execution client',
-    help: "How replicas get the client's state: sync downloads all of it in the background; on-demand fetches only what callers read",
+    group: 'Node',
+    help: "How replicas get the node's state: sync downloads all of it in the background; on-demand fetches only what callers read",
   },
   json: {
     flag: 'json',
@@ -154,7 +154,7 @@ export function completeOptions({ values, origins }: ParsedOptions<typeof devOpt
   if (chainFlag && values.clientUrl === undefined)
     throw new Fault(
       'options/invalid',
-      `${chainFlag} applies only to an external execution client: add --client, or omit ${chainFlag}`,
+      `${chainFlag} applies only to an external node: add --client, or omit ${chainFlag}`,
     )
   for (const enode of values.stateSyncEnodes) parseEnode(enode)
   const syncsState =

@@ -15,9 +15,7 @@ const READS_PER_SECOND = 20
 
 const SELECTORS = { mint: '0x40c10f19', transfer: '0xa9059cbb', balanceOf: '0x70a08231' } as const
 
-/**
- * Deploys the token, then sends transactions to the execution client and reads to the gateways until `scope` closes.
- */
+/** Deploys the token, then sends transactions to the node and reads to the gateways until `scope` closes. */
 export async function startTraffic(
   client: JsonRpcUrl,
   gateway: JsonRpcUrl,

@@ -1,16 +1,16 @@
-/** Dials the P2P port of a master's execution client, which may have no free slot or advertise an unreachable host. */
+/** Dials the P2P port of a master's node, which may have no free slot or advertise an unreachable host. */
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { PeerAddress } from '#io/net/peer.ts'
 import { dialCandidates, parseEnode } from './enode.ts'
 
 interface Steps<T> {
   dial(address: PeerAddress): Promise<T>
-  /** Makes the client trust the dialer's key. It is called if the client is at its peer limit. */
+  /** Makes the node trust the dialer's key. It is called if the node is at its peer limit. */
   admit(): Promise<unknown>
 }
 
 /**
- * Dials a client at `nearHost`, and then at the host in its enode URL.
+ * Dials a node at `nearHost`, and then at the host in its enode URL.
  *
  * @throws Fault peer/address, and the errors of `dial` and `admit`
  */

@@ -4,7 +4,7 @@ import { dialCandidates, hostOfLink, parseEnode } from './enode.ts'
 
 const enode = (address: string): string => `enode://${'aB'.repeat(64)}@${address}`
 
-test("dialCandidates lists the master's host first, then the address that the client advertises", () => {
+test("dialCandidates lists the master's host first, then the address that the node advertises", () => {
   const hosts = (address: string, link: string): string =>
     dialCandidates(parseEnode(enode(address)), hostOfLink(link))
       .map(({ host, port }) => `${host} ${port}`)

@@ -1,4 +1,4 @@
-/** Parses enode URLs, and chooses the addresses at which to dial an execution client. */
+/** Parses enode URLs, and chooses the addresses at which to dial a node. */
 import { fromHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { PeerAddress } from '#io/net/peer.ts'
@@ -21,7 +21,7 @@ export function parseEnode(enode: string): PeerAddress {
 }
 
 /**
- * Lists the addresses to dial, in order. A client advertises its public address, which is often unreachable
+ * Lists the addresses to dial, in order. A node advertises its public address, which is often unreachable
  * from its own network. So `nearHost`, which is its master's or that of its RPC endpoint, is tried first. A wrong
  * host cannot complete the handshake, because it lacks the key.
  */

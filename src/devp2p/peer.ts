@@ -255,7 +255,7 @@ function send(connection: PeerConnection, code: number, item: RlpItem): void {
 }
 
 /**
- * Builds the Fault for a Disconnect. Clients send the reason bare or in a list; it is the last byte in both
+ * Builds the Fault for a Disconnect. Execution clients send the reason bare or in a list; it is the last byte in both
  * cases, and the RLP of zero and of an empty list have no low bits.
  */
 function disconnected(lastByte: number): Fault {

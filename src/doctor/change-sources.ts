@@ -1,4 +1,4 @@
-/** Checks which change sources an execution client offers, without changing its list of peers. */
+/** Checks which change sources a node offers, without changing its list of peers. */
 import { randomBytes } from 'node:crypto'
 import { clientHostOf } from '#runtime/client-address.ts'
 import { createPeerDialer } from '#devp2p/rlpx/dialer.ts'

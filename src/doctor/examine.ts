@@ -1,6 +1,6 @@
 /**
- * Examines an execution client with the checks that a master makes at startup, and returns their findings. It only
- * reads from the client.
+ * Examines a node with the checks that a master makes at startup, and returns their findings. It only
+ * reads from the node.
  */
 import type { GenesisBlock } from '#chain/fork/genesis.ts'
 import { describeFork } from '#chain/fork/rules.ts'
@@ -41,9 +41,9 @@ export interface ExamineOptions {
   readonly clientTimeoutMs: number
   readonly genesis: GenesisBlock | undefined
   readonly expected: ExpectedChain | undefined
-  /** Whether to find out if replicas can sync the state from the client, and which change sources it offers. */
+  /** Whether to find out if replicas can sync the state from the node, and which change sources it offers. */
   readonly checksPeerPort: boolean
-  /** The volume to check, unless the client is a dev node. */
+  /** The volume to check, except beside a dev node. */
   readonly disk?: DiskPlan | undefined
 }
 
@@ -54,14 +54,15 @@ export interface Examination {
 }
 
 /**
- * Connects to an execution client and examines it.
+ * Connects to a node and examines it.
  *
- * @throws Fault options/invalid if no client responds at the address, master/missing-method, and the errors of ExecutionClient.call
+ * @throws Fault options/invalid if no node responds at the address, master/missing-method, and the errors of
+ *   ExecutionClient.call
  */
 export async function examineClient(options: ExamineOptions): Promise<Examination> {
   const { clientUrl: url, clientTimeoutMs: timeoutMs, genesis } = options
   await requireClient(url)
-  const scope = openScope('examine client')
+  const scope = openScope('examine node')
   try {
     const [clock, http] = [createClock(), createHttpClient()]
     scope.defer(() => http.close())
@@ -73,10 +74,7 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
       await aborted(anySignal(connected.signal, scope.signal, AbortSignal.timeout(timeoutMs)))
       if (client.connected()) return retryingClient(client, clock)
       await requireMethods(retryingClient(client, clock), clock)
-      throw new Fault(
-        'master/client-lost',
-        client.disconnectReason?.() ?? 'cannot connect to the execution client',
-      )
+      throw new Fault('master/client-lost', client.disconnectReason?.() ?? 'cannot connect to the node')
     }
     // An oversized witness closes its connection, so it gets its own, as in a master.
     const [client, heavy] = await Promise.all([connect(), connect()])
@@ -122,7 +120,7 @@ async function checkHead(client: ExecutionClient, wallMs: number): Promise<Findi
   return finding ? [finding] : []
 }
 
-/** Checks the client's chain, and whether a new feed would have trusted rules. */
+/** Checks the node's chain, and whether a new feed would have trusted rules. */
 async function checkRules(
   client: ExecutionClient,
   { isDev, notReadyReason }: ClientProfile,
@@ -137,7 +135,7 @@ async function checkRules(
     checkExpectedChain(expected, { chainId, genesis })
     const name = `${presetNameOf(genesis.hash) ?? 'custom chain'} (chain ID ${chainId})`
     if (notReadyReason !== undefined && file === undefined)
-      return { topic, status: 'waiting', text: `${name}; its rules are checked once the client is ready` }
+      return { topic, status: 'waiting', text: `${name}; its rules are checked once the node is ready` }
     const given = file
       ? ({ source: '--genesis', config: file.config } as const)
       : expected?.config && ({ source: '--chain', config: expected.config } as const)
@@ -160,10 +158,10 @@ async function checkRules(
     if (forks) return limited(forks.text, forks.remedy)
     if (missing)
       return limited(
-        `the client does not schedule ${describeFork(missing)}`,
-        'upgrade the client before that fork',
+        `the node does not schedule ${describeFork(missing)}`,
+        'upgrade the node before that fork',
       )
-    if (verdict.rejected.some(({ source }) => source !== 'client config'))
+    if (verdict.rejected.some(({ source }) => source !== 'node config'))
       return limited(`rejected: ${describeRejections(verdict)}`)
     return { topic, status: 'ok', text }
   } catch (error) {

@@ -1,6 +1,6 @@
 /**
- * Checks that an execution client is at the head of its public network. `eth_syncing` cannot show this, because a
- * client without a consensus client or peers does not know that it is behind.
+ * Checks that a node is at the head of its public network. `eth_syncing` cannot show this, because a
+ * node without a consensus client or peers does not know that it is behind.
  */
 import { presetNameOf } from '#chain/fork/presets.ts'
 import type { Finding } from '#master/profile/findings.ts'
@@ -21,8 +21,8 @@ export function checkHeadAge(
     status: head.number === 0 ? 'waiting' : 'limited',
     text:
       head.number === 0
-        ? `the client is behind ${network}: it is still at its genesis, so a master waits for it`
-        : `the client is behind ${network}: it is at block ${head.number}, from ${minute()} UTC, so a cluster may serve that block as latest`,
+        ? `the node is behind ${network}: it is still at its genesis, so a master waits for it`
+        : `the node is behind ${network}: it is at block ${head.number}, from ${minute()} UTC, so a cluster may serve that block as latest`,
     remedy: 'check its consensus client and its peers, and let it sync before you attach',
   }
 }

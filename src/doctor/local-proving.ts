@@ -16,8 +16,8 @@ export function describeLocalProving(genesisHash: string, profile: ClientProfile
       ? `${STORE_BYTES_PER_LEAF} MB of disk and ${byDefault} s (${fastest} s with --sync-duty-cycle 100) per million accounts and slots`
       : `${Math.round(estimate.bytes / 1e9)} GB of disk and ${hours(byDefault)} hours (${hours(fastest)} with --sync-duty-cycle 100)`
   const gain = canStart(profile)
-    ? 'It then needs no witnesses or proofs, so new heads arrive sooner, and the client saves the work of about two imports per block'
-    : 'It can then follow this client as it is, but only on a feed that another master has started'
+    ? 'It then needs no witnesses or proofs, so new heads arrive sooner, and the node saves the work of about two imports per block'
+    : 'It can then follow this node as it is, but only on a feed that another master has started'
   const text = `if replicas have the full state and the disk has room, each master copies it and builds its trie, which takes about ${cost}. ${gain}. To turn this off, pass --local-proving off`
   return { topic: 'local proving', status: 'ok', text }
 }

@@ -9,7 +9,7 @@ test('describeMissingRules advises --chain FILE only if the chain may have a rul
   const remedyFor = async (keys: object) => {
     const config = parseChainConfig({ chainId: 7, ...keys })
     const verdict = {
-      source: 'client config',
+      source: 'node config',
       confirmedBy: 'nothing',
       rejected: [],
       missingAtClient: [],

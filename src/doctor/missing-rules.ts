@@ -6,7 +6,7 @@ import { describeRejections, type RulesVerdict } from '#master/source/choose-rul
 
 type Client = Pick<ExecutionClient, 'request'>
 
-const EFFECT = 'so the client would serve all calls'
+const EFFECT = 'so the node would serve all calls'
 
 /** Explains a verdict that nothing has confirmed. There is no remedy for a chain that needs another rule set. */
 export async function describeMissingRules(
@@ -22,7 +22,7 @@ export async function describeMissingRules(
   if (otherChain(json) !== undefined) return { text }
   return {
     text,
-    remedy: "if drover supports this chain, pass the client's config or genesis file (--chain FILE)",
+    remedy: "if drover supports this chain, pass the node's config or genesis file (--chain FILE)",
   }
 }
 

@@ -1,4 +1,4 @@
-/** Checks whether replicas can sync the state from an execution client, by reading the greeting of its P2P port. */
+/** Checks whether replicas can sync the state from a node, by reading the greeting of its P2P port. */
 import { randomBytes } from 'node:crypto'
 import { clientHostOf } from '#runtime/client-address.ts'
 import { KeccakStream } from '#wasm/keccak-stream.ts'
@@ -32,10 +32,10 @@ export async function checkPeerPort(
   try {
     const info = await client.request('admin_nodeInfo', [])
     const enode = 'result' in info ? (info.result as { readonly enode?: unknown } | null)?.enode : undefined
-    // Its address is of no use if the client cannot serve snap anyway.
+    // Its address is of no use if the node cannot serve snap anyway.
     if (typeof enode !== 'string')
       return onDemand(
-        'the client serves no admin_nodeInfo, which has its P2P address',
+        'the node serves no admin_nodeInfo, which has its P2P address',
         enableSnap && remedyFor('admin', profile),
       )
     const [nearest, advertised] = dialCandidates(parseEnode(enode), clientHostOf(url))
@@ -45,9 +45,9 @@ export async function checkPeerPort(
       if (advertised === undefined || !(error instanceof Fault) || error.code !== 'peer/lost') throw error
       return greet(advertised)
     })
-    if (servesState) return { topic, status: 'ok', text: "from the client's P2P port (snap/1)" }
+    if (servesState) return { topic, status: 'ok', text: "from the node's P2P port (snap/1)" }
     return onDemand(
-      `the client's P2P port offers ${capabilities.join(', ') || 'nothing'} but no snap/1`,
+      `the node's P2P port offers ${capabilities.join(', ') || 'nothing'} but no snap/1`,
       enableSnap,
     )
   } catch (error) {
@@ -56,8 +56,8 @@ export async function checkPeerPort(
       return {
         topic,
         status: 'unknown',
-        text: 'not checked, because the client has no free peer slot; a master asks it to admit a replica',
+        text: 'not checked, because the node has no free peer slot; a master asks it to admit a replica',
       }
-    return onDemand(error.code === 'peer/address' ? 'the client has no open P2P port' : error.message)
+    return onDemand(error.code === 'peer/address' ? 'the node has no open P2P port' : error.message)
   }
 }

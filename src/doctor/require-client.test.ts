@@ -47,7 +47,7 @@ const silent = await listen(createServer((socket) => socket.on('error', () => {}
 const socket = ipc('geth.ipc', CHAIN_ID)
 writeFileSync(join(dir, 'file'), '')
 
-test('requireClient accepts a client over HTTP, WebSocket and IPC', async () => {
+test('requireClient accepts a node over HTTP, WebSocket and IPC', async () => {
   for (const url of [`http://${http}`, `ws://${webSocket}`, socket, ipc('no-eth.sock', NO_METHOD)])
     await requireClient(url, 60_000)
 })
@@ -69,7 +69,7 @@ const MISTAKES: Record<string, readonly [url: string, message: RegExp]> = {
   ],
   'another WebSocket protocol': [`ws://${await listen(webSocketServer('hello'))}`, /does not serve JSON-RPC/],
   'a missing socket': [`ipc:${join(dir, 'none')}`, /does not exist/],
-  'a regular file': [`ipc:${join(dir, 'file')}`, /is not a socket: start the client/],
+  'a regular file': [`ipc:${join(dir, 'file')}`, /is not a socket: start the node/],
   "geth's data directory": [`ipc:${dir}`, /is not a socket: use .*geth\.ipc$/],
   'the socket of another program': [ipc('other.sock', 'hello\n'), /does not serve JSON-RPC/],
 }

@@ -20,7 +20,7 @@ type Outcome =
   | { readonly kind: 'failed'; readonly reason: string }
 
 /**
- * Verifies that an execution client responds at `url`, which is `ipc:PATH`, or a ws(s):// or http(s):// URL.
+ * Verifies that a node responds at `url`, which is `ipc:PATH`, or a ws(s):// or http(s):// URL.
  * @throws Fault options/invalid, with the most likely mistake
  */
 export async function requireClient(url: string, timeoutMs = TIMEOUT_MS): Promise<void> {
@@ -28,7 +28,7 @@ export async function requireClient(url: string, timeoutMs = TIMEOUT_MS): Promis
   if (problem !== undefined) throw new Fault('options/invalid', `--client ${redactUrl(url)} ${problem}`)
 }
 
-/** Returns the chain ID of the execution client at `url`, or undefined if it does not report one. */
+/** Returns the chain ID of the node at `url`, or undefined if it does not report one. */
 export async function fetchChainId(url: string): Promise<bigint | undefined> {
   const outcome = await requestChainId(url, TIMEOUT_MS)
   return outcome.kind === 'ok' ? outcome.chainId : undefined
@@ -36,12 +36,12 @@ export async function fetchChainId(url: string): Promise<bigint | undefined> {
 
 async function checkSocket(url: string, timeoutMs: number): Promise<string | undefined> {
   const path = url.slice('ipc:'.length)
-  const remedy = 'start the client and use the IPC path that it logs, or use a URL'
+  const remedy = 'start the node and use the IPC path that it logs, or use a URL'
   try {
     if (statSync(path).isSocket()) return explain(await requestChainId(url, timeoutMs))
   } catch (error) {
     const isHidden = (error as NodeJS.ErrnoException).code === 'EACCES'
-    return isHidden ? "is not accessible: run this command as the client's user" : `does not exist: ${remedy}`
+    return isHidden ? "is not accessible: run this command as the node's user" : `does not exist: ${remedy}`
   }
   const [inside] = globSync('*.ipc', { cwd: path })
   return `is not a socket: ${inside === undefined ? remedy : `use ${join(path, inside)}`}`
@@ -64,19 +64,19 @@ function explain(outcome: Outcome): string | undefined {
     case 'ok':
       return undefined
     case 'timeout':
-      return 'timed out on eth_chainId: check the address, and that the client is responsive'
+      return 'timed out on eth_chainId: check the address, and that the node is responsive'
     case 'failed':
-      return `is unreachable: ${outcome.reason}; start the client, or correct the address`
+      return `is unreachable: ${outcome.reason}; start the node, or correct the address`
     case 'notJsonRpc':
       if (outcome.status === 401)
-        return "requires authentication (HTTP 401), as the Engine API on port 8551 does: use the client's IPC socket or JSON-RPC port (8545 or 8546), or check the credentials in the URL"
+        return "requires authentication (HTTP 401), as the Engine API on port 8551 does: use the node's IPC socket or JSON-RPC port (8545 or 8546), or check the credentials in the URL"
       if (outcome.status === 403)
-        return 'denies access (HTTP 403): allow this host name in the client (--http.vhosts of geth and Erigon, --host-allowlist of Besu), or check the credentials in the URL'
+        return 'denies access (HTTP 403): allow this host name in the node (--http.vhosts of geth and Erigon, --host-allowlist of Besu), or check the credentials in the URL'
       if (outcome.status === 429)
         return 'is rate-limited (HTTP 429): a master makes many calls, so exempt it from the limit'
       if (outcome.status !== undefined && [502, 503, 504].includes(outcome.status))
-        return `is a proxy that cannot reach its backend (HTTP ${outcome.status}): start the client, or connect to it directly`
-      return `does not serve JSON-RPC${outcome.status === undefined ? '' : ` (HTTP ${outcome.status})`}: use the client's IPC socket or JSON-RPC port`
+        return `is a proxy that cannot reach its backend (HTTP ${outcome.status}): start the node, or connect to it directly`
+      return `does not serve JSON-RPC${outcome.status === undefined ? '' : ` (HTTP ${outcome.status})`}: use the node's IPC socket or JSON-RPC port`
   }
 }
 
@@ -123,7 +123,7 @@ function outcomeOf(text: string, status: number | undefined): Outcome {
   }
   if (typeof response?.result === 'string' && /^0x[\da-f]+$/i.test(response.result))
     return { kind: 'ok', chainId: BigInt(response.result) }
-  // requireMethods finds out whether such a client lacks the method or is still starting.
+  // requireMethods finds out whether such a node lacks the method or is still starting.
   const isRefusal = typeof response?.error?.message === 'string' || response?.result === null
   return isRefusal ? { kind: 'ok' } : { kind: 'notJsonRpc', status }
 }

@@ -15,7 +15,7 @@ function describeAt(timestamp: number, forks: object): string {
 test('describeUntrustedForks names active and upcoming forks, and suggests trust only where it can be right', () => {
   const karst = { karstTime: 10, osakaTime: 10 }
   assert.equal(describeAt(20, {}), '')
-  assert.match(describeAt(5, karst), /^the client schedules karstTime 10.* → upgrade drover before/)
+  assert.match(describeAt(5, karst), /^the node schedules karstTime 10.* → upgrade drover before/)
   assert.match(
     describeAt(20, { ...karst, lagoonTime: 30 }),
     /^the rules of karstTime 10 have never run.* schedules lagoonTime 30.* → .*--untrusted-rules/,

@@ -1,4 +1,4 @@
-/** Describes the forks of a chain that would send calls to the execution client. */
+/** Describes the forks of a chain that would send calls to the node. */
 import { lacksRules } from '#chain/fork/fork-schedule.ts'
 import { type ChainConfig, describeFork, hasReached, type ScheduledFork } from '#chain/fork/rules.ts'
 import type { ChainPoint } from '#chain/fork/trust.ts'
@@ -16,17 +16,17 @@ export function describeUntrustedForks(
   const [unknown, untested] = [unknownForks.filter(isActive), untestedForks.findLast(isActive)]
   const upcoming = [...unknownForks, ...untestedForks].filter((fork) => !isActive(fork))
   const names = (forks: readonly ScheduledFork[]): string => forks.map(describeFork).join(', ')
-  const ahead = `the client schedules ${names(upcoming)}, for which this release has no trusted rules`
+  const ahead = `the node schedules ${names(upcoming)}, for which this release has no trusted rules`
   const reason =
     unknown.length > 0
       ? `this release does not know ${names(unknown)}`
-      : untested && `the rules of ${describeFork(untested)} have never run against a real client`
+      : untested && `the rules of ${describeFork(untested)} have never run against a real node`
   if (reason === undefined)
     return upcoming.length === 0
       ? undefined
-      : { text: ahead, remedy: 'upgrade drover before that fork, or the client will serve all calls' }
+      : { text: ahead, remedy: 'upgrade drover before that fork, or the node will serve all calls' }
   return {
-    text: `${reason}, so the client may have to serve all calls${upcoming.length > 0 ? `; ${ahead}` : ''}`,
+    text: `${reason}, so the node may have to serve all calls${upcoming.length > 0 ? `; ${ahead}` : ''}`,
     remedy: unknown.some((fork) => lacksRules(fork, json))
       ? LACKING_RULES_REMEDY
       : 'upgrade drover, or start the cluster and run drover compare --untrusted-rules (docs/operations/hard-fork.md)',

@@ -40,11 +40,11 @@ import { isListed } from './forward/prefer-node.ts'
 import { nonceRequestOf } from './transactions/next-nonce.ts'
 import { isNodeHead } from '#chain/block/decided-head.ts'
 
-/** How often a body is repeated so that a replica can fetch the state of a call that the client has failed. */
+/** How often a body is repeated so that a replica can fetch the state of a call that the node has failed. */
 const REFETCHES_MAX = 3
 const NO_REPLICA = retryError('no_replica')
 const BELOW_MIN = retryError('below_min_block')
-/** No replica decodes these calls, and clients differ in the parameters that they accept. */
+/** No replica decodes these calls, and execution clients differ in the parameters that they accept. */
 const POOL_PARAMS: Readonly<Record<string, readonly Param<unknown>[]>> = {
   eth_sendRawTransaction: [required((value, index) => anyBytes(value, { index, type: 'hexutil.Bytes' }))],
   txpool_content: [],
@@ -73,7 +73,7 @@ export interface BatchDeps {
 }
 
 export class BatchExecution {
-  /** The body's head, if a read failed because the execution clients have left it. See hold.ts. */
+  /** The body's head, if a read failed because the nodes have left it. See hold.ts. */
   staleHead: HeadContext | undefined
   /** The reads that failed for that reason. */
   readonly staleReads = new Set<Call>()
@@ -93,7 +93,7 @@ export class BatchExecution {
   #rebinds = 0
   /** The routes of the calls that the body's replica has passed on, until each is taken. */
   #referrals: Promise<Map<Call, CallRoute>> | undefined
-  /** The calls that needed an execution client. They still count as such if a replica answers after a rebind. */
+  /** The calls that needed a node. They still count as such if a replica answers after a rebind. */
   readonly #forwards = new Map<Call, Origin>()
   #filterCalls: ReturnType<typeof createFilterCallHandler> | undefined
 
@@ -141,7 +141,7 @@ export class BatchExecution {
     }
   }
 
-  /** Whether an execution client or an upstream produced one of the responses. */
+  /** Whether a node or an upstream produced one of the responses. */
   get forwarded(): boolean | 'upstream' {
     return this.#forwardedReads || this.#hasMasterResponse
   }
@@ -274,7 +274,7 @@ export class BatchExecution {
     return { ...(await this.#fromItem(call, served, routed.head)), origin: originOfItem(served) }
   }
 
-  /** Asks an execution client for a receipt that no block up to `head` has. */
+  /** Asks a node for a receipt that no block up to `head` has. */
   async #preconfirmed(call: Call, head: HeadContext): Promise<Settled> {
     const response = await this.#forward(call, { isOptional: true })
     if (response?.kind !== 'result') return success(call, { kind: 'result', json: 'null' })

@@ -1,4 +1,4 @@
-/** A gateway and the masters' real forwarders, in front of execution clients that are ahead of the served head. */
+/** A gateway and the masters' real forwarders, in front of nodes that are ahead of the served head. */
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -38,7 +38,7 @@ const headerOf = ({ number, hash }: BlockRef) => ({ number: quantityText(number)
 const accepted = (raw: unknown): StubResponse => ({ result: transactionHash([raw]) })
 const numberOf = (hash: unknown): string => quantityText(Math.floor(Number(hash) / 16))
 
-/** An execution client. A block's hash also stands for the hash of a transaction in it. */
+/** A node. A block's hash also stands for the hash of a transaction in it. */
 class Client {
   head = NEXT
   delayMs = (_method: string): number => 1
@@ -214,7 +214,7 @@ test('a response that may reveal a block is held until that block is served', as
   }
 })
 
-test('a forwarded lookup that finds nothing in the served blocks waits only if the client is ahead', async () => {
+test('a forwarded lookup that finds nothing in the served blocks waits only if the node is ahead', async () => {
   for (const method of [RECEIPT, 'eth_getTransactionByHash', 'eth_getBlockTransactionCountByHash']) {
     await using stage = await rig()
     stage.client.answer = () => ({ result: null })
@@ -226,7 +226,7 @@ test('a forwarded lookup that finds nothing in the served blocks waits only if t
   }
 })
 
-test("a response that reveals no block is not held, and costs no read of the client's head", async () => {
+test("a response that reveals no block is not held, and costs no read of the node's head", async () => {
   await using stage = await rig()
   for (const [call, answer = { result: '0x1' }] of HARMLESS) {
     stage.client.answer = () => answer
@@ -243,7 +243,7 @@ test('a held response becomes a retryable error before its deadline', async () =
   assert(ms > 3_000 && ms < 5_000, `${ms} ms`)
 })
 
-test("calls that finish together share a read of the client's head, which starts after their responses", async () => {
+test("calls that finish together share a read of the node's head, which starts after their responses", async () => {
   await using stage = await rig()
   const { client } = stage
   client.head = block(105)
@@ -265,7 +265,7 @@ test("calls that finish together share a read of the client's head, which starts
   assert.deepEqual([await stage.start(rpc('txpool_status'))(200), await first()], ['held', '0x1'])
 })
 
-test("a call is sent again if the client's head is replaced, but not if the served head only passes it", async () => {
+test("a call is sent again if the node's head is replaced, but not if the served head only passes it", async () => {
   for (const [served, nodeHead, expected] of [
     [SIBLING, SIBLING, transactionHash([RAW])],
     [block(108), block(108), 'nonce too low'],
@@ -395,10 +395,10 @@ test('a read whose block is replaced is not repeated after a later transaction o
   await outcome()
   stage.client.head = SIBLING
   stage.replica.apply(headAt(6, SIBLING))
-  assert.match(String(await outcome()), /^the execution client is ahead .*,0x/)
+  assert.match(String(await outcome()), /^the node is ahead .*,0x/)
 })
 
-test('a held response does not blame the client if no replica can confirm its block', async () => {
+test('a held response does not blame the node if no replica can confirm its block', async () => {
   await using stage = await rig()
   stage.client.answer = (method, [raw]) => (method === SEND ? accepted(raw) : { result: '0x1' })
   const outcome = stage.start([PENDING_NONCE, rpc(SEND, [RAW])])
@@ -430,7 +430,7 @@ test('a method that the operator has named runs once, and its caller is not told
       }
 })
 
-test('a method that the operator has named goes to the next client if the first declines it', async () => {
+test('a method that the operator has named goes to the next node if the first declines it', async () => {
   await using stage = await rig({ masters: 2 })
   let calls = 0
   for (const client of stage.clients)
@@ -480,7 +480,7 @@ test('only a call that waits for inclusion moves the rest of its batch to a late
   assert.deepEqual(await outcome(), [105, transactionHash(['0x01']), 105, { block: 107 }, 107])
 })
 
-test('each client receives 200 transactions of a batch in order, and a slow one delays the batch only once', async () => {
+test('each node receives 200 transactions of a batch in order, and a slow one delays the batch only once', async () => {
   const raws = Array.from({ length: 200 }, (_, i) => `0x01${(256 + i).toString(16).slice(1)}`)
   for (const slow of [0, 1]) {
     await using stage = await rig({ masters: 2 })
@@ -505,7 +505,7 @@ test('each client receives 200 transactions of a batch in order, and a slow one 
   }
 })
 
-test('clients that are all behind the served head delay a batch of transactions only once', async () => {
+test('nodes that are all behind the served head delay a batch of transactions only once', async () => {
   const raws = Array.from({ length: 100 }, (_, i) => `0x01${(256 + i).toString(16).slice(1)}`)
   const hashes = raws.map((raw) => transactionHash([raw]))
   for (const secondDelayMs of [1, 200]) {
@@ -534,7 +534,7 @@ test('clients that are all behind the served head delay a batch of transactions 
   }
 })
 
-test('reads of pending stay with a client that lags briefly, also if no request saw its last lag end', async () => {
+test('reads of pending stay with a node that lags briefly, also if no request saw its last lag end', async () => {
   await using stage = await rig({ masters: 2 })
   for (const [i, client] of stage.clients.entries()) {
     client.head = block(105)
@@ -542,7 +542,7 @@ test('reads of pending stay with a client that lags briefly, also if no request 
   }
   const read = rpc('txpool_status', [])
   const first = (await stage.start(read)()) as number
-  const master = stage.masters[first] ?? assert.fail('no client has responded')
+  const master = stage.masters[first] ?? assert.fail('no node has responded')
   const moveTo = (number: number): Promise<void> => {
     master.client = { ...master.client, number }
     master.changed()

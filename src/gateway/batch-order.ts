@@ -126,7 +126,7 @@ class Section {
     // A hash is usually unknown to the nodes too, which is no reason to delay a transaction.
     const sends = this.#calls.some(({ method }) => isSubmission(method))
     const denials = this.#toReplicas.flatMap((call) => {
-      // A response with a client's head is that client's own.
+      // A response with a node's head is that node's own.
       const what = this.#clientHeadOf(call) ? undefined : deniedBy(call, this.#responses.get(call)?.json, at)
       return what === undefined || (what === 'hash' && sends) ? [] : { call, what }
     })
@@ -135,7 +135,7 @@ class Section {
     const block = await nodeHead.headFor(denied)
     if (block === undefined || !isAheadOf(at.head, block)) return
     let newest = block.number
-    limits.caller.explain?.(`an execution client already has block ${newest}`)
+    limits.caller.explain?.(`a node already has block ${newest}`)
     const served = () => sources.head.served() ?? at
     const tooEarlyAt = ({ head }: HeadContext) =>
       denials.filter(({ what }) => what !== 'hash' && what > head.number && what <= newest)
@@ -162,7 +162,7 @@ class Section {
       routingError = await this.#readAgain()
       tried = execution.staleHead && next
     }
-    // The errors of these reads blame the execution client, but it was the gateway that could not repeat them.
+    // The errors of these reads blame the node, but it was the gateway that could not repeat them.
     const error = hold.shutdownError() ?? routingError
     if (error === undefined) return
     for (const call of execution.staleReads) {
@@ -249,7 +249,7 @@ class Section {
     const reads = this.#calls.filter((call, i) => {
       if (hasSideEffect(call) || !this.#responses.has(call)) return false
       const block = this.#clientHeadOf(call)
-      // The client's pool or head would now show the later transaction.
+      // The node's pool or head would now show the later transaction.
       const isTooLate = i < lastEffect && (block !== undefined || readsPool(call))
       if (isTooLate && !isResponse(items[this.#toReplicas.indexOf(call)])) return false
       return block === undefined ? call.where !== 'master' : block.hash !== routed?.head.head.hash
@@ -282,7 +282,7 @@ class Section {
     return first < 0 ? [] : this.#calls.slice(first).filter((call) => this.#tookEffect(call))
   }
 
-  /** Of the responses to a transaction, only a rejection comes with the client's head. */
+  /** Of the responses to a transaction, only a rejection comes with the node's head. */
   #tookEffect(call: Call): boolean {
     const isRejected = isSubmission(call.method) && this.#clientHeadOf(call) !== undefined
     const response = this.#responses.get(call)
@@ -300,7 +300,10 @@ function receiptCallFor(call: Call): Call[] {
   return hash === undefined ? [] : [ownCall('eth_getTransactionReceipt', [hash])]
 }
 
-/** Finds the polls for the receipt of a transaction that an earlier call sends. Before that call, only a client can answer them. */
+/**
+ * Finds the polls for the receipt of a transaction that an earlier call sends. Before that call, only a node
+ * can answer them.
+ */
 function pollsAfterSend(calls: readonly Call[]): ReadonlySet<Call> {
   const isPoll = ({ method }: Call): boolean => method === 'eth_getTransactionReceipt'
   const sent = new Set<unknown>()

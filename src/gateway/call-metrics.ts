@@ -15,7 +15,7 @@ import { SOURCES } from './forward/origin.ts'
 import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import { NodeLoad } from './status/node-load.ts'
 
-/** Callers can send any name, and execution clients any code. */
+/** Callers can send any name, and nodes any code. */
 const OTHER = 'other'
 const METHOD_LABELS: ReadonlySet<string> = new Set([...Object.keys(METHODS), ...PASS_THROUGH.keys(), OTHER])
 const CODE_LABELS: ReadonlySet<string> = new Set([...Object.values(CODE).map(String), OTHER])
@@ -129,7 +129,7 @@ function declareMetrics(meter: Meter) {
     ),
     forwarded: meter.counter(
       'drover_gateway_forwarded_calls_total',
-      'Forwarded calls: those that needed an execution client or an upstream, by method and reason.',
+      'Forwarded calls: those that needed a node or an upstream, by method and reason.',
       { method: methods, reason: Object.keys(FORWARD_REASONS) },
     ),
   }

@@ -53,7 +53,7 @@ async function samples({ gateway }: Stage, name: string): Promise<string[]> {
     .sort()
 }
 
-test("a client's final error is never turned into a retryable one, whatever the call was forwarded for", async () => {
+test("a node's final error is never turned into a retryable one, whatever the call was forwarded for", async () => {
   await using stage = await openHarness({ replicas: [cannot], masters: [() => undefined] })
   const own = { code: -32000, message: 'not here' }
   // A call that is too large for its batch goes back to a replica.
@@ -63,13 +63,13 @@ test("a client's final error is never turned into a retryable one, whatever the 
         forwardAll(stage, { reason, held }, own)
         ;(stage.masters[0] as StubMaster).respond = () => ({ error })
         const { status, json } = await stage.post(OLD_BALANCE)
-        // If the client lacks the method, the replica's error may name what the replica lacks.
+        // If the node lacks the method, the replica's error may name what the replica lacks.
         const expected = error.code === -32601 && json.error.message === own.message ? own : error
         assert.deepEqual([status, json.error], [200, expected], JSON.stringify({ reason, held }))
       }
 })
 
-test('missing state is retryable only while some client serves the proofs that fetch it', async () => {
+test('missing state is retryable only while some node serves the proofs that fetch it', async () => {
   const [error] = FINAL_ERRORS as [(typeof FINAL_ERRORS)[number]]
   await using stage = await openHarness({ replicas: [cannot], masters: [() => ({ error })] })
   const master = stage.masters[0] as StubMaster

@@ -57,7 +57,7 @@ const COMPOSITES: Readonly<Record<string, Composite>> = {
   eth_fillTransaction: withNextNonce,
   eth_getLogs: (route, { logsMax, limits }) => readSplitLogs(route, logsMax, limits.caller),
   async eth_getTransactionReceipt(route, { transactions, limits, preconfirmations }) {
-    // With preconfirmations, the client may have a receipt from after the served head.
+    // With preconfirmations, the node may have a receipt from after the served head.
     const isPoll = !preconfirmations && (route.lack?.reason ?? 'old_block') === 'old_block'
     const isUnmined = isPoll && (await transactions.isUnmined(route.call.params, route.searched, limits))
     return isUnmined ? gatewayResult(null) : route.fromAnyone()

@@ -23,7 +23,7 @@ type Master = StubMaster['respond']
 
 /**
  * Starts a full gateway in front of stub replicas and masters, on virtual time. A master handler that returns
- * undefined simulates an execution client that is down.
+ * undefined simulates a node that is down.
  */
 async function rig(
   options: {
@@ -168,7 +168,7 @@ test('the gateway parses a body if the replica response contradicts the method s
       const text = fromUtf8(body)
       if (!text.endsWith('}')) return { batch: false, items: [{ kind: 'responded', json: 'no calls' }] }
       if (!text.includes('Raw')) return echoHead(body, head)
-      const item = { kind: 'forward', reason: 'pending', blocks: [], otherwise: 'no client' } as const
+      const item = { kind: 'forward', reason: 'pending', blocks: [], otherwise: 'no node' } as const
       return { batch: false, items: [item], block: head.head }
     }
   const hidden = `{"jsonrpc":"2.0","id":7,"method":"eth_call","meth\\u006fd":"eth_sendRawTransaction","params":["${RAW}"]}`
@@ -389,7 +389,7 @@ test('a forwarded read does not wait for a hung master', async () => {
   await scope.close()
 })
 
-test('a forwarded read skips an execution client that lacks the block if another one has it', async () => {
+test('a forwarded read skips a node that lacks the block if another one has it', async () => {
   const without: Master = () => ({ error: { code: -32000, message: 'header for hash not found' } })
   const state = new Map<string, Master>([['b:1', () => ({ result: '0x5' })]])
   const { call, replicas, scope } = await rig({
@@ -413,7 +413,7 @@ test('a forwarded read skips an execution client that lacks the block if another
   const waiting = call('eth_getBalance', ['0xaa', { blockHash: head.hash }], 5_000)
   let refusals = 2
   state.set('b:1', (...requested) => (refusals-- > 0 ? without(...requested) : { result: '0x6' }))
-  assert.equal((await waiting).result, '0x6', 'the read is held until a client has the block')
+  assert.equal((await waiting).result, '0x6', 'the read is held until a node has the block')
   state.set('b:1', without)
   forwards()
   const unknown = await call('eth_getBalance', ['0xaa', { blockHash: head.hash }])
@@ -421,7 +421,7 @@ test('a forwarded read skips an execution client that lacks the block if another
   await scope.close()
 })
 
-test('a "method not found" from an execution client does not replace the response of a replica', async () => {
+test('a "method not found" from a node does not replace the response of a replica', async () => {
   const unknown = 'the method trace_transaction does not exist/is not available'
   const geth: Master = () => ({ error: { code: -32601, message: unknown } })
   let other = geth
@@ -436,7 +436,7 @@ test('a "method not found" from an execution client does not replace the respons
       block: head.head,
     })
   assert.equal((await call('trace_transaction', ['0xaa'])).error.code, -32005)
-  assert.equal((await call('txpool_status')).error.code, -32601, 'only a client answers this')
+  assert.equal((await call('txpool_status')).error.code, -32601, 'only a node answers this')
   other = () => ({ result: [] })
   assert.deepEqual((await call('trace_transaction', ['0xaa'])).result, [])
   await scope.close()
@@ -461,12 +461,12 @@ test('reads of pending skip masters that lag, are under maintenance, unresponsiv
   assert(!requested.includes('a:1 txpool_status'))
   b.client = { state: 'connected', number: 104, behind: 1 }
   b.changed()
-  await clock.advance(5_000) // until then, it waits for a client to catch up
+  await clock.advance(5_000) // until then, it waits for a node to catch up
   assert.equal((await call('txpool_status', [], 1_000)).error.code, -32005, 'pending is never below latest')
   await scope.close()
 })
 
-test('a rejection by an execution client at the head outweighs an acceptance by a lagging one', async () => {
+test('a rejection by a node at the head outweighs an acceptance by a lagging one', async () => {
   const low: Master = () => ({ error: { code: -32000, message: 'nonce too low' } })
   const { call, masters, clock, scope } = await rig({
     masters: { 'a:1': (method) => ({ result: method.startsWith('eth_send') ? HASH : null }), 'b:1': low },
@@ -477,7 +477,7 @@ test('a rejection by an execution client at the head outweighs an acceptance by 
   await clock.advance(1)
   const { error } = await call('eth_sendRawTransaction', [RAW], 1_000)
   assert.equal(error?.message, 'nonce too low')
-  assert.equal(a.received[0], 'eth_sendRawTransaction', 'it is given to every client')
+  assert.equal(a.received[0], 'eth_sendRawTransaction', 'it is given to every node')
   await scope.close()
 })
 
@@ -676,7 +676,7 @@ test('a large response from a replica is delivered in a batch between responses 
   await scope.close()
 })
 
-test("eth_capabilities extends a replica's ranges by those of the reachable execution clients", async () => {
+test("eth_capabilities extends a replica's ranges by those of the reachable nodes", async () => {
   const { call, replicas, masters, clock, scope } = await rig({
     masters: { 'a:1': () => undefined, 'b:1': () => undefined },
   })

@@ -1,4 +1,4 @@
-/** A gateway and the masters' real forwarders and history caches, in front of execution clients that count their calls. */
+/** A gateway and the masters' real forwarders and history caches, in front of nodes that count their calls. */
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -41,7 +41,7 @@ const numbersIn = (from: number, to: number): number[] =>
 const canonicalLogs = (from: number, to: number) =>
   numbersIn(from, to).map((number) => positionOf(block(number)))
 
-/** An execution client with one log in each block. A block's hash also stands for that of its one transaction. */
+/** A node with one log in each block. A block's hash also stands for that of its one transaction. */
 class Node {
   head = 105
   finalized = FINALIZED.number
@@ -182,7 +182,7 @@ async function rig(count = 1, oldestBlocks = [FEED_FROM]) {
     }
   for (const [i, replica] of stage.replicas.entries())
     replica.respond = respondFrom(oldestBlocks[i] as number)
-  /** Lets each master poll and probe its client. */
+  /** Lets each master poll and probe its node. */
   const refresh = async (): Promise<void> => {
     for (const [i, stub] of stage.masters.entries()) {
       const { forward, poll, probe } = masters[i] as (typeof masters)[number]
@@ -194,7 +194,7 @@ async function rig(count = 1, oldestBlocks = [FEED_FROM]) {
   }
   await refresh()
   const ask = async (body: unknown) => (await stage.post(body)).json
-  /** Sends a body, and returns the number of calls that reached the clients. */
+  /** Sends a body, and returns the number of calls that reached the nodes. */
   const cost = async (body: unknown): Promise<number> => {
     for (const node of nodes) node.calls.length = 0
     await ask(body)
@@ -234,7 +234,7 @@ const NEVER_CACHED = [
   'eth_getBlobSidecarByTxHash',
 ]
 
-test('each method that names a finalized block costs two clients one call, and then none', async () => {
+test('each method that names a finalized block costs two nodes one call, and then none', async () => {
   await using stage = await rig(2)
   const served = Object.entries(METHODS).filter(
     ([, { where, forwarded }]) => where === 'replica' && forwarded,
@@ -275,7 +275,7 @@ test('a hash that the master has not seen costs a lookup only if the result does
   assert.equal(await stage.cost(callAt('eth_getTransactionReceipt', block(10))), 0)
 })
 
-test('concurrent and equivalent reads of a slow client share one call, which is not hedged', async () => {
+test('concurrent and equivalent reads of a slow node share one call, which is not hedged', async () => {
   await using stage = await rig(2)
   for (const node of stage.nodes) node.delayMs = 900
   for (const call of [blockAt(9), callAt('eth_getTransactionReceipt', block(8))])
@@ -366,7 +366,7 @@ test('the cache evicts the least recently used, and takes no very large response
   assert.deepEqual([await stage.cost(code(1)), await stage.cost(code(2))], [0, 1])
 })
 
-test("a pruned client's logs are never returned, and count as pruned only if no client has more", async () => {
+test("a pruned node's logs are never returned, and count as pruned only if no node has more", async () => {
   await using stage = await rig(2)
   const [first, second] = stage.nodes as [Node, Node]
   first.receiptsFrom = 50
@@ -412,7 +412,7 @@ test('logs that were cached before the master knew of the pruning do not outlast
   assert.deepEqual(await stage.costs(logsOf(10, 20)), [1, 1])
 })
 
-test('a wide log query sends only its older part to the client, once, while the head moves', async () => {
+test('a wide log query sends only its older part to the node, once, while the head moves', async () => {
   await using stage = await rig()
   assert.deepEqual((await stage.ask(logsOf(60, 105))).result, canonicalLogs(60, 105))
   assert.deepEqual(stage.node.calls, [`eth_getLogs ${JSON.stringify(logsOf(60, FEED_FROM - 1).params)}`])
@@ -430,7 +430,7 @@ test('a log query is split at the oldest block of any replica, whichever receive
   assert.deepEqual(stage.node.calls, [`eth_getLogs ${JSON.stringify(logsOf(10, 29).params)}`])
 })
 
-test("responses equal the served chain's while clients reorg, rewind, prune and are replaced", async () => {
+test("responses equal the served chain's while nodes reorg, rewind, prune and are replaced", async () => {
   for (let seed = 0; seed < 3; seed++) {
     const prng = createPrng(seed)
     const draw = (below: number): number => prng.between(0, below - 1)

@@ -22,7 +22,7 @@ export const gatewayLimits = {
   outageWaitMaxMs: {
     value: 5_000, // enough for a process to restart
     unit: 'ms',
-    what: 'time for which requests wait once replicas or execution clients have become unreachable, or the gateway has no head',
+    what: 'time for which requests wait once replicas or nodes have become unreachable, or the gateway has no head',
     over: 'requests that need them are rejected with -32005 and 503',
   },
   leaseWaitMaxMs: {
@@ -34,37 +34,37 @@ export const gatewayLimits = {
   standInDelayMs: {
     value: STAND_IN_DELAY_MS,
     unit: 'ms',
-    what: 'time without a replica that has the served head, or without an execution client',
-    over: 'execution clients serve its reads, or else upstreams',
+    what: 'time without a replica that has the served head, or without a node',
+    over: 'nodes serve its reads, or else upstreams',
   },
   clientSubscriptionsMax: {
     value: 1_024,
     unit: 'subscriptions',
-    what: 'subscriptions that only the execution client has, counting equal ones once; one caller may open 80 %',
+    what: 'subscriptions that only the node has, counting equal ones once; one caller may open 80 %',
     over: 'rejected with -32005',
   },
   clientSubscriptionBytesMax: {
     value: 64 * 1024,
     unit: 'bytes',
-    what: 'parameters of a subscription that only the execution client has',
+    what: 'parameters of a subscription that only the node has',
     over: 'rejected with -32602',
   },
   heldRequestsMax: {
     value: 512,
     unit: 'requests',
-    what: 'requests that are held until the served head has followed the execution client; one caller may use 80 %',
+    what: 'requests that are held until the served head has followed the node; one caller may use 80 %',
     over: 'further ones wait at most 5 s',
   },
   stalledReadsMax: {
     value: 256,
     unit: 'calls',
-    what: 'calls waiting for a stalled master, execution client or replica with more data; one caller may use 80 %',
+    what: 'calls waiting for a stalled master, node or replica with more data; one caller may use 80 %',
     over: 'a further one waits for five seconds, and is then rejected with -32005',
   },
   headLagTimeoutMs: {
     value: 12_000,
     unit: 'ms',
-    what: 'time within which a block of the execution client must be served; 3s if four blocks are waiting',
+    what: 'time within which a block of the node must be served; 3s if four blocks are waiting',
     over: 'the gateway enters the condition `gateway/head-behind`, and `eth_syncing` reports the lag',
   },
   statusTimeoutMs: {

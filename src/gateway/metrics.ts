@@ -107,7 +107,7 @@ export function createGatewayMetrics(meter: Meter) {
     ),
     selfChecks: meter.counter(
       'drover_gateway_self_checks_total',
-      "Self-checks: answers of replicas that were compared with an execution client's, by outcome.",
+      "Self-checks: answers of replicas that were compared with a node's, by outcome.",
       { outcome: ['same', 'different'] },
     ),
     routableReplicas: meter.gauge(
@@ -130,7 +130,7 @@ export function createGatewayMetrics(meter: Meter) {
     ),
     heldRequests: meter.counter(
       'drover_gateway_held_requests_total',
-      'Held requests: those that waited for a new served head, because the execution client was ahead of it.',
+      'Held requests: those that waited for a new served head, because the node was ahead of it.',
     ),
     reroutedRequests: meter.counter(
       'drover_gateway_rerouted_requests_total',

@@ -70,7 +70,7 @@ export const gatewayOptions = {
     choices: FOLLOW_POLICIES,
     default: 'auto',
     group: 'Cluster',
-    help: "Whether the head follows the execution client while the feed or the replicas are stalled. With auto, it leaves working replicas only if the load fits within half of a master's --max-forwarded-calls",
+    help: "Whether the head follows the node while the feed or the replicas are stalled. With auto, it leaves working replicas only if the load fits within half of a master's --max-forwarded-calls",
   },
   requestsInFlightMax: {
     flag: 'max-in-flight',

@@ -1,4 +1,4 @@
-/** What a caller sees when the only available execution client, or its master, restarts. */
+/** What a caller sees when the only available node, or its master, restarts. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/wasm.ts'
@@ -14,7 +14,7 @@ const RAW = await wallet.sign({ to: wallet.address })
 const HASH = keccak256(RAW)
 const DOWN_MS = 2_000
 
-/** A call of each kind that needs a client, with the client's result. */
+/** A call of each kind that needs a node, with the node's result. */
 const CALLS: readonly (readonly [method: string, params: readonly unknown[], result: unknown])[] = [
   ['eth_sendRawTransaction', [RAW], HASH],
   ['eth_sendRawTransactionConditional', [RAW, {}], HASH],
@@ -46,7 +46,7 @@ function setClient(master: StubMaster | undefined, change: Partial<StubMaster['c
   master.changed()
 }
 
-/** Makes the first `times` calls that reach the client coincide with a restart. Later ones go to `respond`. */
+/** Makes the first `times` calls that reach the node coincide with a restart. Later ones go to `respond`. */
 function interrupt(stage: Stage, restart: Restart, respond: StubHandler, times = 1): void {
   const [master] = stage.masters as [StubMaster]
   master.respond = (method, params) => {
@@ -109,7 +109,7 @@ test('a method that the operator has named is not sent again, because it may hav
   }
 })
 
-test('a call that a running client has failed is not sent to it again', async () => {
+test('a call that a running node has failed is not sent to it again', async () => {
   for (const [method, params] of CALLS) {
     await using stage = await open(() => undefined)
     const { json, ms } = await stage.post(rpc(method, params))
@@ -119,7 +119,7 @@ test('a call that a running client has failed is not sent to it again', async ()
   }
 })
 
-test('a read of pending waits for a client that is a block behind when the one at the head stops', async () => {
+test('a read of pending waits for a node that is a block behind when the one at the head stops', async () => {
   for (const [method, params, result] of CALLS.filter(([name]) => /Count|txpool/.test(name)))
     for (const [lagMs, expected] of [
       [DOWN_MS, result],

@@ -27,7 +27,7 @@ const FAILURE_FROM = 8
 const FAILURE_TO = 28
 
 /**
- * Starts a gateway in front of a stub replica and two production master links, whose execution clients take
+ * Starts a gateway in front of a stub replica and two production master links, whose nodes take
  * turns building the blocks of one chain.
  */
 async function rig() {
@@ -70,7 +70,7 @@ async function rig() {
       readonly error?: { readonly code: number; readonly message: string }
     }
   }
-  /** Builds the next block at an execution client that is healthy and at the head. */
+  /** Builds the next block at a node that is healthy and at the head. */
   const buildBlock = (able: readonly PoolClient[]): void => {
     chain.build((able[chain.number % able.length] as PoolClient).pool)
     replica.apply(headAt(chain.number - 100, block(chain.number)))
@@ -149,7 +149,7 @@ interface Failure {
 }
 
 const FAILURES: Readonly<Record<string, Failure>> = {
-  'has a client that hangs': { begin: (client) => client.hang(), end: (client) => client.heal() },
+  'has a node that hangs': { begin: (client) => client.hang(), end: (client) => client.heal() },
   'is paused': {
     begin: (_, transport, address) => transport.stall(address),
     end: (_, transport, address) => transport.heal(address),
@@ -161,7 +161,7 @@ const FAILURES: Readonly<Record<string, Failure>> = {
       transport.heal(address)
     },
   },
-  'has a client 20 blocks behind': {
+  'has a node 20 blocks behind': {
     begin: (client) => (client.behind = 20),
     end: (client) => (client.behind = 0),
   },
@@ -193,7 +193,7 @@ for (const [name, failure] of Object.entries(FAILURES))
       if (blocks === FAILURE_FROM) {
         assert(
           clients.every(({ pendingReads }) => pendingReads > 0),
-          'all clients are asked for the nonce',
+          'all nodes are asked for the nonce',
         )
         troubled = { client: clients[0] as PoolClient, address: MASTERS[0] as string }
         failure.begin(troubled.client, transport, troubled.address)

@@ -5,7 +5,7 @@ import type { LimitUnit } from './limit.ts'
 export const OPTION_GROUPS = [
   'With --members',
   'Cluster',
-  'Execution client',
+  'Node',
   'Storage',
   'Retention',
   'State sync',
@@ -65,7 +65,7 @@ export type AddressKind =
   | ('feed' | 'link' | 'gossip' | 'control' | 'control-members' | 'snapshots')
   // The URL of a Drover process. `gateway-rpc` may be a WebSocket; `metrics` are NAME=URL.
   | ('master' | 'replica' | 'gateway' | 'gateway-rpc')
-  // The URL of an execution client, a JSON-RPC provider or another service.
+  // The URL of a node, a JSON-RPC provider or another service.
   | ('client' | 'json-rpc' | 'http-service')
 
 /**

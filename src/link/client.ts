@@ -45,7 +45,7 @@ export interface Link {
   requestFeedEnd(nonce: number): void
   /** Subscribes to a master's pending transactions, changes their form, or unsubscribes. */
   wantPending(form: PendingForm | 'none'): void
-  /** Opens a subscription at a master's execution client. It ends with the connection. */
+  /** Opens a subscription at a master's node. It ends with the connection. */
   readonly subscribe: Subscribe
   /** Resolves all pending requests as `silent`. Responses that arrive later are dropped. */
   abortRequests(): void

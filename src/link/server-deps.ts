@@ -34,7 +34,7 @@ export type LinkHandler<Head> = (
     /** The caller's deadline, on this member's clock. */
     readonly untilMs?: number
     holdPermit(release: () => void): void
-    /** Charges the user for a call to an execution client. */
+    /** Charges the user for a call to a node. */
     onFetch?(units: number): void
   },
 ) => LinkHandlerResult | Promise<LinkHandlerResult>
@@ -42,7 +42,7 @@ export type LinkHandler<Head> = (
 export interface PendingSource {
   /**
    * Reports the recent transactions, then each new one. An empty batch confirms that the master is listening
-   * to its client for this form.
+   * to its node for this form.
    */
   follow(reader: PendingReader, form: PendingForm): PendingFollower
 }
@@ -70,10 +70,7 @@ export interface LinkServerDeps {
   readonly log: Logger
   /** Replicas only: serves a request at exactly `head`, or reports `notHeld` if that head is not readable. */
   readonly handle?: LinkHandler<HeadContext>
-  /**
-   * Serves a request without a head: a master forwards it to its execution client, and a replica uses its
-   * filter records.
-   */
+  /** Serves a request without a head: a master forwards it to its node, and a replica uses its filter records. */
   readonly forward?: LinkHandler<undefined>
   /** Serves the `state` service (link/codec/state-sync.ts). */
   readonly state?: Exchange | undefined
@@ -85,9 +82,9 @@ export interface LinkServerDeps {
   readonly feedEnd?: (() => Promise<number>) | undefined
   /** Replicas only: returns the most recent moves of the cluster's head, oldest first. */
   readonly moves?: (() => readonly HeadMove[]) | undefined
-  /** Masters only: the pending transactions of the execution client. */
+  /** Masters only: the pending transactions of the node. */
   readonly pending?: PendingSource | undefined
-  /** Masters only: opens a subscription that only the execution client has. */
+  /** Masters only: opens a subscription that only the node has. */
   readonly subscribe?: Subscribe | undefined
   /** Undefined if tracing is disabled. */
   readonly tracer?: Tracer | undefined

@@ -1,13 +1,13 @@
 /**
- * Subscriptions that only an execution client has, such as `newFlashblocks`, on their way from that client through a
+ * Subscriptions that only a node has, such as `newFlashblocks`, on their way from that node through a
  * master to a gateway. Both share one subscription among all readers with equal parameters.
  *
- * A client cannot replay notifications, so a subscription is never resumed: it has no gaps, or else it ends.
+ * A node cannot replay notifications, so a subscription is never resumed: it has no gaps, or else it ends.
  */
 import type { RpcError } from '#rpc/errors.ts'
 
 export interface SubscriptionReader {
-  /** Called before the first notification, once the client has accepted the subscription. */
+  /** Called before the first notification, once the node has accepted the subscription. */
   onStarted(): void
   /** @param result JSON, which must not be modified */
   onNotification(result: Uint8Array): void

@@ -1,9 +1,9 @@
 /**
- * The recent heads that the execution client has announced, and their order.
+ * The recent heads that the node has announced, and their order.
  *
- * Subscribers receive a header for every block that joins the chain, unless the client is known to have passed
+ * Subscribers receive a header for every block that joins the chain, unless the node is known to have passed
  * over it. A master knows that only between two consecutive announcements on one connection. It knows nothing about the
- * time before it connected, or about a client that it polls.
+ * time before it connected, or about a node that it polls.
  */
 import { LRUCache } from 'lru-cache'
 import type { BlockHash } from '#chain/block/block-ref.ts'
@@ -30,7 +30,7 @@ export class AnnouncedHeads {
     this.#run = {}
   }
 
-  /** Fetches the client's head. If nothing has been announced yet, the first announcement follows that head. */
+  /** Fetches the node's head. If nothing has been announced yet, the first announcement follows that head. */
   async observe<T extends { readonly hash: BlockHash } | undefined>(fetchHead: () => Promise<T>): Promise<T> {
     const run = this.#run
     const head = await fetchHead()
@@ -38,7 +38,7 @@ export class AnnouncedHeads {
     return head
   }
 
-  /** Returns the head from which the client moved straight to `hash`, if that is known. */
+  /** Returns the head from which the node moved straight to `hash`, if that is known. */
   previous(hash: string): BlockHash | undefined {
     return this.#previous.get(hash)
   }

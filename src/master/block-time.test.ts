@@ -2,9 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createBlockTime } from './block-time.ts'
 
-/**
- * Simulates a chain with a block every `eachMs`. The test controls how late the client delivers each head.
- */
+/** Simulates a chain with a block every `eachMs`. The test controls how late the node delivers each head. */
 function chain(eachMs: number, { timestamps = true } = {}) {
   const blockTime = createBlockTime()
   let nowMs = 0
@@ -30,7 +28,7 @@ test('BlockTime estimates the interval between heads, however short', () => {
   }
 })
 
-test('BlockTime is not skewed by a burst of heads from a client that catches up', () => {
+test('BlockTime is not skewed by a burst of heads from a node that catches up', () => {
   const { blockTime, heads } = chain(2_000)
   heads(44, 7)
   assert.equal(blockTime.ms(), undefined, 'nothing is known yet')
@@ -40,7 +38,7 @@ test('BlockTime is not skewed by a burst of heads from a client that catches up'
   near(blockTime.ms(), 2_000)
 })
 
-test('BlockTime ignores heads that the master itself sends to its client', async () => {
+test('BlockTime ignores heads that the master itself sends to its node', async () => {
   const { blockTime, heads } = chain(1_000)
   await blockTime.pauseDuring(async () => heads(400, 7))
   assert.equal(blockTime.ms(), undefined)

@@ -1,5 +1,5 @@
 /**
- * Estimates the chain's block time from the arrival of heads, as an exponential moving average. A client that
+ * Estimates the chain's block time from the arrival of heads, as an exponential moving average. A node that
  * is catching up delivers heads in bursts, which would skew the estimate. Each sample therefore spans at
  * least one second, and is clamped by the blocks' timestamps if they are far enough apart.
  */
@@ -10,7 +10,7 @@ export interface BlockTime {
   recordHead(nowMs: number, head: { readonly number: number; readonly timestamp?: number | undefined }): void
   /**
    * Runs `work` and ignores the heads that arrive meanwhile. Used while the master itself sends blocks to the
-   * client.
+   * node.
    */
   pauseDuring<T>(work: () => Promise<T>): Promise<T>
   /** Returns the estimate in milliseconds, or undefined until the first sample is complete. */

@@ -1,10 +1,10 @@
-/** Limits of a master's calls to its execution client. */
+/** Limits of a master's calls to its node. */
 
-/** The master's own calls in flight to the execution client; further ones are queued. */
+/** The master's own calls in flight to the node; further ones are queued. */
 export const CALLS_IN_FLIGHT_MAX = 32
 /** The longest --request-timeout. A forwarded call that has no response by then is given up for lost. */
 export const FORWARDED_CALL_MS_MAX = 300_000
-/** Queued calls. More are rejected, so that a stalled client cannot exhaust memory. */
+/** Queued calls. More are rejected, so that a stalled node cannot exhaust memory. */
 export const CALLS_QUEUED_MAX = 1_024
 /** Size of a message or HTTP response that is buffered whole. See rpc/large-responses.ts for longer ones. */
 export const RESPONSE_BYTES_MAX = 64 * 1024 * 1024

@@ -1,7 +1,7 @@
-/** Attributes decoding errors to the execution client, in whichever thread a block is decoded. */
+/** Attributes decoding errors to the node, in whichever thread a block is decoded. */
 import { Fault, messageOf } from '#lib/fault.ts'
 
-/** Runs a decoder on the client's response for a block. @throws Fault master/client-bad-response */
+/** Runs a decoder on the node's response for a block. @throws Fault master/client-bad-response */
 export function decodeResponse<T>(block: string, decoder: () => T): T {
   try {
     return decoder()
@@ -12,6 +12,6 @@ export function decodeResponse<T>(block: string, decoder: () => T): T {
 
 /** Wraps the fault of a decoder. */
 export function badResponse(block: string, cause: Fault): Fault {
-  const message = `cannot decode block ${block} from execution client: ${messageOf(cause)}`
+  const message = `cannot decode block ${block} from node: ${messageOf(cause)}`
   return new Fault('master/client-bad-response', message, { block }, { cause })
 }

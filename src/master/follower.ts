@@ -1,6 +1,6 @@
 /**
  * The follower: a master's main loop, and the place to start reading. A master has two threads, so that a
- * heavy block never delays its heartbeats. The follower owns the execution client, the feed, the heartbeats
+ * heavy block never delays its heartbeats. The follower owns the node, the feed, the heartbeats
  * and the link. The executor (`execute/executor.ts`) runs the EVM. Further threads may keep a local store.
  *
  * At startup the follower reads the feed to its end, and resumes at its head. Then, for each new head of the node, it
@@ -69,7 +69,7 @@ import { forwardUntilRestart, mayOutlive } from './session/pipeline-failure.ts'
 
 /** How long a stopping master waits for its last records to reach the feed. */
 const SHUTDOWN_FLUSH_MS_MAX = 2_000
-/** Cap of the backoff while the client refuses a call that the master needs to start. */
+/** Cap of the backoff while the node refuses a call that the master needs to start. */
 const STARTUP_RETRY_MS_MAX = 10_000
 
 export interface Follower {
@@ -149,7 +149,7 @@ export function createFollower(options: FollowerOptions, deps: FollowerDeps): Fo
       }
       try {
         scope.spawn('client', (until) => deps.client.run(onHead, until))
-        scope.spawn('watch client and feed', (until) => watchHealth(session, until))
+        scope.spawn('watch node and feed', (until) => watchHealth(session, until))
         pipeline.spawn(
           'executor',
           async (until) => deps.executorFailed && orAborted(deps.executorFailed, until),
@@ -173,7 +173,7 @@ interface FollowDeps {
   readonly statusSource: StatusTracker
   /** Owns the tasks that gateways depend on. They outlive those that prove and publish. */
   readonly forwarding: Scope
-  /** Set once the client is identified. */
+  /** Set once the node is identified. */
   joinFromCheckpoint?: () => Promise<void>
 }
 
@@ -190,14 +190,14 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   const { options, deps, announced, conditions } = session
   await session.headChanged.wait(signal)
   const clientSync = new ClientSync(session)
-  forwarding.spawn('watch client sync', (until) => clientSync.watch(until))
+  forwarding.spawn('watch node sync', (until) => clientSync.watch(until))
   const chain = await retryForever(session, () => identifyClient(deps, signal), signal)
   const client = retryingClient(deps.client, deps.clock)
   const prover = new BlockProver(chain, { ...deps, client, onStop: (stop) => reportStopped(session, stop) })
   session.source = () => prover.source(session.provenHead?.())
   session.profile = chain.profile
   session.isDevNode = chain.profile.now().isDev
-  forwarding.spawn('probe client', (until) => chain.profile.run(() => reportProfile(session), until))
+  forwarding.spawn('probe node', (until) => chain.profile.run(() => reportProfile(session), until))
   if (!session.isDevNode) await followSettings(session, forwarding)
   const { readBack, work, onRecord } = createFeedReader(session, given)
   const { folder } = deps
@@ -337,7 +337,7 @@ function createFeedReader(session: Session, { maintenance, statusSource }: Follo
   return { readBack, work, onRecord }
 }
 
-/** Learns the client's settings, so that the first heartbeat has them, and keeps them current. */
+/** Learns the node's settings, so that the first heartbeat has them, and keeps them current. */
 async function followSettings(session: Session, scope: Scope): Promise<void> {
   const settings = new SettingsTracker(session.deps.client, session.deps)
   await settings.probe()
@@ -373,7 +373,7 @@ function startPublishing(
   scope.spawn('heartbeat', (until) => sendHeartbeats(session, publisher, blockTime, until))
 }
 
-/** Starts the tasks that run beside block execution: polling, client care, and watching the other masters. */
+/** Starts the tasks that run beside block execution: polling, node care, and watching the other masters. */
 function startBackgroundTasks(
   session: Session,
   feed: JoinedFeed & { readonly maintenance: Maintenance; readonly walker: Pick<ChainWalker, 'head'> },
@@ -384,7 +384,7 @@ function startBackgroundTasks(
   session.provenHead = () => walker.head()
   session.onFinality = (safe, finalized) => publisher.setFinality(safe, finalized)
   scope.spawn('watch forks', (until) => watchForks(session, until))
-  scope.spawn('peer clients', (until) => peerClients(session, () => readBack.clients(), until))
+  scope.spawn('peer nodes', (until) => peerClients(session, () => readBack.clients(), until))
   scope.spawn('engine catch-up', (until) => runEngineCatchUp(session, { readBack, frames, blockTime }, until))
   scope.spawn('control flushes', (until) => controlFlushes(session, maintenance, until))
   const watched = {
@@ -400,13 +400,13 @@ function frameReaderOf(link: FeedLink): FrameReader {
 }
 
 /**
- * Retries `attempt` after transient client errors, without a time limit, and backs off after a refusal. Other
- * errors, such as a chain mismatch or a client that serves no state, are thrown.
+ * Retries `attempt` after transient node errors, without a time limit, and backs off after a refusal. Other
+ * errors, such as a chain mismatch or a node that serves no state, are thrown.
  */
 async function retryForever<T>(session: Session, attempt: () => Promise<T>, signal: AbortSignal): Promise<T> {
   const problem = createProblemLog(session.deps.log, {
-    message: 'cannot start following execution client; retrying',
-    resolved: 'execution client is ready to be followed',
+    message: 'cannot start following node; retrying',
+    resolved: 'node is ready to be followed',
   })
   const { heartbeatMs } = session.options
   const backoff = new Backoff({ minMs: heartbeatMs, maxMs: STARTUP_RETRY_MS_MAX })

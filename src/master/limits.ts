@@ -10,14 +10,14 @@ export const masterLimits = {
   clientCallsQueuedMax: {
     value: client.CALLS_QUEUED_MAX,
     unit: 'calls',
-    what: "the master's own calls that are queued for the execution client",
+    what: "the master's own calls that are queued for the node",
     over: 'rejected (`master/client-busy`)',
   },
   unspooledResponseBytesMax: {
     value: STREAMED_BYTES_MIN,
     unit: 'bytes',
     what: 'size of a forwarded response that stays in memory',
-    over: 'it is spooled, and streamed as the execution client wrote it',
+    over: 'it is spooled, and streamed as the node wrote it',
   },
   ...spoolLimits,
   forwardedBytesMax: {
@@ -36,26 +36,26 @@ export const masterLimits = {
   restartBackoffMs: {
     value: 300_000,
     unit: 'ms',
-    what: "time for which such a master only forwards calls, if it had not reached its execution client's head",
+    what: "time for which such a master only forwards calls, if it had not reached its node's head",
     over: 'it exits at its next turn',
   },
   clientStallTimeoutMs: {
     value: 1_000,
     unit: 'ms',
-    what: 'time without any response from the execution client while a call is pending',
+    what: 'time without any response from the node while a call is pending',
     over: 'gateways use other masters until it responds; if there is none, requests wait',
   },
   clientUnreachableTimeoutMs: {
     value: 3_000,
     unit: 'ms',
-    what: 'time without any response from an execution client whose connection is still open',
+    what: 'time without any response from a node whose connection is still open',
     over: 'the master enters the condition `master/client-unreachable`',
   },
   reorgDepthMax: {
     value: 4_096, // deeper than any reorg that a store can undo
     unit: 'blocks',
-    what: 'length of a branch of the execution client that is traced back to a common ancestor',
-    over: 'the client is rejected (`master/foreign-chain`)',
+    what: 'length of a branch of the node that is traced back to a common ancestor',
+    over: 'the node is rejected (`master/foreign-chain`)',
   },
   quorumTimeoutMs: {
     value: 5_000,
@@ -67,12 +67,12 @@ export const masterLimits = {
     value: 10_000, // drover maintain renews every second
     unit: 'ms',
     what: 'time within which the holder of a maintenance lease must renew it, also after a master restart',
-    over: 'the master resumes serving as soon as its client does, which ends the lease',
+    over: 'the master resumes serving as soon as its node does, which ends the lease',
   },
   clientLagTimeoutMs: {
     value: 2_000,
     unit: 'ms',
-    what: "time that the execution client may be more than 3 blocks behind the cluster's head",
+    what: "time that the node may be more than 3 blocks behind the cluster's head",
     over: 'the master enters the condition `master/client-behind`',
   },
   feedSilenceTimeoutMs: {
@@ -96,8 +96,8 @@ export const masterLimits = {
   sentTransactionsMax: {
     value: 65_536,
     unit: 'transactions',
-    what: 'sent transactions that are recorded to keep polls for their receipts off the execution client',
-    over: 'the least recently sent or polled is forgotten, and its polls reach the client',
+    what: 'sent transactions that are recorded to keep polls for their receipts off the node',
+    over: 'the least recently sent or polled is forgotten, and its polls reach the node',
   },
   sentTransactionsPerCallerMax: {
     value: 16_384,
@@ -108,13 +108,13 @@ export const masterLimits = {
   clientSubscriptionsMax: {
     value: 1_024,
     unit: 'subscriptions',
-    what: 'distinct subscriptions that only the execution client has, for all gateways',
+    what: 'distinct subscriptions that only the node has, for all gateways',
     over: 'another master is tried, or the subscription is rejected with -32005',
   },
   historyCacheBytesMax: {
     value: 128 * 1024 * 1024,
     unit: 'bytes',
-    what: 'cached responses of the execution client about finalized blocks',
+    what: 'cached responses of the node about finalized blocks',
     over: 'the least recently used are evicted; a response of more than an eighth is not cached',
   },
   ...linkServerLimits,
@@ -122,7 +122,7 @@ export const masterLimits = {
 
 /** Largest request body on the admin port. */
 export const ADMIN_BODY_BYTES_MAX = 64 * 1024
-/** After failing to follow its client for this long, a master reports `syncing` and uses the feed's block. */
+/** After failing to follow its node for this long, a master reports `syncing` and uses the feed's block. */
 export const FOLLOW_FAILURE_TIMEOUT_MS = 15_000
 /** Timeout of one eth_createAccessList call, which never returns for some transactions. */
 export const ACCESS_LIST_TIMEOUT_MS = 300

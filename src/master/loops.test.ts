@@ -17,7 +17,7 @@ const GENESIS = `0x${'22'.repeat(32)}`
 const LOCAL_HEAD = { number: 1, hash: HASH as BlockHash }
 
 for (const failure of ['hangs', 'refuses every call', 'syncs anew'])
-  test(`followHeads leaves the serving phase while the client ${failure}, and returns to it on recovery`, async () => {
+  test(`followHeads leaves the serving phase while the node ${failure}, and returns to it on recovery`, async () => {
     const clock = createVirtualClock()
     let now = 'is well'
     const call = async (): Promise<unknown> => {
@@ -90,7 +90,7 @@ test('followHeads rejects a block that cannot be decoded, but not one that a reo
   }
 })
 
-test('followHeads backs off while the client refuses every block, however often its head changes', async () => {
+test('followHeads backs off while the node refuses every block, however often its head changes', async () => {
   const clock = createVirtualClock()
   const latest = () => ({
     number: `0x${Math.floor(clock.nowMs() / 100).toString(16)}`,

@@ -1,9 +1,9 @@
 /**
  * The follower's loops:
- * - `followHeads` processes one head at a time, always the client's newest.
+ * - `followHeads` processes one head at a time, always the node's newest.
  * - `sendHeartbeats` publishes heartbeats periodically.
  * - `pollClient` reads the safe and finalized blocks, which have no subscription. It also reads the head,
- *   because clients do not announce every one (anvil after a reorg, a broken subscription).
+ *   because nodes do not announce every one (anvil after a reorg, a broken subscription).
  */
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import { Backoff } from '#lib/backoff.ts'
@@ -28,7 +28,7 @@ import { traceFormatField } from '#chain/trace-format.ts'
 
 /** Lower bound of the interval between heartbeats, however short the block time. */
 const HEARTBEAT_INTERVAL_MIN_MS = 50
-/** Lower bound of the interval for polling the client's latest, safe and finalized blocks. */
+/** Lower bound of the interval for polling the node's latest, safe and finalized blocks. */
 const POLL_INTERVAL_MIN_MS = 100
 /** While the head stays the same, one poll in this many also reads the safe and finalized blocks. */
 const FINALITY_POLLS = 4
@@ -36,7 +36,7 @@ const FINALITY_POLLS = 4
 const RETRY = { minMs: 100, maxMs: 5_000 }
 
 /**
- * Advances the local chain to each new head of the client and updates the master's phase, until the signal is
+ * Advances the local chain to each new head of the node and updates the master's phase, until the signal is
  * aborted. Attempts that make no progress back off: for any head after a refusal, and for the same head otherwise.
  */
 export async function followHeads(
@@ -48,8 +48,8 @@ export async function followHeads(
   const { clock, log, metrics } = session.deps
   const client = retryingClient(session.deps.client, clock)
   const problem = createProblemLog(log, {
-    message: 'cannot follow new head of execution client; retrying',
-    resolved: 'following heads of execution client again',
+    message: 'cannot follow new head of node; retrying',
+    resolved: 'following heads of node again',
   })
   let failing: { readonly sinceMs: number; readonly lastMs: number } | undefined
   const retries = createRetrySchedule(walker, clock)
@@ -70,8 +70,7 @@ export async function followHeads(
     }
     try {
       const latest = await session.announced.observe(() => fetchHead(client))
-      if (latest === undefined)
-        throw new Fault('master/client-error', 'the execution client returned no latest block')
+      if (latest === undefined) throw new Fault('master/client-error', 'the node returned no latest block')
       target = latest
       const handled = session.processedHead
       if (handled !== undefined && sameBlock(latest, handled)) continue
@@ -98,7 +97,7 @@ export async function followHeads(
       if (outcome === 'left' || outcome === 'gap' || outcome === 'rejected') retries.failed(latest)
       else retries.succeeded()
       if (outcome === 'left') {
-        failed() // usually a reorg, but a client that resyncs from scratch stays in this state for hours
+        failed() // usually a reorg, but a node that resyncs from scratch stays in this state for hours
         continue
       }
       if (outcome === 'gap' || outcome === 'held') {
@@ -123,7 +122,7 @@ export async function followHeads(
       }
       // Retrying cannot fix an undecodable block (anvil's impersonated transactions have no signature), so
       // wait for another head.
-      log.error('cannot decode block from execution client', { reason: messageOf(error) })
+      log.error('cannot decode block from node', { reason: messageOf(error) })
       metrics.blocksRejected.add(1)
       session.conditions.set('master/block-rejected', true)
       if (target !== undefined) session.processedHead = target
@@ -157,9 +156,9 @@ function createRetrySchedule(walker: Pick<Walker, 'head'>, clock: Clock) {
 
 /**
  * reth drops a block as soon as a reorg removes it, so any of the calls for a block may fail halfway. That is
- * no fault of the client, and the next head follows at once.
+ * no fault of the node, and the next head follows at once.
  *
- * @throws `error` unless the client has replaced `target` with another block, or no longer reaches its number
+ * @throws `error` unless the node has replaced `target` with another block, or no longer reaches its number
  */
 async function leftIfReorged(error: unknown, target: BlockRef, client: ExecutionClient): Promise<'left'> {
   const code = faultCode(error)
@@ -190,7 +189,7 @@ function pauseMs(session: Session, blockTime: BlockTime, minMs: number): number 
 }
 
 /**
- * Builds this master's heartbeat. A master cannot lead without its client, so it reports `syncing` while
+ * Builds this master's heartbeat. A master cannot lead without its node, so it reports `syncing` while
  * disconnected.
  */
 export function buildHeartbeat(session: Session): Heartbeat {
@@ -223,7 +222,7 @@ export function buildHeartbeat(session: Session): Heartbeat {
 }
 
 /**
- * Polls the client's latest, safe and finalized blocks until the signal is aborted. It waits for neither the feed nor
+ * Polls the node's latest, safe and finalized blocks until the signal is aborted. It waits for neither the feed nor
  * the executor, because gateways follow these polls while those are stalled.
  */
 export async function pollClient(
@@ -263,12 +262,12 @@ export async function pollClient(
       await reportChain(session, head, { ...finality, blockTimeMs: blockTime.medianMs() ?? 0 })
     } catch (error) {
       if (signal.aborted || !isTransientClientError(error)) throw error
-      log.debug('cannot poll execution client', { reason: messageOf(error) })
+      log.debug('cannot poll node', { reason: messageOf(error) })
       if (isTimeout(error))
-        session.headChanged.notify() // a hung client announces no heads
+        session.headChanged.notify() // a hung node announces no heads
       else safeReports.interrupt()
     }
-    // Only a call reveals a hung client. Two polls per heartbeat detect one within two seconds, even on a
+    // Only a call reveals a hung node. Two polls per heartbeat detect one within two seconds, even on a
     // slow chain.
     const halfHeartbeatMs = Math.max(POLL_INTERVAL_MIN_MS, session.options.heartbeatMs / 2)
     await clock.sleep(Math.min(halfHeartbeatMs, pauseMs(session, blockTime, POLL_INTERVAL_MIN_MS)), signal)

@@ -43,7 +43,7 @@ export type MasterMetrics = ReturnType<typeof createMasterMetrics>
 /** Declares a master's metrics on `meter`, and returns their instruments. */
 export function createMasterMetrics(meter: Meter) {
   return {
-    clientHead: meter.gauge('drover_master_client_head_block', 'Execution client head, as a block number.'),
+    clientHead: meter.gauge('drover_master_client_head_block', 'Node head, as a block number.'),
     condition: meter.gauge(
       'drover_master_condition',
       'Master health conditions: 1 while the condition is active, otherwise 0.',
@@ -55,7 +55,7 @@ export function createMasterMetrics(meter: Meter) {
     ),
     unknownForkSeconds: meter.gauge(
       'drover_master_unknown_fork_timestamp_seconds',
-      'Activation time of an unknown fork: the next fork of the execution client for which this release has no trusted rules, or 0.',
+      'Activation time of an unknown fork: the next fork of the node for which this release has no trusted rules, or 0.',
     ),
     unknownForkBlock: meter.gauge(
       'drover_master_unknown_fork_block',
@@ -73,11 +73,11 @@ export function createMasterMetrics(meter: Meter) {
     ),
     blocksProvenLocally: meter.counter(
       'drover_master_blocks_proven_locally_total',
-      'Blocks proven on the local store, without state from the execution client.',
+      'Blocks proven on the local store, without state from the node.',
     ),
     localProving: meter.gauge(
       'drover_master_local_proving',
-      "Local proving: 1 while the next block can be proven on the local store, and 0 while the master needs its execution client's state.",
+      "Local proving: 1 while the next block can be proven on the local store, and 0 while the master needs its node's state.",
     ),
     localStoreFilled: meter.gauge(
       'drover_master_local_store_filled_ratio',
@@ -96,7 +96,7 @@ export function createMasterMetrics(meter: Meter) {
       'drover_master_blocks_rejected_total',
       'Rejected blocks: those that neither execution nor a source of state changes has proven.',
     ),
-    reorgs: meter.counter('drover_master_reorgs_total', 'Reorgs of the execution client.'),
+    reorgs: meter.counter('drover_master_reorgs_total', 'Reorgs of the node.'),
     blocksReverted: meter.counter('drover_master_blocks_reverted_total', 'Blocks reverted by reorgs.'),
     framesPublished: meter.counter('drover_master_frames_published_total', 'Frames published to the feed.'),
     publishedBytes: meter.counter(
@@ -134,20 +134,20 @@ export function createMasterMetrics(meter: Meter) {
     ),
     maintenanceAlarms: meter.counter(
       'drover_master_maintenance_alarms_total',
-      'Maintenance alarms, by reason: a lease outlasted its announced duration, or too few other execution clients were serving.',
+      'Maintenance alarms, by reason: a lease outlasted its announced duration, or too few other nodes were serving.',
       { reason: ['overdue', 'too_few_clients'] },
     ),
     trieFlushes: meter.counter(
       'drover_master_trie_flushes_total',
-      'Trie flushes of the execution client, counted when a requested flush completes.',
+      'Trie flushes of the node, counted when a requested flush completes.',
     ),
     engineBlocks: meter.counter(
       'drover_master_engine_blocks_total',
-      'Blocks sent through the Engine API, from the feed to the execution client, that became its head.',
+      'Blocks sent through the Engine API, from the feed to the node, that became its head.',
     ),
     pendingTransactions: meter.counter(
       'drover_master_pending_transactions_total',
-      'Pending transactions received from the client, while a gateway was subscribed.',
+      'Pending transactions received from the node, while a gateway was subscribed.',
     ),
     pendingTransactionsDropped: meter.counter(
       'drover_master_pending_transactions_dropped_total',
@@ -155,11 +155,11 @@ export function createMasterMetrics(meter: Meter) {
     ),
     forwardedCalls: meter.counter(
       'drover_master_forwarded_calls_total',
-      'Calls forwarded to the execution client, on behalf of gateways.',
+      'Calls forwarded to the node, on behalf of gateways.',
     ),
     historyReads: meter.counter(
       'drover_master_history_reads_total',
-      'Forwarded reads of finalized blocks, by whether the cache had the response, an identical call was in flight, or the execution client was called.',
+      'Forwarded reads of finalized blocks, by whether the cache had the response, an identical call was in flight, or the node was called.',
       { result: ['hit', 'shared', 'miss'] },
     ),
     historyCacheBytes: meter.gauge(

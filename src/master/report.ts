@@ -13,7 +13,7 @@ export function describeMaster(follower: Follower | undefined) {
     feedHead: status?.chain?.head.number,
     blocks: status?.recentBlocks?.list,
     fenced: status?.fenced,
-    // A master waits for its client to sync only before it begins a feed.
+    // A master waits for its node to sync only before it begins a feed.
     isFeedNew: status
       ? (status.chain?.head.number ?? 0) <= (status.chain?.startBlockNumber ?? 0)
       : conditions.includes('master/client-syncing') && !conditions.includes('feed/unreachable'),

@@ -1,4 +1,4 @@
-/** The loop that reopens a connection, to another Drover process or to an execution client. */
+/** The loop that reopens a connection, to another Drover process or to a node. */
 import { Backoff } from '#lib/backoff.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'

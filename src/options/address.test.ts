@@ -18,7 +18,7 @@ function parse(spec: OptionSpec, text: string): string {
 }
 
 test('every address option declares what it connects to, or configures a known listener', () => {
-  // These name the execution client's devp2p port, where a probe would use up geth's allowance of inbound dials.
+  // These name the node's devp2p port, where a probe would use up geth's allowance of inbound dials.
   const unchecked = ['state-sync-enode']
   const unknown = options
     .filter(({ name }) => name !== 'init') // it only writes its addresses into a file
@@ -76,7 +76,7 @@ test('every option that takes a URL accepts HOST:PORT, and rejects other schemes
   }
 })
 
-test('every option for an execution client accepts the path of its socket', () => {
+test('every option for a node accepts the path of its socket', () => {
   const clientOptions = options.filter(({ spec }) => spec.address?.startsWith('client'))
   for (const command of ['dev', 'master']) assert.ok(clientOptions.some(({ name }) => name === command))
   for (const { spec } of clientOptions)

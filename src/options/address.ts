@@ -25,7 +25,7 @@ const URL_KINDS: { readonly [Kind in AddressKind]?: typeof HTTP } = {
 }
 
 /**
- * Expands `HOST:PORT` to a URL, and for an execution client a path to `ipc:PATH`, as `geth attach` does.
+ * Expands `HOST:PORT` to a URL, and for a node a path to `ipc:PATH`, as `geth attach` does.
  * Addresses that are not URLs are returned unchanged.
  *
  * @param invalid creates the error for a text that has none of the accepted forms

@@ -78,7 +78,7 @@ const CASES: Record<AddressKind, readonly [prefix: string, accepted: readonly Po
   gateway: ['http://', ['gateway', 'gateway-admin'], "not a gateway's HTTP port"],
   'gateway-rpc': ['http://', ['gateway', 'gateway-admin', 'replica'], "not a gateway's HTTP port"],
 
-  client: ['http://', [], 'not an execution client'],
+  client: ['http://', [], 'not a node'],
   'json-rpc': ['http://', JSON_RPC, 'not a JSON-RPC endpoint'],
   'http-service': ['http://', [], 'not the external service'],
 }

@@ -31,7 +31,7 @@ const JSON_RPC_PORTS = ['gateway', 'gateway-admin', 'replica'] as const
 const CLIENT: Expectation = {
   accepts: [],
   tolerates: JSON_RPC_PORTS,
-  text: "not an execution client: use the client's IPC socket or JSON-RPC port",
+  text: "not a node: use a node's IPC socket or JSON-RPC port",
   isExternal: true,
 }
 

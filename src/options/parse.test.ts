@@ -91,7 +91,7 @@ test('parseOptions names the valid values when it rejects one', () => {
 
 test('parseOptions explains how to set a missing required option', () => {
   const needed = {
-    client: { flag: 'client', type: 'text', required: true, help: 'the execution client' },
+    client: { flag: 'client', type: 'text', required: true, help: 'the node' },
   } as const
   const fault = faultOf(() => parseOptions(needed, { args: [], environment: {} }))
   assert.equal(fault.code, 'options/missing')

@@ -67,7 +67,7 @@ const READERS: Readonly<Record<string, Read>> = {
   text: string,
 }
 
-/** Returns true if only the execution client can check a call: bor accepts a third parameter for a block. */
+/** Returns true if only the node can check a call: bor accepts a third parameter for a block. */
 export function hasClientParams({
   method,
   params,
@@ -78,7 +78,7 @@ export function hasClientParams({
   return /^eth_getBlockBy(Hash|Number)$/.test(method) && Array.isArray(params) && params.length > 2
 }
 
-/** The methods for which the client checks more or less than the signature says. */
+/** The methods for which the node checks more or less than the signature says. */
 const OWN_CHECKS: Readonly<Record<string, Check>> = {
   ...signingMethods,
   eth_call: (params) => checkBlobFeeCap(readParams(params, CALL, AT, STATE, BLOCK)[0]),

@@ -85,7 +85,7 @@ export function errorText(id: string, error: RpcError): string {
 }
 
 /** Phrases of errors that have no code of their own. `drover compare` recognizes them in responses. */
-export const NEEDS_CLIENT = 'needs an execution client'
+export const NEEDS_CLIENT = 'needs a node'
 export const OVERRIDE_TOO_LARGE = 'and more is not supported'
 
 /** geth's error for a block that has been pruned (EIP-4444). */

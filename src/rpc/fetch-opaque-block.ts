@@ -1,8 +1,8 @@
 /**
- * Fetches a block with its receipts from an execution client, and proves them without any rule of the chain.
+ * Fetches a block with its receipts from a node, and proves them without any rule of the chain.
  *
  * The body and the receipts are taken as bytes from `debug_getRaw…`, or else rebuilt from JSON, and must hash to
- * the header's roots. Senders are recovered where a transaction has a known signature. The rest of the client's JSON
+ * the header's roots. Senders are recovered where a transaction has a known signature. The rest of the node's JSON
  * becomes the frame's `clientJson`, except for fields that contradict proven ones.
  */
 import { blockFromJson, receiptFromJson, withdrawalFromJson } from '#chain/block/block-json.ts'
@@ -63,12 +63,12 @@ const NO_SENDER = new Uint8Array(20)
 
 export interface OpaqueBlock {
   readonly frame: BlockFrame & Pick<Frame, 'senders'>
-  /** Fields of the client's JSON that contradict proven ones, such as `transaction.value`. */
+  /** Fields of the node's JSON that contradict proven ones, such as `transaction.value`. */
   readonly ignored: readonly string[]
 }
 
 export interface OpaqueBlockDeps {
-  /** Calls a method of the client. Resolves with null or undefined if it has no result, as for a method it lacks. */
+  /** Calls a method of the node. Resolves with null or undefined if it has no result, as for a method it lacks. */
   readonly call: (method: string, params: readonly unknown[]) => Promise<unknown>
   readonly clock: Pick<Clock, 'nowMs' | 'sleep'>
 }
@@ -76,7 +76,7 @@ export interface OpaqueBlockDeps {
 /**
  * Fetches and proves the block with this hash, as a frame without rules.
  *
- * @returns undefined if the client does not have the block or its receipts
+ * @returns undefined if the node does not have the block or its receipts
  * @throws Fault chain/malformed or another chain/* if a response is invalid or does not prove, and the errors of `call`
  */
 export async function fetchOpaqueBlock(
@@ -128,7 +128,7 @@ function hasRenamedRoot(block: SenderlessBlock, json: JsonObject): boolean {
 }
 
 /**
- * Pairs the client's transactions or receipts with those of the body, and returns the hashes of any others. Their
+ * Pairs the node's transactions or receipts with those of the body, and returns the hashes of any others. Their
  * unproven fields would go to the wrong transaction if they were of another block, or in another order.
  */
 function listedFor(
@@ -281,7 +281,7 @@ function firstProven<T>(
   throw new Fault('chain/malformed', `cannot prove the block: ${problems.join('; ')}`)
 }
 
-/** Adds the senders, and the client's hashes and senders of the transactions whose bytes do not yield them. */
+/** Adds the senders, and the node's hashes and senders of the transactions whose bytes do not yield them. */
 async function withSenders(
   body: SenderlessBlock,
   client: readonly JsonObject[],
@@ -308,7 +308,7 @@ function blockChanges(body: SenderlessBlock, json: JsonObject, ignore: (name: st
   return changesFrom(ownBlock({ ...body, size: blockSize(body) }), { ...json, transactions: [] }, ignore)
 }
 
-/** Compares the client's header or, if it serves none, its block without the fields of the body. */
+/** Compares the node's header or, if it serves none, its block without the fields of the body. */
 function headerChanges(
   { header }: Block,
   results: { readonly header: unknown; readonly block: JsonObject },
@@ -362,7 +362,7 @@ async function transactionChanges(
   return { ...changes, ...(eachLog.every((one) => isSameJson(logs, one)) ? { logs } : { logs: {}, eachLog }) }
 }
 
-/** In a receipt of unknown layout, logs are recognised by their shape. They count only if the client agrees. */
+/** In a receipt of unknown layout, logs are recognised by their shape. They count only if the node agrees. */
 function rejectLogs(index: number): (name: string) => never {
   return (name) => {
     throw new Fault(

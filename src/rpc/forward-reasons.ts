@@ -1,5 +1,5 @@
 /**
- * The reasons for which a call needs an execution client or an upstream. Each key is a metric label, and its text
+ * The reasons for which a call needs a node or an upstream. Each key is a metric label, and its text
  * is shown in `drover status`, on the dashboard and in docs/reference/metrics.md.
  */
 export const FORWARD_REASONS = {
@@ -15,7 +15,7 @@ export const FORWARD_REASONS = {
   no_trie: 'needs the state trie',
   not_stored: 'no replica stores that part of the chain',
   replica_down: 'the replica that has the data is down',
-  client_only: 'only a client can compute it',
+  client_only: 'only a node can compute it',
   low_memory: 'trace needs more memory than a replica has',
   batch_size: 'response is too large for a batch',
   no_rules: 'block has no trusted rules',

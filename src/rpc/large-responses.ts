@@ -64,7 +64,7 @@ export function parseInPieces(onValue: (value: unknown) => void): MessageSink {
 
 /**
  * Creates a sink that passes on only the result of a response. It throws Fault net/protocol if the response is
- * malformed, and net/response-too-large if it has an error, which a client may append to a partial result.
+ * malformed, and net/response-too-large if it has an error, which a node may append to a partial result.
  */
 export function extractResult(result: MessageSink): MessageSink {
   const pieces: Uint8Array[] = []

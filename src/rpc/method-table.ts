@@ -3,7 +3,7 @@
  *
  * Gateways, replicas, masters, metrics, the docs and `rpc.discover` all read this table. To add a method, add
  * a line here and a handler in `replica/rpc/methods`.
- * The methods that only execution clients have are in `pass-through/table.ts`.
+ * The methods that only nodes have are in `pass-through/table.ts`.
  */
 import type { NeededPart } from '#chain/part.ts'
 import {
@@ -21,7 +21,7 @@ import { signatureOf } from './signature.ts'
 
 export interface Method extends Classified {
   /**
-   * The role that serves the call first. A `master` forwards it to its execution client, and a `gateway`
+   * The role that serves the call first. A `master` forwards it to its node, and a `gateway`
    * returns the same result as a replica without querying one. Calls on a polled `filter` are served only by
    * gateways.
    */
@@ -33,7 +33,7 @@ export interface Method extends Classified {
    */
   readonly costClass: 'light' | 'scan' | 'compute'
   /**
-   * Whether a master may forward the call to its execution client, for `pending` or for blocks older than
+   * Whether a master may forward the call to its node, for `pending` or for blocks older than
    * every replica's history.
    */
   readonly forwarded: boolean
@@ -50,7 +50,7 @@ export interface Method extends Classified {
 }
 
 export type Trait =
-  /** The result never changes, and an execution client's will do if there is no replica. */
+  /** The result never changes, and a node's will do if there is no replica. */
   | 'constant'
   /** It needs the keys of a node. */
   | 'signs'
@@ -72,7 +72,7 @@ export type Trait =
   | 'raw'
   /** Only a replica with the state trie serves it. */
   | 'needsTrie'
-  /** The result for a finalized block may still change, with the client's fees, limits or database. */
+  /** The result for a finalized block may still change, with the node's fees, limits or database. */
   | 'impermanent'
   /** It submits a transaction that may be included only while its conditions hold. */
   | 'conditional'
@@ -101,7 +101,7 @@ const read =
     ({ where: 'replica', costClass, workload, forwarded: true, repeatable: true, data, traits }) as const
 const [scan, compute] = [read('scan'), read('compute')]
 const light = (data: Method['data'], ...traits: Trait[]) => read('light')('read', data, ...traits)
-/** A method about the replica itself. An execution client would return a different result. */
+/** A method about the replica itself. A node would return a different result. */
 const own = (...traits: Trait[]) => ({ ...light('server', ...traits), forwarded: false }) as const
 const gateway = { ...own(), where: 'gateway' } as const
 /** Only the caller may retry a lost poll. The next poll includes the results of the lost one. */
@@ -116,11 +116,11 @@ export const METHODS = {
   net_listening: { ...own('constant'), about: '→ boolean: always true' },
   net_version: {
     ...own('constant'),
-    about: "→ text: network id of the first master's execution client, in decimal",
+    about: "→ text: network id of the first master's node, in decimal",
   },
   net_peerCount: {
     ...light('server'),
-    about: '→ quantity: peer count of the execution client; 0x0 on a standalone replica',
+    about: '→ quantity: peer count of the node; 0x0 on a standalone replica',
   },
   eth_chainId: { ...gateway, about: '→ quantity: chain id' },
   eth_blockNumber: { ...gateway, about: '→ quantity: number of the served head' },
@@ -134,7 +134,7 @@ export const METHODS = {
     workload: 'dump',
     ...alsoDoes('txpool_content'),
     about:
-      "→ Transaction[]: the execution client's list, which in geth covers only its own accounts; empty on a standalone replica",
+      "→ Transaction[]: the node's list, which in geth covers only its own accounts; empty on a standalone replica",
   },
   eth_sign: { ...own('signs'), about: 'address, data:bytes → bytes: always fails with "unknown account"' },
   eth_signTransaction: { ...own('signs'), about: 'call → object: always fails with "unknown account"' },
@@ -354,14 +354,12 @@ export const METHODS = {
     ...light('server'),
     workload: 'replay',
     ...alsoDoes('debug_traceBlockByNumber'),
-    about:
-      'hash, options:object? → object[]: trace of each transaction in a block that an execution client has rejected',
+    about: 'hash, options:object? → object[]: trace of each transaction in a block that a node has rejected',
   },
   debug_intermediateRoots: {
     ...light('all'),
     workload: 'dump',
-    about:
-      'hash, options:object? → hash[]: the state root after each transaction of a block, from an execution client',
+    about: 'hash, options:object? → hash[]: the state root after each transaction of a block, from a node',
   },
   trace_block: {
     ...compute('replay', 'all', 'everyBlock', 'namesBlock'),
@@ -409,7 +407,7 @@ export const METHODS = {
   },
   eth_sendRawTransaction: {
     ...submission(),
-    about: 'transaction:bytes → hash: submits a signed transaction to the execution clients of all masters',
+    about: 'transaction:bytes → hash: submits a signed transaction to the nodes of all masters',
   },
   eth_sendRawTransactionSync: {
     ...submission(),
@@ -552,7 +550,7 @@ function passedThrough(method: PassThroughMethod): MethodInfo {
     ...light(data, ...traits),
     ...method,
     part: 'headers',
-    about: '→ object: served by an execution client',
+    about: '→ object: served by a node',
   }
 }
 
@@ -571,7 +569,7 @@ function blockParamsOf({ about, data, traits, workload }: Method): BlockParam[] 
     if (type === 'traceFilter') return [end('fromBlock', 'earliest'), end('toBlock', 'latest')]
     if (type === 'hash') return [{ index, by, isHashOnly: true }]
     if (type !== 'block' && type !== 'number') return []
-    // A raw result does not show whether the client knows a hash, and geth's trace_* replays blocks only by number.
+    // A raw result does not show whether the node knows a hash, and geth's trace_* replays blocks only by number.
     const takesHash = type === 'block' && !traits.includes('raw') && workload !== 'replay'
     return [{ index, by, takesHash, ...(mayBeNull && { fallback: 'latest' }) }]
   })

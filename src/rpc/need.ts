@@ -14,7 +14,7 @@ import type { BlockParam } from './pass-through/table.ts'
 import type { BlockRange } from './size-errors.ts'
 
 export interface Need {
-  /** What an execution client must have retained. `receipts` includes logs. */
+  /** What a node must have retained. `receipts` includes logs. */
   readonly resource: 'blocks' | 'receipts' | 'state' | 'stateproofs'
   /** The blocks that the parameters select, including by default. */
   readonly blocks: readonly SelectedBlock[]
@@ -171,7 +171,7 @@ function select(param: BlockParam, given: unknown, chain: KnownChain): SelectedB
   if (value === undefined) return []
   const block = resolve(param, value, chain)
   const name = key && nameOf(names, key)
-  // Clients differ in which of several values counts, in whether a call's context may have a hash, and in
+  // Execution clients differ in which of several values counts, in whether a call's context may have a hash, and in
   // whether they read `ToBlock` as `toBlock`. A tag is rewritten under the right name.
   const isInContext = name === 'blockHash' && field !== undefined && field !== name && !FILTER_END.test(field)
   const isAmbiguous = block.isTag ? name === 'blockHash' && field !== name : name !== key
@@ -192,7 +192,7 @@ function resolve(param: BlockParam, value: unknown, { head, numberOf }: KnownCha
   const tag = param.ignoresTags && OLDER_TAGS.includes(value) ? 'latest' : value
   if (tag === 'earliest') return { param, value, number: 0, ...(param.fallback === tag && { isTag: true }) }
   if (tag === 'latest' && head !== undefined) return { param, value, number: head.head.number, isTag: true }
-  // Block 0 stands for a tag that the client has not reported yet. It has its own error for that.
+  // Block 0 stands for a tag that the node has not reported yet. It has its own error for that.
   if ((tag === 'safe' || tag === 'finalized') && head?.[tag].number)
     return { param, value, number: head[tag].number, isTag: true }
   const isNumber = typeof value === 'string' ? QUANTITY.test(value) : Number.isSafeInteger(value)

@@ -9,7 +9,7 @@ import type { ForwardReason } from './forward-reasons.ts'
 
 /** One call's outcome: the JSON text of its response object, or a request to forward it to a master. */
 export type ResponseItem = ItemContent & {
-  /** Set if the replica queried an execution client to produce the response. */
+  /** Set if the replica queried a node to produce the response. */
   readonly usedClient?: true
 }
 
@@ -42,10 +42,10 @@ export interface ForwardItem {
  * Why a replica or master has not served a call that it may serve later.
  *
  * - `early`: the call needs a later head.
- * - `left`: the replica or execution client is not on the chain of the call's block.
- * - `deferred`, `stalled`: the client is unavailable or silent, so the master has not passed the call on.
- * - `refused`: the master or the client is overloaded, and has not run the call.
- * - `lost`: the client may have run the call.
+ * - `left`: the replica or node is not on the chain of the call's block.
+ * - `deferred`, `stalled`: the node is unavailable or silent, so the master has not passed the call on.
+ * - `refused`: the master or the node is overloaded, and has not run the call.
+ * - `lost`: the node may have run the call.
  */
 export const RETRY_CAUSES = ['early', 'left', 'deferred', 'stalled', 'refused', 'lost'] as const
 

@@ -30,12 +30,12 @@ export const RETRY_REASONS = {
   },
   no_master: {
     message: 'no master is available for this request',
-    cause: 'The call needs an execution client, and no master with a working client responded.',
-    remedy: 'Check the masters and their clients in `drover status`.',
+    cause: 'The call needs a node, and no master with a working node responded.',
+    remedy: 'Check the masters and their nodes in `drover status`.',
   },
   no_upstream: {
     message: 'no upstream is available for this request',
-    cause: 'No replica or execution client has the data, and an upstream that may have it did not respond.',
+    cause: 'No replica or node has the data, and an upstream that may have it did not respond.',
     remedy: "Check the gateway's log for the failing upstreams.",
   },
   no_relay: {
@@ -90,9 +90,9 @@ export const RETRY_REASONS = {
     remedy: 'Nothing: it ends with the reorg.',
   },
   not_synced: {
-    message: 'data not available: not synced to this replica, and no execution client has responded',
+    message: 'data not available: not synced to this replica, and no node has responded',
     cause: 'The call reads state that has not changed since the feed began. The replica is fetching it.',
-    remedy: 'Check the masters in `drover status`. After state sync, replicas need no client for state.',
+    remedy: 'Check the masters in `drover status`. After state sync, replicas need no node for state.',
   },
   tagged_state_pruned: {
     message: 'the state of the safe or finalized block has been pruned on this replica',
@@ -101,8 +101,7 @@ export const RETRY_REASONS = {
   },
   trace_state: {
     message: 'the state for a trace was not fetched in time',
-    cause:
-      'A range of traces needs state from an execution client. What was fetched is kept for the next attempt.',
+    cause: 'A range of traces needs state from a node. What was fetched is kept for the next attempt.',
     remedy: 'Request a shorter range, or run state sync.',
   },
   trace_disk: {
@@ -112,26 +111,25 @@ export const RETRY_REASONS = {
     remedy: 'Free disk space, or add replicas.',
   },
   client_unavailable: {
-    message: 'the execution client is unavailable',
-    cause:
-      "The master's execution client is down, overloaded or under maintenance. Gateways try another master.",
-    remedy: "Check the execution client and the master's log.",
+    message: 'the node is unavailable',
+    cause: "The master's node is down, overloaded or under maintenance. Gateways try another master.",
+    remedy: "Check the node and the master's log.",
   },
   client_on_other_chain: {
-    message: "the served head is not on the execution client's canonical chain",
-    cause: 'The execution client has reorged or is behind. Gateways try another master, or the next head.',
-    remedy: 'Check that the execution client is synced.',
+    message: "the served head is not on the node's canonical chain",
+    cause: 'The node has reorged or is behind. Gateways try another master, or the next head.',
+    remedy: 'Check that the node is synced.',
   },
   client_ahead: {
-    message: 'the execution client is ahead of the served head',
+    message: 'the node is ahead of the served head',
     cause:
       'The response depends on a block that was not served before the deadline, or that a reorg has removed.',
     remedy: 'Check the lag in `drover status`.',
   },
   client_left_block: {
-    message: "the execution client no longer has the served head's block or state",
+    message: "the node no longer has the served head's block or state",
     cause:
-      'The client has reorged, or has pruned that state, and the served head did not follow before the deadline.',
+      'The node has reorged, or has pruned that state, and the served head did not follow before the deadline.',
     remedy: 'Check the lag in `drover status`.',
   },
   response_interrupted: {

@@ -1,5 +1,5 @@
 /**
- * Finds the newest block that a response of an execution client, an upstream or a relay may reveal.
+ * Finds the newest block that a response of a node, an upstream or a relay may reveal.
  *
  * No response says at which head it was computed, and a subscription may report that head later than the response
  * arrives. So the server is asked for its head afterwards. That is skipped if the response cannot depend on a recent

@@ -1,6 +1,6 @@
 /**
  * The JSON-RPC settings of an endpoint. Each comes from a replica's option if the operator has set one, else from
- * the execution client, else from a default. Gateways adopt the settings of their replicas, so that a request meets
+ * the node, else from a default. Gateways adopt the settings of their replicas, so that a request meets
  * the same limits whoever serves it (docs/production/move-traffic.md).
  */
 import type { ClientSettings } from '#chain/client-settings.ts'
@@ -22,7 +22,7 @@ export const rpcSettingsOptions = {
     fallback: 50_000_000,
     value: 'gas',
     group: 'JSON-RPC',
-    help: "Gas cap of eth_call, eth_estimateGas and a whole eth_simulateV1; 0 for none (default: the execution client's, or else 50000000)",
+    help: "Gas cap of eth_call, eth_estimateGas and a whole eth_simulateV1; 0 for none (default: the node's, or else 50000000)",
     over: "the call's gas limit is lowered to the cap",
     unit: 'gas',
   },
@@ -40,7 +40,7 @@ export const rpcSettingsOptions = {
     ...LIMIT,
     flag: 'batch-request-limit',
     fallback: 10_000, // IPC does not reveal geth's limit, so this also covers a node on which it was raised
-    help: "Maximum number of calls in a batch; 0 for none (default: the execution client's, or else 10000)",
+    help: "Maximum number of calls in a batch; 0 for none (default: the node's, or else 10000)",
     over: 'the batch is rejected with -32600',
     unit: 'calls',
   },
@@ -58,7 +58,7 @@ export const rpcSettingsOptions = {
     ...LIMIT,
     flag: 'log-query-limit',
     fallback: 1_000,
-    help: "Maximum number of addresses in a log filter, and of alternatives for one topic; 0 for none (default: the execution client's, or else 1000)",
+    help: "Maximum number of addresses in a log filter, and of alternatives for one topic; 0 for none (default: the node's, or else 1000)",
     over: 'rejected with -32000',
     unit: 'values',
   },
@@ -66,7 +66,7 @@ export const rpcSettingsOptions = {
     ...LIMIT,
     flag: 'max-blocks-per-filter',
     fallback: 0,
-    help: "Maximum number of blocks in a log query; 0 for none (default: the execution client's range limit, or else 0)",
+    help: "Maximum number of blocks in a log query; 0 for none (default: the node's range limit, or else 0)",
     over: 'rejected with -32602, suggesting a shorter range',
     unit: 'blocks',
   },
@@ -92,7 +92,7 @@ export const rpcSettingsOptions = {
     choices: TRACE_FORMATS,
     value: 'format',
     group: 'JSON-RPC',
-    help: 'Format of the trace_* methods: geth or reth (default: geth if the execution client had that format when the feed was created, or else reth)',
+    help: 'Format of the trace_* methods: geth or reth (default: geth if the node had that format when the feed was created, or else reth)',
   },
   feeHistoryBlocksMax: {
     ...LIMIT,
@@ -106,7 +106,7 @@ export const rpcSettingsOptions = {
   },
 } as const satisfies OptionTable
 
-/** The operator's choices. One that is absent or undefined is left to the client or the default. */
+/** The operator's choices. One that is absent or undefined is left to the node or the default. */
 export type SettingsOptions = {
   readonly [K in keyof OptionValues<typeof rpcSettingsOptions>]?:
     | (K extends 'traceFormat' ? string : number)
@@ -116,11 +116,11 @@ export type SettingsOptions = {
 /** The settings in effect, named like their options. A limit of 0 means none. */
 export type RpcSettings = Readonly<Record<Exclude<keyof SettingsOptions, 'traceFormat'>, number>> & {
   readonly traceFormat: TraceFormat
-  /** The lowest tip that the clients' pools accept, in wei per gas. */
+  /** The lowest tip that the nodes' pools accept, in wei per gas. */
   readonly minPriorityFee: number
-  /** The client's own limit on `toBlock - fromBlock`, unless the operator has set `filterBlocksMax`. */
+  /** The node's own limit on `toBlock - fromBlock`, unless the operator has set `filterBlocksMax`. */
   readonly logRangeLimit: number
-  /** True if some execution client has a higher gas cap, so that forwarded calls must state the one in effect. */
+  /** True if some node has a higher gas cap, so that forwarded calls must state the one in effect. */
   readonly isGasCapLowered: boolean
 }
 
@@ -130,11 +130,11 @@ export type LearnedSettings = ClientSettings & {
   readonly traceFormat?: TraceFormat
 }
 
-/** Computes the settings in effect from the operator's options and the execution clients' settings. */
+/** Computes the settings in effect from the operator's options and the nodes' settings. */
 export function resolveSettings(options: SettingsOptions, learned: LearnedSettings): RpcSettings {
   const specs = rpcSettingsOptions
   const callGasMax = options.callGasMax ?? learned.gasCap ?? specs.callGasMax.fallback
-  // A client that has not revealed its cap may have none.
+  // A node that has not revealed its cap may have none.
   const { highestGasCap = options.callGasMax === undefined ? callGasMax : 0 } = learned
   return {
     callGasMax,
@@ -154,7 +154,7 @@ export function resolveSettings(options: SettingsOptions, learned: LearnedSettin
   }
 }
 
-/** The settings without options, beside a client that has revealed none. */
+/** The settings without options, beside a node that has revealed none. */
 export const DEFAULT_SETTINGS = resolveSettings({}, {})
 
 /** Returns the gas that a call may use. Without a cap, geth gives it half of the range of a uint64. */

@@ -1,6 +1,6 @@
 /**
  * Methods that sign with a node's key. No process in a cluster holds keys, so these behave like a geth
- * without accounts. They are never forwarded to an execution client, which may have accounts.
+ * without accounts. They are never forwarded to a node, which may have accounts.
  */
 import { callObject } from './decode/call-object.ts'
 import { anyBytes, quantity } from './decode/geth-hex.ts'

@@ -11,7 +11,7 @@ export interface SyncStatus {
 /** Reports each change of the status, which is undefined while the head is current. Returns a function to stop. */
 export type WatchSyncStatus = (changed: (status: SyncStatus | undefined) => void) => () => void
 
-/** Encodes the result of `eth_syncing`. The counters of geth's snap sync are omitted, as by other clients. */
+/** Encodes the result of `eth_syncing`. The counters of geth's snap sync are omitted, as by other execution clients. */
 export function encodeSyncing(status: SyncStatus | undefined): false | Readonly<Record<string, string>> {
   if (status === undefined) return false
   return Object.fromEntries(

@@ -1,4 +1,4 @@
-/** Helpers for the address of an execution client (`--client`): its transport, its host and its identity. */
+/** Helpers for the address of a node (`--client`): its transport, its host and its identity. */
 import { hostname } from 'node:os'
 import { resolve } from 'node:path'
 import { createIpcClient } from '#io/node/net/ipc-client.ts'
@@ -13,14 +13,14 @@ export function createSocketClient(): WebSocketClient {
   }
 }
 
-/** Returns the host of an execution client. For an IPC socket, that is the loopback address. */
+/** Returns the host of a node. For an IPC socket, that is the loopback address. */
 export function clientHostOf(clientUrl: string): string {
   return clientUrl.startsWith('ipc:') ? '127.0.0.1' : new URL(clientUrl).hostname
 }
 
 /**
- * Returns the configured ID of an execution client, or derives one from its address. A derived ID assumes
- * that all masters of one client run on the same machine or use the same address for it.
+ * Returns the configured ID of a node, or derives one from its address. A derived ID assumes
+ * that all masters of one node run on the same machine or use the same address for it.
  */
 export function resolveClientId({
   clientId,

@@ -100,7 +100,7 @@ export function loadJwtSecret(path: string | undefined): Uint8Array {
     const what = path === undefined ? 'set --engine-jwt FILE' : `${path} has ${text.length} characters`
     throw new Fault(
       'master/engine-secret',
-      `--engine requires the client's JWT secret (64 hex digits): ${what}`,
+      `--engine requires the node's JWT secret (64 hex digits): ${what}`,
     )
   })
 }

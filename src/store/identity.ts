@@ -10,10 +10,7 @@ export interface StoreIdentity {
   readonly cluster: string
   readonly chainId: bigint
   readonly genesisHash: BlockHash
-  /**
-   * The network id of the first master's execution client, in decimal. Undefined if the feed does not include
-   * it.
-   */
+  /** The network id of the first master's node, in decimal. Undefined if the feed does not include it. */
   readonly networkId?: string
   /** As in the feed's settings. */
   readonly traceFormat?: TraceFormat

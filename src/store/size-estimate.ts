@@ -1,4 +1,4 @@
-/** Estimates the size of a copy of the state. No client reports the size of its state, so it goes by the chain. */
+/** Estimates the size of a copy of the state. No node reports the size of its state, so it goes by the chain. */
 import { presetNameOf } from '#chain/fork/presets.ts'
 import { TRIE_BYTES_PER_LEAF } from './trie/limits.ts'
 

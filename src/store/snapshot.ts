@@ -257,7 +257,7 @@ export interface LogContext {
   readonly number: number
   /** Unix time in seconds. */
   readonly timestamp: number
-  /** How the client's logs differ from Drover's, in a block without rules. */
+  /** How the node's logs differ from Drover's, in a block without rules. */
   readonly changes?: LogChanges | undefined
   transactionHash(index: number): Hash32 | undefined
 }

@@ -42,26 +42,24 @@ export const CONDITIONS = {
     level: 'error',
   },
   'replica/no-masters': {
-    message:
-      'the replica cannot fetch state from before its feed: reads of that state need an execution client',
+    message: 'the replica cannot fetch state from before its feed: reads of that state need a node',
     resolved: 'the replica can fetch missing state',
     remedy: 'start the replica with --masters',
     ready: 'ready',
     level: 'warn',
   },
   'replica/trace-format-mismatch': {
-    message: 'an execution client has trace_* in another format than the cluster, so their results differ',
-    resolved: 'no execution client has trace_* in another format than the cluster',
+    message: 'a node has trace_* in another format than the cluster, so their results differ',
+    resolved: 'no node has trace_* in another format than the cluster',
     remedy:
-      "set --trace-format on all replicas: to the client's format once your callers expect it, or else to the present one. The log names both",
+      "set --trace-format on all replicas: to the node's format once your callers expect it, or else to the present one. The log names both",
     ready: 'ready',
     level: 'warn',
   },
   'replica/trace-format-pinned': {
-    message:
-      '--trace-format differs from the format of an execution client, which therefore serves no trace_*',
-    resolved: '--trace-format matches the execution clients',
-    remedy: "change --trace-format on all replicas once your callers expect the client's format",
+    message: '--trace-format differs from the format of a node, which therefore serves no trace_*',
+    resolved: '--trace-format matches the nodes',
+    remedy: "change --trace-format on all replicas once your callers expect the node's format",
     ready: 'ready',
     level: 'info',
   },
@@ -81,14 +79,14 @@ export const CONDITIONS = {
     level: 'error',
   },
   'state-sync/stalled': {
-    message: 'state sync is stalled: the execution client serves the missing state',
+    message: 'state sync is stalled: the node serves the missing state',
     resolved: 'state sync has resumed',
     remedy: "see the replica's log for the reason; it retries automatically",
     ready: 'ready',
     level: 'warn',
   },
   'state-sync/no-source': {
-    message: 'state sync has no source: state is fetched on demand from the execution client',
+    message: 'state sync has no source: state is fetched on demand from the node',
     resolved: 'state sync has found a source',
     remedy:
       'name a node of this chain that serves snap/1, such as geth or Nethermind, with --state-sync-enode, or load a dump with `drover state import`',
@@ -112,7 +110,7 @@ export const CONDITIONS = {
   },
   'trie/mismatch': {
     message:
-      'the copy of the state does not match the state root: state is fetched from the execution client until the copy is repaired',
+      'the copy of the state does not match the state root: state is fetched from the node until the copy is repaired',
     resolved: 'the copy of the state is no longer known to be wrong',
     remedy:
       'a replica with --trie repairs it from a node that serves snap/1 or from another replica with --trie; see the log if the condition lasts',
@@ -137,7 +135,7 @@ export const CONDITIONS = {
     level: 'warn',
   },
   'backfill/stalled': {
-    message: 'backfill is stalled: the execution client serves the older blocks',
+    message: 'backfill is stalled: the node serves the older blocks',
     resolved: 'backfill has resumed',
     remedy:
       "see the replica's log for the reason, such as an unreachable master or low disk space; it retries automatically",
@@ -145,11 +143,10 @@ export const CONDITIONS = {
     level: 'warn',
   },
   'backfill/pruned': {
-    message:
-      'backfill has stopped: the execution clients have pruned the older blocks, and no replica has them',
+    message: 'backfill has stopped: the nodes have pruned the older blocks, and no replica has them',
     resolved: 'backfill has found a source of older blocks',
     remedy:
-      'lower --block-history, or add a master whose execution client has these blocks; backfill then continues by itself',
+      'lower --block-history, or add a master whose node has these blocks; backfill then continues by itself',
     ready: 'ready',
     level: 'info',
   },
@@ -193,10 +190,9 @@ export const CONDITIONS = {
   },
   'feed/unconfirmed': {
     message:
-      'too few masters confirm new blocks: the head waits for as many execution clients as --master-quorum requires',
+      'too few masters confirm new blocks: the head waits for as many nodes as --master-quorum requires',
     resolved: 'new blocks no longer wait for other masters',
-    remedy:
-      'check the other masters and their execution clients; masters with the same --client-id count once',
+    remedy: 'check the other masters and their nodes; masters with the same --client-id count once',
     ready: 'ready',
     level: 'error',
   },
@@ -215,26 +211,25 @@ export const CONDITIONS = {
     level: 'error',
   },
   'gateway/head-behind': {
-    message: 'the served head lags behind the execution client',
-    resolved: 'the served head has caught up with the execution client',
+    message: 'the served head lags behind the node',
+    resolved: 'the served head has caught up with the node',
     remedy: 'check the feed, the masters and the replicas; reads continue at the served head',
     ready: 'ready',
     level: 'warn',
   },
   'gateway/following-node': {
-    message: 'the head follows the execution client, because the feed or the replicas have stalled',
+    message: 'the head follows the node, because the feed or the replicas have stalled',
     resolved: 'replicas serve the head again',
     remedy:
-      'check the feed, the masters and the replicas; until then the execution client serves the new blocks, which are unproven',
+      'check the feed, the masters and the replicas; until then the node serves the new blocks, which are unproven',
     ready: 'ready',
     level: 'warn',
   },
   'gateway/head-held': {
-    message:
-      'the head is stalled, and does not follow the execution client because of the load or of --follow-node',
+    message: 'the head is stalled, and does not follow the node because of the load or of --follow-node',
     resolved: 'the head is no longer held',
     remedy:
-      'repair the feed, the masters or the replicas, or set --follow-node always if the execution client can carry the load',
+      'repair the feed, the masters or the replicas, or set --follow-node always if the node can carry the load',
     ready: 'ready',
     level: 'warn',
   },
@@ -287,7 +282,7 @@ export const CONDITIONS = {
     level: 'warn',
   },
   'gateway/no-masters': {
-    message: 'the gateway has no masters: transactions and the reads that need an execution client fail',
+    message: 'the gateway has no masters: transactions and the reads that need a node fail',
     resolved: 'the gateway has a master',
     remedy: 'list the internal addresses of the masters in --masters, or start a master with --join',
     ready: 'ready',
@@ -301,24 +296,23 @@ export const CONDITIONS = {
     level: 'warn',
   },
   'maintenance/overdue': {
-    message: 'maintenance of an execution client is taking longer than announced',
+    message: 'maintenance of a node is taking longer than announced',
     resolved: 'maintenance is no longer overdue',
-    remedy: 'drover maintain --status shows which execution client is affected',
+    remedy: 'drover maintain --status shows which node is affected',
     ready: 'ready',
     level: 'warn',
   },
   'chain/stalled': {
     message: 'the chain is stalled: masters send heartbeats, but none has a new block',
     resolved: 'the chain is no longer reported as stalled',
-    remedy: 'check the execution clients and their consensus clients',
+    remedy: 'check the nodes and their consensus clients',
     ready: 'ready',
     level: 'warn',
   },
   'head/stale': {
     message: "the head is too old for the chain's block time",
     resolved: 'the head is recent again',
-    remedy:
-      "check the execution clients and their consensus clients, the masters, the feed, and this machine's clock",
+    remedy: "check the nodes and their consensus clients, the masters, the feed, and this machine's clock",
     ready: 'ready',
     level: 'warn',
   },
@@ -330,48 +324,46 @@ export const CONDITIONS = {
     level: 'error',
   },
   'master/client-syncing': {
-    message: 'the execution client is syncing: a new feed begins only after it has synced',
-    resolved: 'the execution client has synced',
-    remedy: "wait; if the master's log shows no progress, check the client's peers and its consensus client",
+    message: 'the node is syncing: a new feed begins only after it has synced',
+    resolved: 'the node has synced',
+    remedy: "wait; if the master's log shows no progress, check the node's peers and its consensus client",
     ready: 'unready',
     level: 'warn',
   },
   'master/client-unreachable': {
-    message: 'the execution client is unreachable',
-    resolved: 'the execution client is reachable again',
-    remedy: 'check the execution client, the network and the --client address',
+    message: 'the node is unreachable',
+    resolved: 'the node is reachable again',
+    remedy: 'check the node, the network and the --client address',
     ready: 'unready',
     level: 'warn',
   },
   'master/client-unsupported': {
-    message:
-      'the execution client serves neither witnesses nor proofs below its head: this master publishes no blocks',
-    resolved: 'the execution client serves the state that blocks need again',
-    remedy: "the master's log and drover doctor name the client's flag to set; the master resumes by itself",
+    message: 'the node serves neither witnesses nor proofs below its head: this master publishes no blocks',
+    resolved: 'the node serves the state that blocks need again',
+    remedy: "the master's log and drover doctor name the node's flag to set; the master resumes by itself",
     ready: 'unready',
     level: 'error',
   },
   'master/client-behind': {
-    message: "the execution client is behind the cluster's head",
-    resolved: 'the execution client is no longer reported as behind',
+    message: "the node is behind the cluster's head",
+    resolved: 'the node is no longer reported as behind',
     remedy: 'check its consensus client and its peers; --engine and --peer-clients help it catch up',
     ready: 'unready',
     level: 'warn',
   },
   'master/block-rejected': {
-    message: 'a block from the execution client was rejected: this master publishes no later blocks',
-    resolved: 'blocks from the execution client are accepted again',
-    remedy:
-      "the log names the block and the reason; compare the chain's rules with those of the execution client",
+    message: 'a block from the node was rejected: this master publishes no later blocks',
+    resolved: 'blocks from the node are accepted again',
+    remedy: "the log names the block and the reason; compare the chain's rules with those of the node",
     ready: 'ready',
     level: 'warn',
   },
   'master/reorg-too-deep': {
     message:
-      "the execution client's branch forks below the oldest block that can be undone: this master publishes no blocks",
-    resolved: 'the execution client is on a branch that this master can follow',
+      "the node's branch forks below the oldest block that can be undone: this master publishes no blocks",
+    resolved: 'the node is on a branch that this master can follow',
     remedy:
-      "if the client is on a stale branch, check its consensus client; if the chain has reorged below the feed's start block or finalized block, start a new feed",
+      "if the node is on a stale branch, check its consensus client; if the chain has reorged below the feed's start block or finalized block, start a new feed",
     ready: 'ready',
     level: 'warn',
   },
@@ -383,7 +375,7 @@ export const CONDITIONS = {
     level: 'error',
   },
   'master/local-store': {
-    message: "the local store cannot be used: this master needs its execution client's state for each block",
+    message: "the local store cannot be used: this master needs its node's state for each block",
     resolved: 'the local store is in use or being filled again',
     remedy:
       "see the master's log for the reason, such as low disk space; it retries automatically. To run without a local store, pass --local-proving off",
@@ -394,7 +386,7 @@ export const CONDITIONS = {
     message: 'the chain has scheduled a fork for which this release has no trusted rules',
     resolved: 'no fork without trusted rules is scheduled',
     remedy:
-      'upgrade drover before the fork, replicas first, or make sure that the execution clients can serve all calls; drover status shows its name and date',
+      'upgrade drover before the fork, replicas first, or make sure that the nodes can serve all calls; drover status shows its name and date',
     ready: 'ready',
     level: 'warn',
   },
@@ -403,13 +395,12 @@ export const CONDITIONS = {
       "a master has stopped at a block that no source proves: its head stays at that block's parent, and it keeps retrying",
     resolved: 'no master is stopped at an unproven block',
     remedy:
-      "the master's log and drover status give the reason for each source; make the execution client offer one of them, or upgrade drover",
+      "the master's log and drover status give the reason for each source; make the node offer one of them, or upgrade drover",
     ready: 'ready',
     level: 'error',
   },
   'fork/no-rules': {
-    message:
-      'blocks are followed without trusted rules: execution clients serve calls, estimates, traces and fees',
+    message: 'blocks are followed without trusted rules: nodes serve calls, estimates, traces and fees',
     resolved: 'the rules at the head are trusted again',
     remedy:
       "see drover status or a master's log for the reason, and whether to upgrade drover or set --trust-rules-at",
@@ -418,38 +409,36 @@ export const CONDITIONS = {
   },
   'fork/passed': {
     message:
-      'the masters have rules for the head that this replica lacks: execution clients serve calls, fees, transactions and receipts',
+      'the masters have rules for the head that this replica lacks: nodes serve calls, fees, transactions and receipts',
     resolved: 'this replica has the rules for the head again',
     remedy: 'upgrade this replica; its store is kept',
     ready: 'ready',
     level: 'error',
   },
   'fork/client-outdated': {
-    message:
-      'the execution client does not schedule a fork of this chain, and will leave the chain at that fork',
-    resolved: 'the execution client schedules all known forks of this chain',
-    remedy:
-      'upgrade the execution client; if the fork was postponed, upgrade drover or correct the config file',
+    message: 'the node does not schedule a fork of this chain, and will leave the chain at that fork',
+    resolved: 'the node schedules all known forks of this chain',
+    remedy: 'upgrade the node; if the fork was postponed, upgrade drover or correct the config file',
     ready: 'ready',
     level: 'warn',
   },
   'fork/schedules-differ': {
-    message: "the masters' execution clients disagree about an upcoming fork",
-    resolved: "the masters' execution clients agree about upcoming forks",
-    remedy: 'upgrade all execution clients before the fork',
+    message: "the masters' nodes disagree about an upcoming fork",
+    resolved: "the masters' nodes agree about upcoming forks",
+    remedy: 'upgrade all nodes before the fork',
     ready: 'ready',
     level: 'warn',
   },
   'gateway/differs-from-node': {
-    message: 'replicas answer a request differently from the execution client',
-    resolved: 'this gateway no longer finds a difference from the execution client',
+    message: 'replicas answer a request differently from the node',
+    resolved: 'this gateway no longer finds a difference from the node',
     remedy:
-      'drover status shows the request and the field; upgrade the older of drover and the client, or list the method or tracer in --prefer-node',
+      'drover status shows the request and the field; upgrade the older of drover and the node, or list the method or tracer in --prefer-node',
     ready: 'ready',
     level: 'warn',
   },
   'gateway/replica-differs': {
-    message: 'one replica answers a request differently from the others and the execution client',
+    message: 'one replica answers a request differently from the others and the node',
     resolved: 'this gateway no longer finds a replica that differs',
     remedy:
       'drover status names the replica, the request and the field; stop that replica, and rebuild its store',

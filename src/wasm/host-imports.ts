@@ -137,7 +137,7 @@ const MODEXP_WORK_MAX = 2 ** 24
 
 /**
  * Returns whether a precompile may run for more than some milliseconds. Only the gas cap limits its input, the
- * rounds of BLAKE2 F and the work of MODEXP, and a client's cap may be far above the default.
+ * rounds of BLAKE2 F and the work of MODEXP, and a node's cap may be far above the default.
  */
 function isLongPrecompile(address: number, input: Uint8Array): boolean {
   if (address === BLAKE2F) return input[0] !== 0 || input[1] !== 0

@@ -89,8 +89,7 @@ export async function startServers(
     const geth = isInstalled('geth', log) ? await startGeth(fixture, stops) : undefined
     const anvil = isInstalled('anvil', log) ? await startAnvil(fixture, stops) : undefined
     const source = geth ?? anvil
-    if (source === undefined)
-      throw new Error('the cluster has no execution client to follow: install geth or anvil')
+    if (source === undefined) throw new Error('the cluster has no node to follow: install geth or anvil')
     const ours = await startOurs(source, stops)
     if (otherCheckout !== undefined) ours.push(...(await startOther(otherCheckout, source, stops)))
     await waitUntilSynced(ours, source)

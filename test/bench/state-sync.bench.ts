@@ -87,7 +87,7 @@ function stateSyncCpuNs({ process: { pid } }: PoolMember): number {
   return Number.parseInt(read(thread ?? '', 'schedstat'), 10)
 }
 
-/** Lists the time from the announcement of each block until it became the execution client's head. */
+/** Lists the time from the announcement of each block until it became the node's head. */
 function importsMs({ network, client }: AttachedRig, fromMs: number, toMs: number): number[] {
   return [...client.headAtMs].flatMap(([hash, headMs]) => {
     const builtMs = network.builtAtMs.get(hash) ?? 0

@@ -1,5 +1,5 @@
 /**
- * Chaos scenario: maintenance windows are requested for two real execution clients at the same time, many
+ * Chaos scenario: maintenance windows are requested for two real nodes at the same time, many
  * times over. `drover maintain` pauses a geth with SIGSTOP for a few seconds, while masters and the broker
  * are sometimes killed. Two windows must never overlap, every rejection must have a reason, every window must
  * end, and blocks must be served during each.
@@ -42,7 +42,7 @@ const WAITING = /^waiting: (.*)$/gm
 export const scenario: ChaosScenario = {
   name: 'maintenance',
   summary:
-    'maintenance windows of two execution clients, with kills of masters and the broker (--windows N --seed N --logs DIR)',
+    'maintenance windows of two nodes, with kills of masters and the broker (--windows N --seed N --logs DIR)',
   flags: ['windows', 'seed', 'logs'],
   checkFlags: parseFlags,
   missing: () =>
@@ -59,7 +59,7 @@ export const scenario: ChaosScenario = {
     const reasons = new Map<string, number>()
     let left = windows
     let kills = 0
-    /** Execution clients whose window overlaps with a kill. No new block is required during such a window. */
+    /** Nodes whose window overlaps with a kill. No new block is required during such a window. */
     const disrupted = new Set<string>()
     try {
       await waitUntilAllServe(rig, SERVE_MS)
@@ -123,7 +123,7 @@ async function injectKill(
   await master?.start()
 }
 
-/** Waits until the execution client stalls again. */
+/** Waits until the node stalls again. */
 async function whileStalled(
   rig: KafkaRig,
   index: number,
@@ -204,7 +204,7 @@ async function verify(
   if (rejections.some((reason) => reason.trim() === ''))
     violations.push('a record was rejected without a reason')
   return {
-    verdict: `${granted} windows of two execution clients, ${kills} concurrent kills; no overlap, ${rejections.length} rejected on the feed, each with a reason, all ended`,
+    verdict: `${granted} windows of two nodes, ${kills} concurrent kills; no overlap, ${rejections.length} rejected on the feed, each with a reason, all ended`,
     violations,
     counts: {
       seed,

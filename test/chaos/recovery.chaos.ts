@@ -1,7 +1,7 @@
 /**
  * Chaos scenario: disaster recovery of a cluster that runs from genesis on two geth nodes, with snapshots on
- * S3. Snapshot commands are killed and repeated, and the feed is trimmed. Then a master and its execution
- * client both lose their data directories, and one command restores both without a consensus client.
+ * S3. Snapshot commands are killed and repeated, and the feed is trimmed. Then a master and its node
+ * both lose their data directories, and one command restores both without a consensus client.
  */
 import assert from 'node:assert/strict'
 import { existsSync, globSync, rmSync } from 'node:fs'
@@ -33,7 +33,7 @@ interface Context {
 export const scenario: ChaosScenario = {
   name: 'recovery',
   summary:
-    'killed snapshots and restores, a trimmed feed, and the loss of a machine with a master and its execution client',
+    'killed snapshots and restores, a trimmed feed, and the loss of a machine with a master and its node',
   // `--feed kafka` uses a broker instead of the feed host.
   flags: ['feed'],
   missing: () => needs('geth', 's3').skip,
@@ -71,7 +71,7 @@ export const scenario: ChaosScenario = {
     log(await drover('status', '--gateway', cluster.gateway.url, ...everything))
     log(await drover('plan', '--gateway', cluster.gateway.url, ...context.locationArgs))
     return {
-      verdict: 'a master, its execution client and two replicas were replaced on a trimmed feed',
+      verdict: 'a master, its node and two replicas were replaced on a trimmed feed',
       violations: [],
       counts,
     }
@@ -144,7 +144,7 @@ async function replaceMaster({ network, cluster, locationArgs, stack, log }: Con
     '--client-stop',
     await shellCommandFor(() => node.stop(), stack),
   ]
-  assert.match((await DroverProcess.run('snapshot', 'client', ...folder)).output, /stop the client first/)
+  assert.match((await DroverProcess.run('snapshot', 'client', ...folder)).output, /stop the node first/)
   client.hold()
   log(
     await drover(

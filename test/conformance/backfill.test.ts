@@ -47,7 +47,7 @@ let executed: ReturnType<typeof suiteChain> | undefined
 type Tamper = (json: string, method: string, number: number) => string
 const untampered: Tamper = (json) => json
 const errorOf = (code: number, message: string): string => JSON.stringify({ error: { code, message } })
-/** A client without the debug namespace. */
+/** A node without the debug namespace. */
 const jsonOnly =
   (tamper: Tamper): Tamper =>
   (json, method, number) =>
@@ -56,9 +56,7 @@ const unreachable: Tamper = () => {
   throw new Fault('backfill/unavailable', 'the master is unreachable')
 }
 
-/**
- * Creates a store that starts at the chain's last block. The execution client takes BLOCK_MS for each call.
- */
+/** Creates a store that starts at the chain's last block. The node takes BLOCK_MS for each call. */
 function attached() {
   const chain = (executed ??= suiteChain())
   const whole = openStore(chain.kv, { compress })
@@ -207,7 +205,7 @@ test('backfill requests ranges as RLP and in parallel, with two calls for a bloc
 })
 
 for (const loadPercent of [5, 10, 25])
-  test(`backfill keeps the execution client busy for ${loadPercent} % of the time`, skip, async () => {
+  test(`backfill keeps the node busy for ${loadPercent} % of the time`, skip, async () => {
     const { calls, run } = attached()
     await run(10_000, { blocks: 50, loadPercent })
     // The first block is not followed by a pause, and the last round has a single block.
@@ -297,7 +295,7 @@ test('backfill stores no block by number that is not the parent of its child', s
 const OLDEST_KEPT = 20
 const ABOUT_RECEIPTS = /Receipts/
 const emptyReceipts = (json: string, method: string) => (ABOUT_RECEIPTS.test(method) ? '{"result":[]}' : json)
-/** What clients respond for a block that they have pruned. */
+/** What nodes respond for a block that they have pruned. */
 const PRUNED: Readonly<Record<string, (json: string, method: string) => string>> = {
   "geth's error": () => errorOf(4444, 'pruned history unavailable'),
   "reth's error": () => errorOf(-32001, 'block not found: 0x1'),
@@ -316,7 +314,7 @@ const prunedBelow =
 
 for (const [what, respond] of Object.entries(PRUNED))
   test(
-    `backfill stops where a client responds with ${what}, says so once, and seldom asks again`,
+    `backfill stops where a node responds with ${what}, says so once, and seldom asks again`,
     skip,
     async () => {
       const { calls, run } = attached()
@@ -341,7 +339,7 @@ test('backfill stops at Byzantium if receipts have no state roots, like those of
   )
 })
 
-test('backfill tells an unreachable or syncing client from a pruned one', skip, async () => {
+test('backfill tells an unreachable or syncing node from a pruned one', skip, async () => {
   const syncing: Tamper = (_json, _method, number) =>
     Number.isNaN(number) ? '{"result":{"number":"0x3"}}' : '{"result":null}'
   const failing: Tamper = () => errorOf(-32603, 'internal error')
@@ -412,16 +410,12 @@ test('backfill also verifies blocks from another replica', skip, async () => {
   }
 })
 
-test(
-  'blocks without rules are backfilled from a client, and from there by another replica',
-  skip,
-  async () => {
-    const source = attached()
-    assert.equal((await source.run(8_000, { hasRules: false })).oldest, 0)
-    const target = backfillingFrom(source)
-    assert.equal((await target.run(8_000, () => assert.fail('the client is asked'))).oldest, 0)
-    const replica = replicaOn(target.store)
-    for (let number = 0; number <= BASE; number++)
-      await assertSameAnswers(replica, await readClientBlock(source.ask, number))
-  },
-)
+test('blocks without rules are backfilled from a node, and from there by another replica', skip, async () => {
+  const source = attached()
+  assert.equal((await source.run(8_000, { hasRules: false })).oldest, 0)
+  const target = backfillingFrom(source)
+  assert.equal((await target.run(8_000, () => assert.fail('the node is asked'))).oldest, 0)
+  const replica = replicaOn(target.store)
+  for (let number = 0; number <= BASE; number++)
+    await assertSameAnswers(replica, await readClientBlock(source.ask, number))
+})

@@ -1,4 +1,6 @@
-/** Replays BNB Smart Chain's client (the suite `bsc-devnet`) behind a gateway and a master's forwarder, and for `doctor`. */
+/**
+ * Replays a BNB Smart Chain node (the suite `bsc-devnet`) behind a gateway and a master's forwarder, and for `doctor`.
+ */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -116,7 +116,7 @@ export function senderTo(
     const request = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
     const got = await handler.handle(request, { signal: new AbortController().signal })
     const item = 'items' in got ? got.items[0] : undefined
-    // No execution client has a block that the chain lacks.
+    // No node has a block that the chain lacks.
     if (item?.kind === 'forward' && item.reason === 'unknown_block')
       return JSON.parse(item.otherwise) as JsonRpcResponse
     const text =

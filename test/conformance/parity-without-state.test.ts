@@ -1,6 +1,6 @@
 /**
  * Traces the chain of the conformance suite, which covers all forks, on a replica that starts at its head and
- * has no state. A replica with the whole chain acts as the execution client, and gives the expected results.
+ * has no state. A replica with the whole chain acts as the node, and gives the expected results.
  */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
@@ -35,7 +35,7 @@ const HEAD = 54
 const NO_RESPONSE = Symbol('no response')
 type Client = (method: string, result: unknown) => unknown
 
-/** Each turns the full replica's result into that of one kind of execution client. Undefined is an error. */
+/** Each turns the full replica's result into that of one kind of node. Undefined is an error. */
 const CLIENTS = {
   'without trace_*': (method, result) => (method.startsWith('trace_') ? undefined : result),
   'whose trace_* is a stub': (method, result) => (method.startsWith('trace_') ? [] : result),
@@ -47,7 +47,7 @@ const CLIENTS = {
         ),
 } satisfies Record<string, Client>
 
-test('a replica without state traces through its execution client', needs('execution-apis'), async (t) => {
+test('a replica without state traces through its node', needs('execution-apis'), async (t) => {
   const full = senderTo(suiteRpcHandler())
   const numbers = Array.from({ length: HEAD }, (_, i) => quantity(i + 1))
   const callTraces = numbers.map((at): Call => ['trace_block', at])
@@ -58,8 +58,8 @@ test('a replica without state traces through its execution client', needs('execu
     assert.deepEqual((await compareCalls(calls, { theirs: full, ours })).differences, [])
   }
   for (const [name, client] of Object.entries(CLIENTS))
-    await t.test(`a client ${name}`, () => assertEqual(name.includes('stub') ? callTraces : replays, client))
-  await t.test('a client with trace_* but without debug_*', () =>
+    await t.test(`a node ${name}`, () => assertEqual(name.includes('stub') ? callTraces : replays, client))
+  await t.test('a node with trace_* but without debug_*', () =>
     assertEqual(callTraces, (method, result) => (method.startsWith('debug_') ? undefined : result)),
   )
   await t.test('a trace fails with a retryable error if any one of its calls gets no response', async () => {

@@ -75,7 +75,7 @@ for (const name of SCENARIOS)
     }
   })
 
-/** Returns the replica's response, or undefined if the request would be forwarded to an execution client. */
+/** Returns the replica's response, or undefined if the request would be forwarded to a node. */
 async function responseTo({ handle }: RpcHandler, request: object): Promise<unknown> {
   const got = await handle(utf8(JSON.stringify(request)), { signal: new AbortController().signal })
   assert.ok('items' in got)

@@ -1,4 +1,4 @@
-/** Serves blocks that were recorded from real clients as blocks without rules, and compares the responses. */
+/** Serves blocks that were recorded from real nodes as blocks without rules, and compares the responses. */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -23,7 +23,7 @@ test(
 
 for (const file of ['op/devnet-901-12.json.br', 'polygon/50000000.json.br'])
   test(
-    `a replica without rules responds as the client did for ${file}, from JSON alone`,
+    `a replica without rules responds as the node did for ${file}, from JSON alone`,
     needs('other-chains'),
     () => assertServed(read('other-chains', file)),
   )

@@ -194,7 +194,7 @@ async function runCycle(
 
 const NUMBER: Query = ['eth_blockNumber', [], ({ result }) => ({ of: 'number', number: Number(result) })]
 
-/** Lists the reads that an execution client would answer from its newest block. */
+/** Lists the reads that a node would answer from its newest block. */
 function revealingQueries(newest: BuiltBlock): readonly Query[] {
   const { number, hash } = newest
   const [transaction] = hashesIn(newest)

@@ -131,7 +131,7 @@ export async function accountsAtHead(node: GethNode): Promise<Hex[]> {
 
 /**
  * Starts geth and Drover on the chain of a conformance suite, which covers all forks. There is no gateway,
- * because no master has a client.
+ * because no master has a node.
  */
 export async function startJudgedSuite(suite: string): Promise<JudgedCluster> {
   const { node, stop: stopGeth } = await startGethOnSuite(suite)

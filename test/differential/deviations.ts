@@ -16,7 +16,7 @@ export interface ResponsePair {
   readonly by: 'replica' | 'gateway'
   /** Hashes of blocks that were reorged out. */
   readonly sides: readonly string[]
-  /** Whether an execution client produced the response, if that is known. */
+  /** Whether a node produced the response, if that is known. */
   readonly isForwarded?: boolean
   /** Whether the chain had moved past the served head by the time of the comparison, if that is known. */
   readonly isBehind?: boolean
@@ -47,16 +47,13 @@ export const DEVIATIONS = {
     by === 'replica' &&
     jsonText(request.params).includes('"pending"') &&
     /^pending (block|state) is not available$/.test(ours.error?.message ?? ''),
-  /** A standalone replica has no transaction pool. A gateway forwards to a master's execution client. */
+  /** A standalone replica has no transaction pool. A gateway forwards to a master's node. */
   'client-only': ({ ours, by }) =>
     by === 'replica' &&
-    ours.error?.message === 'this request needs an execution client: send it to a gateway that has --masters',
-  /**
-   * The chain's rule set delegates the method to an execution client, which a standalone replica does not
-   * have.
-   */
+    ours.error?.message === 'this request needs a node: send it to a gateway that has --masters',
+  /** The chain's rule set delegates the method to a node, which a standalone replica does not have. */
   'client-rules': ({ ours, by }) =>
-    by === 'replica' && (ours.error?.message ?? '').startsWith('on this chain only an execution client has'),
+    by === 'replica' && (ours.error?.message ?? '').startsWith('on this chain only a node has'),
   /** Only a node can override the block number or time with 2^53 or more, or a fee with more bits than its type has. */
   'large-block-override': ({ ours, by }) =>
     by === 'replica' && (ours.error?.message ?? '').endsWith(OVERRIDE_TOO_LARGE),
@@ -79,14 +76,14 @@ export const DEVIATIONS = {
     geth.error !== undefined &&
     ours.error?.message === 'unknown account',
   /**
-   * JavaScript tracers are off by default, and a standalone replica has no client to run them or geth's other
+   * JavaScript tracers are off by default, and a standalone replica has no node to run them or geth's other
    * tracers. geth runs an unknown name as JavaScript too, but may reject the call for another reason first.
    */
   'javascript-tracer': ({ ours, by }) =>
     /^(JavaScript tracers are off by default|ReferenceError: |SyntaxError: )/.test(
       ours.error?.message ?? '',
     ) ||
-    (by === 'replica' && /^[\w ]+racer\w* needs an execution client/.test(ours.error?.message ?? '')),
+    (by === 'replica' && /^[\w ]+racer\w* needs a node/.test(ours.error?.message ?? '')),
   /** Several accounts have invalid overrides. geth reports a random one of them, and Drover the first. */
   'override-order': ({ request, geth, ours }) =>
     request.method === 'eth_simulateV1' &&
@@ -120,7 +117,7 @@ export type Deviations = Readonly<Record<Deviation, (responses: ResponsePair) =>
 
 /**
  * Returns the name of the intended difference that applies, if any. @param more additional deviations for a
- * client other than geth
+ * node other than geth
  */
 export function deviationOf(responses: ResponsePair, more: Deviations = {}): Deviation | undefined {
   return Object.entries({ ...DEVIATIONS, ...more }).find(([, applies]) => applies(responses))?.[0]

@@ -1,5 +1,5 @@
 /**
- * Known differences between an archive geth and a cluster whose execution client is reth 2.5.1 on default flags.
+ * Known differences between an archive geth and a cluster whose node is reth 2.5.1 on default flags.
  * Each applies only to a response that reth produced. What a replica serves must still equal geth's.
  */
 import { isDeepStrictEqual } from 'node:util'

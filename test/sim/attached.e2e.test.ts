@@ -13,7 +13,7 @@ test('clusters attach to running nodes and fetch missing state on demand', async
   )
 })
 
-test('no read at `latest` fails beside clients that drop side chains and prove only their head', async () => {
+test('no read at `latest` fails beside nodes that drop side chains and prove only their head', async () => {
   const seeds = sized(5, 20)
   const output = await simulate('--seeds', `${seeds}`, '--from', '1', '--scenario', 'dropped-blocks')
   assert.match(output, new RegExp(`^${seeds} seeds from 1, 0 failed`, 'm'))

@@ -1,5 +1,5 @@
 /**
- * Simulates execution client maintenance under faults (P6). For the full run of about 900 maintenance
+ * Simulates node maintenance under faults (P6). For the full run of about 900 maintenance
  * windows, use `npm run sim -- --scenario maintenance --seeds 150`.
  */
 import assert from 'node:assert/strict'
@@ -9,7 +9,7 @@ import { simulate } from './simulate.ts'
 
 const SEEDS = sized(3, 10)
 
-test(`maintenance never stalls two execution clients at once, and always ends (${SEEDS} seeds)`, async () => {
+test(`maintenance never stalls two nodes at once, and always ends (${SEEDS} seeds)`, async () => {
   const output = await simulate('--seeds', `${SEEDS}`, '--from', '1', '--scenario', 'maintenance')
   assert.match(
     output,

@@ -3,7 +3,7 @@ import test from 'node:test'
 import { sized } from '#test/support/size.ts'
 import { simulate } from './simulate.ts'
 
-test('the head moves through unknown forks, beside clients that lie or withhold their sources', async () => {
+test('the head moves through unknown forks, beside nodes that lie or withhold their sources', async () => {
   const seeds = sized(6, 100)
   const output = await simulate('--seeds', `${seeds}`, '--from', '1', '--scenario', 'unknown-forks')
   assert.match(output, new RegExp(`^${seeds} seeds from 1, 0 failed.* [1-9]\\d+ frames without rules`, 'm'))

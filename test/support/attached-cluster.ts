@@ -1,5 +1,5 @@
 /**
- * Runs `drover dev` attached to an execution client, as an operator would: one command with the path of a
+ * Runs `drover dev` attached to a node, as an operator would: one command with the path of a
  * socket. The command supervises the roles, so a killed one is restarted.
  */
 import { mkdtempSync, rmSync } from 'node:fs'

@@ -50,12 +50,12 @@ export interface Cluster {
 }
 
 export async function startCluster(options: {
-  /** The execution client of all masters, or one for each. */
+  /** The node of all masters, or one for each. */
   readonly client: string | readonly string[]
   readonly genesisFile: string
   /**
    * Gives masters and replicas the genesis file, so that they have all state and every block without asking a node.
-   * By default the cluster is attached, as users' clusters are: it starts at a recent block of the execution client.
+   * By default the cluster is attached, as users' clusters are: it starts at a recent block of the node.
    */
   readonly isFromGenesis?: boolean
   /** Gives the replicas `--masters`, as those of an attached cluster always have. */
@@ -106,7 +106,7 @@ export async function startCluster(options: {
     masterLinks.push(link)
     const masterArgs = ['--id', `m${i}`, '--datadir', join(dir, `m${i}`), '--port', port, '--listen', link]
     const client = typeof options.client === 'string' ? options.client : options.client[i - 1]
-    if (client === undefined) throw new Error(`m${i} has no execution client`)
+    if (client === undefined) throw new Error(`m${i} has no node`)
     const chain = ['--client', client, ...fromGenesis, '--feed', feedAddress]
     const more = options.masterOptions?.(`m${i}`) ?? []
     masters.push(new DroverProcess('master', ...masterArgs, ...chain, ...more, ...common))

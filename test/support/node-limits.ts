@@ -132,7 +132,7 @@ function traceViolationOf({ method, params }: ReceivedCall, limits: Limits): str
   return copiesInputs && (isOwn || params[0] === 'pending') ? 'unlimited call frames' : undefined
 }
 
-/** Lists the values that some client may read for a field. */
+/** Lists the values that some execution client may read for a field. */
 function spellingsOf(fields: Fields, name: string): unknown[] {
   return [
     fields[name],

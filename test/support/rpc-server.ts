@@ -1,4 +1,4 @@
-/** A JSON-RPC server for tests that stand in for an execution client, over IPC, WebSocket or HTTP. */
+/** A JSON-RPC server for tests that stand in for a node, over IPC, WebSocket or HTTP. */
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { createServer as createHttpServer } from 'node:http'
@@ -31,7 +31,7 @@ export interface Connection {
 }
 
 /**
- * Responds to one call. If it rejects, the caller's connection is closed, as if the client had stopped.
+ * Responds to one call. If it rejects, the caller's connection is closed, as if the node had stopped.
  *
  * @param connection undefined over HTTP
  */

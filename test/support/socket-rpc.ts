@@ -1,7 +1,4 @@
-/**
- * A JSON-RPC client for the IPC socket of an execution client (`geth.ipc`). Each response ends with a
- * newline.
- */
+/** A JSON-RPC client for the IPC socket of a node (`geth.ipc`). Each response ends with a newline. */
 import { connect } from 'node:net'
 
 /** Sends one request or batch on a new connection, and returns the response text. */

@@ -1,5 +1,5 @@
 /**
- * Draws blocks of chains and forks that Drover does not know, with the responses of their client. The bytes and the
+ * Draws blocks of chains and forks that Drover does not know, with the responses of their node. The bytes and the
  * JSON are written here, without Drover's encoders for blocks, transactions and receipts.
  */
 import fc from 'fast-check'
@@ -34,7 +34,7 @@ const unknownField: fc.Arbitrary<(name: string) => Field> = fc.oneof(
   ),
 )
 
-/** Fields that only a client can supply, with any name and value that JSON allows. */
+/** Fields that only a node can supply, with any name and value that JSON allows. */
 const addedFields: fc.Arbitrary<JsonObject> = fc
   .dictionary(
     fc.constantFrom('l1Fee', 'timestampMs', 'opGasRefund', '__proto__', 'toString', 'größe'),

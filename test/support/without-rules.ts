@@ -1,5 +1,5 @@
 /**
- * Takes a client's responses for a block through the path of a block without rules (fetch, frame, store, JSON-RPC),
+ * Takes a node's responses for a block through the path of a block without rules (fetch, frame, store, JSON-RPC),
  * and compares a replica's responses with them.
  */
 import assert from 'node:assert/strict'
@@ -27,14 +27,14 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 import '#test/support/wasm.ts'
 
-/** A client's results for one block. It does not serve those that are absent. */
+/** A node's results for one block. It does not serve those that are absent. */
 export interface ClientBlock {
   readonly block: JsonObject & { readonly transactions: readonly JsonObject[] }
   readonly receipts: readonly JsonObject[]
   readonly header?: JsonObject | undefined
   readonly raw?: string | undefined
   readonly rawReceipts?: readonly string[] | undefined
-  /** Other blocks, which the client serves by number. */
+  /** Other blocks, which the node serves by number. */
   readonly neighbours?: readonly JsonObject[]
 }
 
@@ -42,7 +42,7 @@ export interface ClientBlock {
 export type Ask = (method: string, ...params: readonly unknown[]) => Promise<unknown>
 export const FORWARDED = Symbol('forwarded')
 
-/** Returns a client that has only this block. Like some real ones, it serves raw receipts only by number. */
+/** Returns a node that has only this block. Like some real ones, it serves raw receipts only by number. */
 export function clientOf(results: ClientBlock): ExecutionClient {
   const { hash, number } = results.block
   const byCall: Record<string, unknown> = {
@@ -67,7 +67,7 @@ export function clientOf(results: ClientBlock): ExecutionClient {
   }
 }
 
-/** Reads a block from a running client. */
+/** Reads a block from a running node. */
 export async function readClientBlock(ask: Ask, number: number): Promise<ClientBlock> {
   const block = (await ask('eth_getBlockByNumber', `0x${number.toString(16)}`, true)) as ClientBlock['block']
   const [receipts, header, raw, rawReceipts] = await Promise.all(
@@ -96,7 +96,7 @@ export function overFeed(frame: Parameters<typeof encodeBlockFrame>[0]): Frame |
   return verdict.kind === 'good' ? verdict.frame : verdict
 }
 
-/** Fetches a block, and returns its frame as a replica decodes it. The client must contradict nothing. */
+/** Fetches a block, and returns its frame as a replica decodes it. The node must contradict nothing. */
 export async function frameOf(results: ClientBlock): Promise<Frame> {
   const { frame, ignored } = await fetchFrom(results)
   assert.deepEqual(ignored, [])
@@ -161,7 +161,7 @@ export function replicaOn(store: Store, config?: ChainConfig): Ask {
   }
 }
 
-/** Asserts that a replica responds as the client did, in every method that returns a part of the block. */
+/** Asserts that a replica responds as the node did, in every method that returns a part of the block. */
 export async function assertSameAnswers(
   ask: Ask,
   { block, receipts, header, raw, rawReceipts }: ClientBlock,

@@ -299,8 +299,8 @@ function otherAlerts({ who }: ProblemValues): readonly Alert[] {
       expression: 'increase(drover_master_maintenance_alarms_total{reason="too_few_clients"}[1h]) > 0',
       for: '0s',
       level: 'warning',
-      title: 'Too few execution clients are serving during maintenance',
-      text: 'Start the other clients or end the maintenance. Run drover maintain --status to see who holds the lease.',
+      title: 'Too few nodes are serving during maintenance',
+      text: 'Start the other nodes or end the maintenance. Run drover maintain --status to see who holds the lease.',
     },
   ]
 }

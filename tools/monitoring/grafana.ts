@@ -190,7 +190,7 @@ function overviewCharts(): readonly Panel[] {
       'cps',
     ),
     chart(
-      'Blocks behind the execution client',
+      'Blocks behind the node',
       heads.map((head) => [`scalar(max(${heads[0]}{${IN_CLUSTER}})) - ${head}{${SELECTED}}`, '{{instance}}']),
       'none',
     ),

@@ -19,7 +19,7 @@ config:
   # The default is the release's name.
   cluster: ""
   chain: mainnet
-  # Each pod has a volume of its own. Raise this to 8GiB if your storage class puts volumes on the disk of an execution client.
+  # Each pod has a volume of its own. Raise this to 8GiB if your storage class puts volumes on the disk of an Ethereum node.
   minFreeDisk: 128MiB
   feed:
     # Required, such as [kafka-0.kafka:9092, kafka-1.kafka:9092, kafka-2.kafka:9092].
@@ -28,7 +28,7 @@ config:
     # Required for more than one gateway, such as [http://etcd-0.etcd:2379, http://etcd-1.etcd:2379, http://etcd-2.etcd:2379].
     etcd: []
   master:
-    # Each master needs an execution client of its own, and not a Service that balances between several.
+    # Each master needs an Ethereum node of its own, and not a Service that balances between several.
     client: ws://geth-${POD_INDEX}.geth:8546
   replica:
     # Drover would otherwise count the cores of the Kubernetes node.

@@ -1,5 +1,5 @@
 /**
- * Decodes blocks and receipts from an execution client's JSON-RPC responses. Hashes are checked here; the
+ * Decodes blocks and receipts from a node's JSON-RPC responses. Hashes are checked here; the
  * roots in the header are checked by `verify-block.ts`.
  */
 import {
@@ -35,7 +35,7 @@ export function needsRawBlock(value: unknown): boolean {
 }
 
 /**
- * Decodes a JSON-RPC block with full transactions. Senders are taken from the client unverified. Ommers are
+ * Decodes a JSON-RPC block with full transactions. Senders are taken from the node unverified. Ommers are
  * left empty, because the JSON has only their hashes.
  *
  * @param hash the expected block hash

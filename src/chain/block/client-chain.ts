@@ -1,13 +1,13 @@
-/** What a master reports of its execution client's chain, so that gateways can follow it without the feed. */
+/** What a master reports of its node's chain, so that gateways can follow it without the feed. */
 import type { BlockRef } from './block-ref.ts'
 
 /** The number of recent blocks that a master reports. */
 export const RECENT_BLOCKS = 32
 export const VETOES = ['none', 'disproved', 'disputed'] as const
 
-/** An execution client's canonical chain, as its master has last polled it. */
+/** A node's canonical chain, as its master has last polled it. */
 export interface ClientChain {
-  /** The same for all masters of one client. */
+  /** The same for all masters of one node. */
   readonly clientId: string
   /** The head and its nearest ancestors, newest first. */
   readonly blocks: readonly [head: BlockRef, ...ancestors: BlockRef[]]
@@ -28,7 +28,7 @@ export interface ClientChain {
   readonly callsMax: number
 }
 
-/** Returns whether a block is on a client's chain, or undefined if the reported blocks do not reach its height. */
+/** Returns whether a block is on a node's chain, or undefined if the reported blocks do not reach its height. */
 export function hasBlock(
   { blocks }: Pick<ClientChain, 'blocks'>,
   { number, hash }: BlockRef,

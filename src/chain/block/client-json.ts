@@ -1,5 +1,5 @@
 /**
- * What an execution client's JSON has that a replica cannot derive from a block without rules, such as L1 fees or
+ * What a node's JSON has that a replica cannot derive from a block without rules, such as L1 fees or
  * the fields of an unknown transaction type. It is kept as the difference from Drover's own encoding
  * (rpc/encode/opaque-json.ts), and nothing proves it.
  */
@@ -7,15 +7,15 @@ import { type JsonObject, jsonHash, jsonList, jsonObject } from '#chain/codec/js
 import { type Hex, utf8 } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 
-/** How one JSON object of the client differs from Drover's. */
+/** How one JSON object of the node differs from Drover's. */
 export interface FieldChanges {
-  /** Fields that the client adds, or for which it has another value. */
+  /** Fields that the node adds, or for which it has another value. */
   readonly set?: JsonObject
-  /** Fields that the client lacks. */
+  /** Fields that the node lacks. */
   readonly omit?: readonly string[]
 }
 
-/** How the client's logs differ from Drover's. */
+/** How the node's logs differ from Drover's. */
 export interface LogChanges {
   /** For every log of the block, unless there is `eachLog`. */
   readonly logs: FieldChanges
@@ -29,9 +29,11 @@ export interface BlockJsonChanges extends LogChanges {
   readonly block: FieldChanges
   /** For `eth_getHeaderBy*` and `newHeads`. */
   readonly header: FieldChanges
-  /** The hashes of transactions that the client lists although no root commits to them. Only a client serves these. */
+  /** The hashes of transactions that the node lists although no root commits to them. Only a node serves these. */
   readonly uncommitted?: readonly Hex[]
-  /** `withdrawalsRoot` has an unknown meaning or name, so no withdrawals are proven and only a client serves the block. */
+  /**
+   * `withdrawalsRoot` has an unknown meaning or name, so no withdrawals are proven and only a node serves the block.
+   */
   readonly lacksWithdrawals?: true
 }
 
@@ -47,13 +49,13 @@ const BYTES_MAX = 256 * 2 ** 20
 const BLOCK_BYTES_MAX = 4 * 2 ** 20
 
 /**
- * Checks that replicas can receive, store and serve what a client has added.
+ * Checks that replicas can receive, store and serve what a node has added.
  *
  * @throws Fault chain/malformed
  */
 export function checkClientJsonSize(json: ClientJson): void {
   const tooLarge = (limit: string) =>
-    new Fault('chain/malformed', `the fields that the client adds to the block exceed ${limit}`)
+    new Fault('chain/malformed', `the fields that the node adds to the block exceed ${limit}`)
   const { transactions, receipts, ...block } = json
   if (utf8(JSON.stringify(block)).length > BLOCK_BYTES_MAX)
     throw tooLarge(`${BLOCK_BYTES_MAX} bytes for its header and logs`)
@@ -66,11 +68,11 @@ export function checkClientJsonSize(json: ClientJson): void {
  * @throws Fault chain/malformed
  */
 export function parseClientJson(text: string, count: number): ClientJson {
-  const json = jsonObject(parse(text), "the client's JSON")
+  const json = jsonObject(parse(text), "the node's JSON")
   const each = (name: string): FieldChanges[] => {
     const list = jsonList(json[name], name)
     if (list.length === count) return list.map((changes) => checked(changes, name))
-    throw new Fault('chain/malformed', `the client's JSON has ${list.length} ${name}, not ${count}`)
+    throw new Fault('chain/malformed', `the node's JSON has ${list.length} ${name}, not ${count}`)
   }
   const { eachLog, uncommitted, lacksWithdrawals } = json
   return {
@@ -93,7 +95,7 @@ function parse(text: string): unknown {
   try {
     return JSON.parse(text)
   } catch (cause) {
-    throw new Fault('chain/malformed', `the client's JSON is invalid: ${messageOf(cause)}`, {}, { cause })
+    throw new Fault('chain/malformed', `the node's JSON is invalid: ${messageOf(cause)}`, {}, { cause })
   }
 }
 

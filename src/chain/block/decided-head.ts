@@ -10,7 +10,7 @@ const STEPS_PER_BLOCK = 1_024
 export interface DecidedHead {
   readonly position: number
   /**
-   * Set for a node head, which a gateway has taken from an execution client while the feed or the replicas were stalled.
+   * Set for a node head, which a gateway has taken from a node while the feed or the replicas were stalled.
    * It orders the heads that follow the one decided at `position`.
    */
   readonly step?: number | undefined
@@ -21,7 +21,7 @@ export interface DecidedHead {
 
 type Ordered = Pick<DecidedHead, 'position' | 'step'>
 
-/** Returns true for a head that comes from an execution client, and not from the feed. */
+/** Returns true for a head that comes from a node, and not from the feed. */
 export function isNodeHead(head: Ordered | undefined): boolean {
   return head?.step !== undefined
 }

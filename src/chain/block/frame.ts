@@ -19,7 +19,7 @@ export interface Withdrawal {
   readonly amount: bigint
 }
 
-/** A block as the execution client returns it, before the master has executed it. */
+/** A block as the node returns it, before the master has executed it. */
 export interface Block {
   readonly header: Header
   readonly transactions: readonly Transaction[]
@@ -78,7 +78,7 @@ export interface Frame {
    */
   readonly before?: ValuesBefore
   /**
-   * `claimed`: the senders may have come from the execution client, and executing the block verified them. Without
+   * `claimed`: the senders may have come from the node, and executing the block verified them. Without
    * rules, it means that some have no signature that Drover can read, and those are unproven.
    */
   readonly senders: 'recovered' | 'claimed'

@@ -33,7 +33,7 @@ export function hasUnknownParts({
 /**
  * Checks a body against the roots in its header.
  *
- * @param json.block how the client's JSON names the header's fields, where it departs from Ethereum's order
+ * @param json.block how the node's JSON names the header's fields, where it departs from Ethereum's order
  * @returns the first mismatch, or undefined
  */
 export function opaqueBodyDifference(

@@ -25,7 +25,7 @@ export function witnessFromJson(value: unknown): Witness {
   return {
     state: list('state').map((node) => jsonBytes(node, 'state')),
     codes: list('codes').map((code) => jsonBytes(code, 'codes')),
-    // geth returns headers as JSON objects, other clients as RLP.
+    // geth returns headers as JSON objects, other execution clients as RLP.
     headers: list('headers').map((header) =>
       typeof header === 'string' ? jsonBytes(header, 'headers') : headerFromJson(header).rlp,
     ),

@@ -1,11 +1,11 @@
 /**
- * Checks a config of an Ethereum chain against the client's `eth_config` (EIP-7910), and completes it.
+ * Checks a config of an Ethereum chain against the node's `eth_config` (EIP-7910), and completes it.
  *
  * The config may lack the current fork, which is then added. After that its fork id must equal the reported
- * one, which shows that no earlier fork is missing or at another time. Upcoming forks are the client's to
+ * one, which shows that no earlier fork is missing or at another time. Upcoming forks are the node's to
  * decide: those that it does not report are removed, and those that only it reports are added.
  *
- * Invariant: from the current fork on, the result has the client's rules, or an unknown fork, or
+ * Invariant: from the current fork on, the result has the node's rules, or an unknown fork, or
  * `uncertainFrom` says that they cannot be determined.
  */
 import { BLOB_FORKS } from '#chain/ethereum/blob-schedule.ts'
@@ -22,10 +22,10 @@ import { type ChainConfig, isActive, isTimeFork, type Rules, type ScheduledFork 
 export type Agreement =
   | {
       readonly config: ChainConfig
-      /** From this timestamp on, the client schedules forks that `eth_config` does not describe yet. */
+      /** From this timestamp on, the node schedules forks that `eth_config` does not describe yet. */
       readonly uncertainFrom?: number | undefined
     }
-  /** Why the config cannot be the client's, as a clause about the config. */
+  /** Why the config cannot be the node's, as a clause about the config. */
   | { readonly difference: string }
 
 interface ReportContext {
@@ -163,7 +163,7 @@ function withEntry(
   return withDepositContract(withForks(named, [{ ...carrier, blob }]), entry)
 }
 
-/** Clients differ in the default for a config that names no deposit contract, so the client's is adopted. */
+/** Execution clients differ in the default for a config that names no deposit contract, so the node's is adopted. */
 function withDepositContract(
   config: ChainConfig,
   { at, depositContract }: ReportEntry,

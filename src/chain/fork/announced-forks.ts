@@ -1,5 +1,5 @@
 /**
- * Computes the forks that a master announces in its heartbeats, so that replicas arrive at its client's rules
+ * Computes the forks that a master announces in its heartbeats, so that replicas arrive at its node's rules
  * from the config that they started with.
  */
 import { faultCode } from '#lib/fault.ts'
@@ -46,7 +46,7 @@ export interface FeedRules {
  * a replacement for it comes first. If even that does not help, they end with a mismatch, from which on replicas
  * forward calls. There is always room for one more entry.
  *
- * @param known.named forks whose keys the client has confirmed. Any other blob-parameter fork was numbered by
+ * @param known.named forks whose keys the node has confirmed. Any other blob-parameter fork was numbered by
  *   this master, which may have missed one, so it is announced without its number.
  * @param known.activated keys of forks that replicas may have stored as active
  */

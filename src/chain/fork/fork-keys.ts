@@ -55,7 +55,7 @@ function find(section: JsonObject, parents: readonly string[]): Found[] {
     if (typeof value === 'object')
       return parents.length < DEPTH_MAX ? find(value as JsonObject, [...parents, name]) : []
     const at = Number(value)
-    if (!Number.isSafeInteger(at) || at < 0) return [] // some clients write 2^64 − 1 for never
+    if (!Number.isSafeInteger(at) || at < 0) return [] // some execution clients write 2^64 − 1 for never
     const path = [...parents, name].join('.')
     const key = FORK_KEY.test(path) ? path : path + suffixOf(name, value, parents[0])
     return FORK_KEY.test(key) ? [{ key, at, path }] : []

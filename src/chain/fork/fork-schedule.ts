@@ -195,7 +195,7 @@ function knownUntil(forks: readonly ScheduledFork[], known: ChainConfig): ChainC
     throw new Fault(
       'chain/unknown-fork',
       fork.key === MISMATCH_KEY
-        ? 'the execution client may have other rules for this block: use a gateway that is linked to a master'
+        ? 'the node may have other rules for this block: use a gateway that is linked to a master'
         : `there are no trusted rules for the fork ${describeFork(fork)}: use a gateway that is linked to a master`,
       { ...fork },
     )

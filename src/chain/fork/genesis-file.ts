@@ -109,7 +109,7 @@ function validate(file: Uint8Array): { config: ChainConfig; header: HeaderFields
     const alloc = new GenesisAlloc(document, fields.field('alloc'))
     const first = firstFields(fields, config)
     checkTrie(config, first.timestamp)
-    // Without rules, block 0 most likely has the fields of the known forks. A master compares it with its client's.
+    // Without rules, block 0 most likely has the fields of the known forks. A master compares it with its node's.
     const nearest = config.noRules === undefined ? nearestConfig(config) : ethereumFamily.read(config.json)
     const rules = nearest.rulesAt(0, first.timestamp)
     checkLondon(config, rules)

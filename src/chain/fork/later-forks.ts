@@ -1,6 +1,6 @@
 /**
  * Handles forks that are scheduled after a cluster was created. A feed or genesis file keeps its original
- * config. Masters learn of later forks from their execution clients and announce them in heartbeats, and each
+ * config. Masters learn of later forks from their nodes and announce them in heartbeats, and each
  * process merges them into that config.
  */
 import { toJsonInteger } from '#lib/json-integer.ts'

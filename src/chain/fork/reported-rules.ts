@@ -1,5 +1,5 @@
 /**
- * The rules that an execution client reports in `eth_config` (EIP-7910). The response does not name forks, so
+ * The rules that a node reports in `eth_config` (EIP-7910). The response does not name forks, so
  * each is identified by its precompiles and system contracts.
  */
 import { jsonBigint, jsonFixed, jsonNumber, type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
@@ -42,7 +42,7 @@ const DEPOSITS = 'DEPOSIT_CONTRACT_ADDRESS'
 /**
  * Parses the result of `eth_config`.
  *
- * @throws Fault chain/malformed, also for a client that has no current fork because it is before Shanghai
+ * @throws Fault chain/malformed, also for a node that has no current fork because it is before Shanghai
  */
 export function parseReport(value: unknown): Report {
   const json = jsonObject(value, 'eth_config')
@@ -55,7 +55,7 @@ function parseEntry(value: unknown, what: string): ReportEntry {
   const json = jsonObject(value, what)
   const address = (field: unknown): string => toHex(jsonFixed(field, 20, `an address in ${what}`))
   const { [DEPOSITS]: deposits, ...contracts } = jsonObject(json['systemContracts'] ?? {}, 'systemContracts')
-  // By address, because clients have spelled the names differently.
+  // By address, because execution clients have spelled the names differently.
   const precompiles = jsonObject(json['precompiles'], 'precompiles')
   const reported = new Set([...Object.values(precompiles), ...Object.values(contracts)].map(address))
   const countReported = (fork: Fork): number => addressesAt(fork).filter((one) => reported.has(one)).length

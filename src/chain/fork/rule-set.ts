@@ -47,10 +47,7 @@ export interface RuleSet {
    * Returns the steps that run after a block's transactions, or the reason why the block cannot be executed.
    */
   after?(block: Block): readonly ProtocolStep[] | { readonly reason: string }
-  /**
-   * The execution client returns transactions that no block contains, so older blocks cannot be backfilled
-   * from it.
-   */
+  /** The node returns transactions that no block contains, so older blocks cannot be backfilled from it. */
   readonly hasUnprovenTransactions?: boolean
   /**
    * Execution requests from Prague on (EIP-7685). `empty`: the header hashes an empty list. `absent`: it has
@@ -63,10 +60,10 @@ export interface RuleSet {
    * block's first.
    */
   receiptFields?(first: Uint8Array): (transaction: Uint8Array) => RpcFields | undefined
-  /** How the chain's client suggests a tip, and its minimum in wei per gas. */
+  /** How the chain's node suggests a tip, and its minimum in wei per gas. */
   readonly tips: { readonly by: 'percentile' | 'capacity'; readonly min: bigint }
   /**
-   * Methods to forward, because only the chain's execution client can serve them exactly. `block options` are the
+   * Methods to forward, because only the chain's node can serve them exactly. `block options` are the
    * parameters of `eth_getBlockByNumber` and `eth_getBlockByHash` beyond the usual two.
    */
   readonly forwarded: readonly ('eth_config' | 'eth_simulateV1' | 'block options')[]

@@ -55,7 +55,7 @@ export interface TimeFork {
 export const FORK_KEY = /^.{1,100}(Time|Block)$/
 
 /**
- * The key of an entry that is announced like a fork, but means that the execution client may have other rules
+ * The key of an entry that is announced like a fork, but means that the node may have other rules
  * from its time on. It acts as an unknown fork for as long as it is announced.
  */
 export const MISMATCH_KEY = 'mismatchTime'
@@ -87,7 +87,7 @@ export interface ScheduledFork {
 export interface ChainFamily {
   /** The config keys of all forks that this release supports, as in {@link ScheduledFork}. */
   readonly forkKeys: readonly string[]
-  /** Those of `forkKeys` whose rules have never run against a real client. The operator must enable them. */
+  /** Those of `forkKeys` whose rules have never run against a real node. The operator must enable them. */
   readonly untestedKeys?: readonly string[]
   /**
    * Returns whether a fork of this config is known to bring rules that this release lacks. It is then unknown even
@@ -105,7 +105,7 @@ export interface ChainConfig {
   readonly json: JsonObject
   /** Scheduled forks that this release does not know, except for those that the config marks as trusted. */
   readonly unknownForks: readonly ScheduledFork[]
-  /** Scheduled forks whose rules have never run against a real client, with the same exception. */
+  /** Scheduled forks whose rules have never run against a real node, with the same exception. */
   readonly untestedForks?: readonly ScheduledFork[] | undefined
   /** Why the chain has no rule set at all, if that is so. `rulesAt` then throws for every block. */
   readonly noRules?: string | undefined

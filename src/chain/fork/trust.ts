@@ -2,7 +2,7 @@
  * Decides whether the rules of a block are trusted, so that replicas may run calls under them. Blocks are proven
  * against their headers with or without rules, but nothing verifies the result of a call.
  *
- * Rules are trusted unless the block has reached a fork that is unknown or has never run against a real client, or
+ * Rules are trusted unless the block has reached a fork that is unknown or has never run against a real node, or
  * an earlier block failed execution although it was valid. An unknown fork is harmless by evidence if blocks after it
  * had been executed under trusted rules before it was first seen, or if a known fork has followed it. Matches after a
  * fork that was already known to be unknown are only counted: blocks need not use what the fork has changed. The
@@ -29,7 +29,7 @@ export interface ExecutedBlock extends ChainPoint {
   readonly rules: string
 }
 
-/** A block that failed execution or broke a header rule, although it was proven, or the client had long built on it. */
+/** A block that failed execution or broke a header rule, although it was proven, or the node had long built on it. */
 export interface FailedBlock extends ExecutedBlock {
   /** The value of `--trust-rules-at` that the failure has withdrawn. */
   readonly trustedAt?: number
@@ -44,7 +44,7 @@ export interface RulesRecord {
   readonly doubted: readonly ScheduledFork[]
   /** The number of blocks that untrusted rules have matched since the last fork or failure. */
   readonly matched: number
-  /** Set if the master has no trusted rules for its client's head. It then lets other masters publish first. */
+  /** Set if the master has no trusted rules for its node's head. It then lets other masters publish first. */
   readonly isUntrusted?: true
 }
 
@@ -96,7 +96,7 @@ export class RulesTrust {
     this.#timestamps.set(block.number, block.timestamp)
   }
 
-  /** Notes a block of the client's chain, and the unknown forks that are known by now. */
+  /** Notes a block of the node's chain, and the unknown forks that are known by now. */
   observe(config: ChainConfig, block: ChainPoint): void {
     this.#hasReachedTrusted ||= block.number >= (this.#trustedAt ?? Infinity)
     if (block.number === this.#trustedAt) this.locate(block)
@@ -114,9 +114,9 @@ export class RulesTrust {
     const named = unknown.filter((_, i) => i === 0 || i >= unknown.length - 3).map(describeFork)
     if (named.length > 0) return `this release does not know the fork ${named.join(', nor ')}`
     if (failure !== undefined && !this.#isBeforeCause(config, block, failure))
-      return `block ${failure.number} failed execution, although the execution client has accepted it`
+      return `block ${failure.number} failed execution, although the node has accepted it`
     if (untested === undefined) return undefined
-    return `the rules of the fork ${describeFork(untested)} have never run against a real client`
+    return `the rules of the fork ${describeFork(untested)} have never run against a real node`
   }
 
   /** Returns whether an unknown or untested fork is no obstacle, at `block` or else at the last proven one. */
@@ -150,7 +150,7 @@ export class RulesTrust {
     this.#matched = { count: 0 }
   }
 
-  /** Returns the unknown forks that the chain has reached. They count even if the client no longer names them. */
+  /** Returns the unknown forks that the chain has reached. They count even if the node no longer names them. */
   reachedForks(): ScheduledFork[] {
     return [...this.#doubted.values()].flatMap(({ key, at, isReached }) => (isReached ? { key, at } : []))
   }
@@ -168,7 +168,7 @@ export class RulesTrust {
   /** Returns the block that `--trust-rules-at` names, once the chain has reached it. */
   #declared(): ChainPoint | undefined {
     const number = this.#trustedAt ?? -1
-    // If the client has pruned that block, the setting covers no fork that activates by time.
+    // If the node has pruned that block, the setting covers no fork that activates by time.
     return this.#hasReachedTrusted ? { number, timestamp: this.#timestamps.get(number) ?? -1 } : undefined
   }
 

@@ -105,7 +105,7 @@ function mismatch(json: JsonObject, header: Header, claimed: string): Fault<'cha
       : `; it has non-Ethereum fields (${strange.join(', ')}), so the chain may use different rules`
   return new Fault(
     'chain/header-mismatch',
-    `block ${header.number} hashes to ${header.hash}, but the execution client reports ${claimed}${hint}`,
+    `block ${header.number} hashes to ${header.hash}, but the node reports ${claimed}${hint}`,
     { number: header.number, claimed, computed: header.hash, strange },
   )
 }

@@ -1,6 +1,6 @@
 /**
  * Checks a header against its parent and the rules (Yellow Paper §4.4.4 and the EIPs named below). Needed for
- * chains that no execution client has validated. Seals, the difficulty of proof of work, and the commitments
+ * chains that no node has validated. Seals, the difficulty of proof of work, and the commitments
  * to the block's own content are not checked.
  */
 import { toHex } from '#lib/bytes.ts'

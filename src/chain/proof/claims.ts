@@ -1,5 +1,5 @@
 /**
- * Claimed state changes: what an execution client says that a block has written. Claims may include writes that
+ * Claimed state changes: what a node says that a block has written. Claims may include writes that
  * change nothing, and they do not say what was there before. Comparing them with the parent's state yields the
  * block's delta, which is still unproven until it reproduces the state root.
  */

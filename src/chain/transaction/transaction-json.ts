@@ -44,7 +44,7 @@ export function transactionFromJsonOrRaw(value: unknown, raw: Uint8Array | undef
   if (computed !== claimed && !isUnsigned) {
     throw new Fault(
       'chain/transaction-mismatch',
-      `transaction of type ${type} hashes to ${computed}, but the execution client reports ${claimed}`,
+      `transaction of type ${type} hashes to ${computed}, but the node reports ${claimed}`,
       { claimed, computed, type },
     )
   }

@@ -25,7 +25,7 @@ interface Common {
    * blobs.
    */
   readonly raw: Uint8Array
-  /** keccak-256 of `raw`. In a block without rules, a transaction without a signature has the client's hash. */
+  /** keccak-256 of `raw`. In a block without rules, a transaction without a signature has the node's hash. */
   readonly hash: Hash32
   readonly nonce: bigint
   readonly gasLimit: bigint

@@ -21,7 +21,7 @@ const [RPC_PORT, SPARE_RPC_PORT] = [8545, 8547]
 const options = {
   clientUrl: {
     ...masterOptions.clientUrl,
-    help: "Execution client on each master's machine: ipc:PATH, ws:// or http://",
+    help: "Node on each master's machine: ipc:PATH, ws:// or http://",
   },
   machines: {
     flag: 'machines',
@@ -52,7 +52,7 @@ const options = {
   },
   chain: {
     ...masterOptions.chain,
-    help: "A public network, a chain ID or a genesis file (default: the client's chain)",
+    help: "A public network, a chain ID or a genesis file (default: the node's chain)",
   },
   cluster: { flag: 'cluster', type: 'text', default: 'main', value: 'name', help: 'Name of the cluster' },
   dataPath: {
@@ -183,12 +183,12 @@ export function renderClusterFile(values: Omit<Values, 'directory'> & { readonly
   return `${lines.join('\n')}\n`
 }
 
-/** Returns the name of the client's chain if it is a public network, and otherwise its chain ID. */
+/** Returns the name of the node's chain if it is a public network, and otherwise its chain ID. */
 async function fetchChain(url: string): Promise<string> {
   const id = (await fetchChainId(url))?.toString()
   if (id !== undefined) return PRESET_NAMES.find((name) => String(presetConfig(name)['chainId']) === id) ?? id
   throw new Fault(
     'options/missing',
-    'the client did not report its chain: start it, or name the chain, as in --chain mainnet',
+    'the node did not report its chain: start it, or name the chain, as in --chain mainnet',
   )
 }

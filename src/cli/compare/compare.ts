@@ -9,7 +9,7 @@ const EVIDENCE_CALLS_MIN = 500
 export const compareCommand = defineCommand({
   name: 'compare',
   description:
-    'Sends the same requests to an execution client and a gateway at the same block, and prints differences, refusals and latency by method, and what it did not compare. Only reads are sent. Exits with 1 if the gateway differs or refuses, or if nothing could be compared.',
+    'Sends the same requests to a node and a gateway at the same block, and prints differences, refusals and latency by method, and what it did not compare. Only reads are sent. Exits with 1 if the gateway differs or refuses, or if nothing could be compared.',
   examples: [
     'drover compare --client ipc:/tmp/geth.ipc --gateway http://127.0.0.1:8545',
     'drover compare --client http://node:8545 --gateway http://gateway:8545 \\\n    --file requests.jsonl --requests 100000',
@@ -36,9 +36,9 @@ export const compareCommand = defineCommand({
     if (values.untrustedRules)
       notes.push(
         mayTrust
-          ? `The nearest rules gave the client's results. If \`drover status\` shows that they also match blocks, restart the masters with --trust-rules-at ${run.firstBlock}.`
+          ? `The nearest rules gave the node's results. If \`drover status\` shows that they also match blocks, restart the masters with --trust-rules-at ${run.firstBlock}.`
           : different > 0
-            ? "The nearest rules differ from the client's. Do not set --trust-rules-at: upgrade drover."
+            ? "The nearest rules differ from the node's. Do not set --trust-rules-at: upgrade drover."
             : `This run is inconclusive: it must compare at least ${EVIDENCE_CALLS_MIN} calls, and the gateway must refuse none. Do not set --trust-rules-at yet.`,
       )
     const trust = values.untrustedRules && { trustRulesAt: mayTrust ? run.firstBlock : null }

@@ -11,7 +11,7 @@ export function renderSummary({ total, methods, findings, notCompared }: Summary
   )
   const latency = (of: Percentiles): string => (of === null ? '–' : `${of.p50Ms} / ${of.p99Ms}`)
   const table = formatColumns([
-    ['method', ...KINDS, 'client p50 / p99 ms', 'gateway p50 / p99 ms'],
+    ['method', ...KINDS, 'node p50 / p99 ms', 'gateway p50 / p99 ms'],
     ...rows.map((row) => [
       row.method,
       ...KINDS.map((kind) => String(row[kind] || '–')),
@@ -42,6 +42,6 @@ function findingLines(finding: Finding): string[] {
   const details =
     finding.kind === 'refused'
       ? [`  gateway  ${finding.reason}`]
-      : [`  at       ${finding.path}`, `  client   ${finding.client}`, `  gateway  ${finding.gateway}`]
+      : [`  at       ${finding.path}`, `  node     ${finding.client}`, `  gateway  ${finding.gateway}`]
   return [title, ...details, `  request  ${finding.request}`, '']
 }

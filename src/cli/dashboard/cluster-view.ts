@@ -140,7 +140,7 @@ function percent(share: number): string {
 }
 
 /**
- * Renders the sync progress of the replicas and lists what the execution client still serves. Returns no
+ * Renders the sync progress of the replicas and lists what the node still serves. Returns no
  * lines for a cluster that started at genesis.
  */
 export function renderSyncProgress(independence: Independence | null): readonly string[] {
@@ -157,7 +157,7 @@ export function renderSyncProgress(independence: Independence | null): readonly 
     ...(independence.provingLocally
       ? [`Proving blocks on a local store: ${independence.provingLocally}.`]
       : []),
-    `Still served by the execution client: ${independence.needsClient.join('; ')}.`,
+    `Still served by the node: ${independence.needsClient.join('; ')}.`,
   ]
 }
 

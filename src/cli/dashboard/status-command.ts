@@ -27,7 +27,7 @@ const options = {
   members: {
     flag: 'members',
     type: 'switch',
-    help: 'List every member, what each execution client serves and, with --join, the settings and trends of gossip',
+    help: 'List every member, what each node serves and, with --join, the settings and trends of gossip',
   },
   json: { flag: 'json', type: 'switch', help: 'Print JSON' },
   ...mastersOptions,

@@ -34,7 +34,7 @@ test('renderMasters prints one row per master with its state and restart positio
   assert.match(rows[1] ?? '', /^m1 +serving +witness +42 +http:\/\/m1:1$/)
   assert.match(rows[2] ?? '', /^m2 +is unresponsive +– +– +http:\/\/b:1 is unavailable: HTTP 401$/)
   assert.match(rows[3] ?? '', /^m3 +is 20 blocks behind +witness +8 +http:\/\/m3:1$/)
-  assert.match(rows[4] ?? '', /^ {2}m3: the execution client is behind .*\(master\/client-behind\)/)
+  assert.match(rows[4] ?? '', /^ {2}m3: the node is behind .*\(master\/client-behind\)/)
   assert.deepEqual(rows.slice(5), [''])
 })
 
@@ -148,7 +148,7 @@ async function fetchPositionsFrom(server: Server): Promise<readonly MasterPositi
   }
 }
 
-test('renderStatus shows the sync progress of an attached cluster and what the execution client still serves', () => {
+test('renderStatus shows the sync progress of an attached cluster and what the node still serves', () => {
   const syncing = (id: string, permille: number, secondsLeft: number): ReplicaSummary =>
     replica({
       id,
@@ -162,10 +162,10 @@ test('renderStatus shows the sync progress of an attached cluster and what the e
   assert.match(text, /^r1 +state .* 100 %\nr2 +state .* 99 % +about 5 min left$/m)
   assert.match(
     text,
-    /served by the execution client: state that is not stored on r2; blocks and logs below 7; state and traces/,
+    /served by the node: state that is not stored on r2; blocks and logs below 7; state and traces/,
   )
-  assert.match(render(syncing('r1', 1_000, 0)), /served by the execution client: blocks and logs/)
-  assert.doesNotMatch(render(replica({})), /served by the execution client/)
+  assert.match(render(syncing('r1', 1_000, 0)), /served by the node: blocks and logs/)
+  assert.doesNotMatch(render(replica({})), /served by the node/)
   const backfilled = { ...syncing('r2', 1_000, 0), chainFrom: 0 }
   assert.doesNotMatch(render(syncing('r1', 1_000, 0), backfilled), /blocks and logs/)
   assert.match(render(syncing('r1', 1_000, 0), { ...backfilled, holds: 'state' }), /blocks and logs below 7/)

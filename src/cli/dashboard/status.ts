@@ -41,7 +41,7 @@ function forkLine({ key, at }: ScheduledFork): string {
 export interface StatusDetails {
   readonly nextForks?: readonly ScheduledFork[]
   readonly headTimestamp?: number | undefined
-  /** Lists every member, and what each execution client serves. */
+  /** Lists every member, and what each node serves. */
   readonly showsAll?: boolean
 }
 
@@ -150,7 +150,7 @@ function masterLines(report: GatewayReport, status: ClusterStatus, rowsMax: numb
     /^(fork|member|master)\//.test(code) && code !== 'master/client-unreachable'
   return [
     ...formatColumns([
-      ['master', 'client', 'head', 'lag', 'source', 'address'],
+      ['master', 'node', 'head', 'lag', 'source', 'address'],
       ...shown.map((master) => [
         master.id === report.leader ? `${master.id} (leader)` : master.id,
         master.client === 'unlinked'
@@ -190,7 +190,7 @@ function groupedConditions(
   })
 }
 
-/** Renders a table of what each master's execution client serves. */
+/** Renders a table of what each master's node serves. */
 function profileLines(masters: readonly MasterReport[]): string[] {
   const since = (oldest: number | undefined): string => (oldest === undefined ? 'none' : `from ${oldest}`)
   const rows = masters.flatMap(({ id, profile }) => {
@@ -199,7 +199,7 @@ function profileLines(masters: readonly MasterReport[]): string[] {
     const ranges = [oldest.state, oldest.stateproofs, oldest.blocks, oldest.receipts].map(since)
     return [[id, source, ...ranges, sideChains, version || '–']]
   })
-  const titles = ['client of', 'source', 'state', 'proofs', 'blocks', 'receipts', 'side chains', 'version']
+  const titles = ['node of', 'source', 'state', 'proofs', 'blocks', 'receipts', 'side chains', 'version']
   return rows.length === 0 ? [] : ['', ...formatColumns([titles, ...rows])]
 }
 

@@ -28,7 +28,7 @@ test('renderLine says when state sync is stalled or has no source', () => {
   )
 })
 
-test('renderLine says when the execution client is unreachable', () => {
+test('renderLine says when the node is unreachable', () => {
   const line = (client: string): string =>
     renderLine({
       head: { number: 9 },
@@ -38,5 +38,5 @@ test('renderLine says when the execution client is unreachable', () => {
       masters: [{ client }],
     } as never)
   assert.equal(line('connected'), 'head 9  verified 9  r1 at head  0 req/s')
-  assert.equal(line('unreachable'), 'head 9  verified 9  execution client unreachable  r1 at head  0 req/s')
+  assert.equal(line('unreachable'), 'head 9  verified 9  node unreachable  r1 at head  0 req/s')
 })

@@ -60,9 +60,9 @@ export function renderLine(status: GatewayStatus): string {
   })
   const head = status.head === null ? 'no head yet' : `head ${status.head.number}`
   const verified = status.verified === null ? '' : `  verified ${status.verified}`
-  // Replicas stay "at head" while the client is down. This comes early because a terminal clips the line.
+  // Replicas stay "at head" while the node is down. This comes early because a terminal clips the line.
   const isClientDown = status.masters.some(({ client }) => client === 'unreachable')
-  const client = isClientDown ? '  execution client unreachable' : ''
+  const client = isClientDown ? '  node unreachable' : ''
   const hint = status.replicas.some(({ conditions }) => conditions.includes('state-sync/no-source'))
     ? '  (no source of state: see --state-sync-enode or drover state import)'
     : ''

@@ -1,6 +1,6 @@
 /**
  * `drover doctor`: reports whether this machine can run its part of a cluster file or, with `--client`, what Drover can
- * do beside an execution client. It works before anything is started.
+ * do beside a node. It works before anything is started.
  */
 import { resolve } from 'node:path'
 import type { ClusterContext } from '#cluster-file/machine.ts'
@@ -24,7 +24,7 @@ import { checkBlockHistory } from '#doctor/block-history.ts'
 const { clientTimeoutMs, chain, genesisPath } = masterOptions
 const { required: _, ...clientUrl } = masterOptions.clientUrl
 const options = {
-  clientUrl: { ...clientUrl, help: 'Check only this execution client: ipc:PATH, ws:// or http://' },
+  clientUrl: { ...clientUrl, help: 'Check only this node: ipc:PATH, ws:// or http://' },
   clientTimeoutMs,
   chain,
   genesisPath,
@@ -46,34 +46,34 @@ const VERDICTS = [
   {
     status: 'failed',
     exitCode: 1,
-    client: 'Drover cannot work with this client as it is configured.',
+    client: 'Drover cannot work with this node as it is configured.',
     cluster: 'Correct what has failed, and run drover doctor again.',
   },
   {
     status: 'waiting',
     exitCode: 75,
-    client: 'The client is not ready yet. A master would wait for it.',
+    client: 'The node is not ready yet. A master would wait for it.',
     cluster: 'The node is not ready yet. Its master would wait for it.',
   },
   {
     status: 'limited',
     exitCode: 0,
-    client: 'Drover works with this client, with the limits above.',
+    client: 'Drover works with this node, with the limits above.',
     cluster: 'Nothing has failed, but review the limits above.',
   },
   {
     status: 'unknown',
     exitCode: 0,
-    client: 'Drover works with this client, but some checks could not run.',
+    client: 'Drover works with this node, but some checks could not run.',
     cluster: 'Nothing has failed, but some checks could not run. Repeat them once every machine is up.',
   },
-  { status: 'ok', exitCode: 0, client: 'Drover works with this client.', cluster: 'All checks have passed.' },
+  { status: 'ok', exitCode: 0, client: 'Drover works with this node.', cluster: 'All checks have passed.' },
 ] as const
 
 const command = defineCommand({
   name: 'doctor',
   description:
-    "Checks the cluster file (default: /etc/drover/drover.yaml), this machine, its node, the feed, the control store and each other process, and says what to correct. With --client, it only probes that execution client as a master would, and names the client's flags that help. Exits with 1 if a check fails, and with 75 if the client is not ready yet.",
+    'Checks the cluster file (default: /etc/drover/drover.yaml), this machine, its node, the feed, the control store and each other process, and says what to correct. With --client, it only probes that node as a master would, and names the flags that help. Exits with 1 if a check fails, and with 75 if the node is not ready yet.',
   examples: [
     'drover doctor',
     'drover doctor --client ipc:/tmp/reth.ipc --chain mainnet',
@@ -114,7 +114,7 @@ async function reportClient(url: string, values: Values, native: readonly Findin
   const examining = examine(url, values, { disk: { ...values, path: resolve(values.dataPath), copies } })
   const { profile, findings } = await (values.json ? examining.catch(toFailedFinding) : examining)
   const client = redactUrl(url)
-  const title = `${profile?.version ?? 'Unnamed client'} at ${client}, block ${profile?.head}`
+  const title = `${profile?.version ?? 'Unnamed node'} at ${client}, block ${profile?.head}`
   print('client', { title, findings: [...findings, ...native], json: values.json }, { client, profile })
 }
 
@@ -127,7 +127,7 @@ async function reportCluster(
   const { checkCluster } = await import('#doctor/cluster.ts')
   const checkNode = async (url: string): Promise<readonly Finding[]> => {
     const { profile, findings } = await examine(url, values, { cluster })
-    const text = `${profile.version ?? 'Unnamed client'} at ${redactUrl(url)}, block ${profile.head}`
+    const text = `${profile.version ?? 'Unnamed node'} at ${redactUrl(url)}, block ${profile.head}`
     return [{ topic: 'node', status: 'ok', text }, ...findings]
   }
   // Without machines, nothing says whether the socket of a master's node belongs here.
@@ -172,7 +172,7 @@ function print(
   process.exitCode = verdict.exitCode
 }
 
-/** Reports a client that cannot be examined at all as a finding, so that a script always gets JSON. */
+/** Reports a node that cannot be examined at all as a finding, so that a script always gets JSON. */
 function toFailedFinding(error: unknown): { profile: null; findings: Examination['findings'] } {
   if (!(error instanceof Fault)) throw error
   const { message: text, code } = error

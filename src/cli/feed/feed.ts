@@ -126,9 +126,9 @@ function describeBody(body: RecordBody, schema: number): string {
       return `head ${describeBlock(body.head)}${finality.length > 0 ? `, ${finality.join(', ')}` : ''}`
     }
     case 'heartbeat':
-      return `heartbeat ${body.phase}, client at block ${body.head.number} (${body.client.version})`
+      return `heartbeat ${body.phase}, node at block ${body.head.number} (${body.client.version})`
     case 'maintenanceLease':
-      return `maintenance request ${formatLeaseId(body.lease)} for client ${body.client}: ${body.reason}${body.override ? ' (override)' : ''}`
+      return `maintenance request ${formatLeaseId(body.lease)} for node ${body.client}: ${body.reason}${body.override ? ' (override)' : ''}`
     case 'maintenanceRelease':
       return `maintenance release ${formatLeaseId(body.lease)}`
     case 'schemaRaise':

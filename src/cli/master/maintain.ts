@@ -1,6 +1,6 @@
 /**
- * `drover maintain`: runs a command that takes an execution client out of service, such as a restart. It
- * first acquires a maintenance lease from the client's master, which ensures that another client is serving
+ * `drover maintain`: runs a command that takes a node out of service, such as a restart. It
+ * first acquires a maintenance lease from the node's master, which ensures that another node is serving
  * and that no other is under maintenance.
  */
 import type { ClusterContext } from '#cluster-file/machine.ts'
@@ -25,7 +25,7 @@ const options = {
     address: 'master',
     default: 'http://127.0.0.1:8640',
     value: 'url',
-    help: "HTTP address of the execution client's master",
+    help: "HTTP address of the node's master",
   },
   reason: {
     flag: 'reason',
@@ -52,7 +52,7 @@ const options = {
   override: {
     flag: 'force',
     type: 'switch',
-    help: 'Proceed even if no other client is available. Callers may see a stale head',
+    help: 'Proceed even if no other node is available. Callers may see a stale head',
   },
   release: {
     flag: 'release',
@@ -60,13 +60,13 @@ const options = {
     value: 'lease',
     help: 'Release a lease whose command is no longer running',
   },
-  status: { flag: 'status', type: 'switch', help: 'Show the open leases and the state of each client' },
+  status: { flag: 'status', type: 'switch', help: 'Show the open leases and the state of each node' },
 } as const satisfies OptionTable
 
 export const maintainCommand = defineCommand({
   name: 'maintain',
   description:
-    "Acquires a maintenance lease, runs the command, waits for the client to serve again, and exits with the command's exit code. The lease requires that another client is at the head and none is under maintenance. If it is denied, the exit code is 75.",
+    "Acquires a maintenance lease, runs the command, waits for the node to serve again, and exits with the command's exit code. The lease requires that another node is at the head and none is under maintenance. If it is denied, the exit code is 75.",
   operands: '[-- <command>]',
   examples: [
     'drover maintain --wait 10m -- systemctl restart geth',
@@ -117,17 +117,17 @@ function requireOwnMaster({ file, machine }: ClusterContext): void {
 function renderStatus({ open, masters, clientCare }: MaintenanceStatus): string {
   const leases = open.map(
     ({ lease, holder, client, reason, tooFewClients }) =>
-      `${lease}  ${holder} (client ${client}): ${reason}${tooFewClients ? '  WARNING: too few other clients are serving' : ''}`,
+      `${lease}  ${holder} (node ${client}): ${reason}${tooFewClients ? '  WARNING: too few other nodes are serving' : ''}`,
   )
   return [
-    open.length === 0 ? 'no client is under maintenance' : 'under maintenance',
+    open.length === 0 ? 'no node is under maintenance' : 'under maintenance',
     ...leases,
     '',
     ...formatColumns([
-      ['master', 'client', 'state'],
+      ['master', 'node', 'state'],
       ...masters.map(({ master, client, reason }) => [master, client, reason ?? 'serving']),
     ]),
     '',
-    ...clientCare.map(({ task, state }) => `${task} of this master's client: ${state}`),
+    ...clientCare.map(({ task, state }) => `${task} of this master's node: ${state}`),
   ].join('\n')
 }

@@ -1,6 +1,4 @@
-/**
- * `drover snapshot client`: backs up the data directory of an execution client into the snapshot repository.
- */
+/** `drover snapshot client`: backs up the data directory of a node into the snapshot repository. */
 import { defineCommand } from '#cli/command.ts'
 import { isPrivate, listPaths } from '#service/snapshot/client-files.ts'
 import { printLine, formatSize, formatDuration } from '#service/snapshot/progress.ts'
@@ -12,7 +10,7 @@ import { backupOptions, createClientBackup } from '#service/snapshot/client-back
 export const clientCommand = defineCommand({
   name: 'snapshot client',
   description:
-    'Stops the client, copies its data directory without private keys, restarts it, and verifies the backup. Run it under `drover maintain`, so that another client serves in the meantime.',
+    'Stops the node, copies its data directory without private keys, restarts it, and verifies the backup. Run it under `drover maintain`, so that another node serves in the meantime.',
   examples: [
     "drover maintain -- drover snapshot client --snapshots ./snapshots \\\n    --client-datadir /var/lib/geth --client-stop 'systemctl stop geth' \\\n    --client-start 'systemctl start geth'",
   ],
@@ -24,7 +22,7 @@ export const clientCommand = defineCommand({
         `excluded private files: ${listPaths(values.clientPath).filter(isPrivate).join(', ') || 'none'}`,
       )
       printLine(
-        `created and verified client backup ${shortId(backup)}: ${backup.files.length} files, ${formatSize(bytesOf(blobsOfClient(backup)))} (copied in ${formatDuration(downtimeMs)})`,
+        `created and verified node backup ${shortId(backup)}: ${backup.files.length} files, ${formatSize(bytesOf(blobsOfClient(backup)))} (copied in ${formatDuration(downtimeMs)})`,
       )
     }),
 })

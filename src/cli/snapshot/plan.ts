@@ -40,7 +40,7 @@ const inputOptions = {
     min: 1,
     max: 16,
     value: 'n',
-    help: 'Number of execution clients that fail independently, each with a master and replicas',
+    help: 'Number of nodes that fail independently, each with a master and replicas',
   },
 } as const satisfies OptionTable
 
@@ -148,7 +148,7 @@ async function measure(values: OptionValues<typeof options>): Promise<Partial<Pl
   const testRestore = snapshot && (await lastTestRestore(repository))
   return {
     ...(clusters && { clusters }),
-    // Assumes that a client backup restores at the rate of the last test restore. The time to detect a
+    // Assumes that a node backup restores at the rate of the last test restore. The time to detect a
     // failure is unknown, and so not included.
     ...(testRestore &&
       snapshotBytes && { mttrMs: testRestore.restoreMs * Math.max(1, (clientBytes ?? 0) / snapshotBytes) }),

@@ -70,7 +70,7 @@ export const listCommand = defineCommand({
               ? 'replicas and masters'
               : 'replicas',
         ]),
-        ...clients.map((one) => [...cells(one), '', '', '', '', '', `execution client "${one.name}"`]),
+        ...clients.map((one) => [...cells(one), '', '', '', '', '', `node "${one.name}"`]),
       ]
       printLine(
         values.json ? JSON.stringify({ snapshots, clients }, null, 2) : formatColumns(rows).join('\n'),
@@ -101,8 +101,7 @@ function summaryOf(snapshot: Manifest) {
 
 export const verifyCommand = defineCommand({
   name: 'snapshot verify',
-  description:
-    'Takes an ID prefix of a snapshot or of an execution client backup, and defaults to the newest snapshot.',
+  description: 'Takes an ID prefix of a snapshot or of a node backup, and defaults to the newest snapshot.',
   operands: '[id]',
   examples: ['drover snapshot verify --snapshots ./snapshots 3fa9c1'],
   options: commonOptions,
@@ -112,7 +111,7 @@ export const verifyCommand = defineCommand({
       const backup = id && (await repository.list('clients')).found.find((one) => one.id.startsWith(id))
       if (backup)
         return verifyClientBackup(backup, task).then(() =>
-          printLine(`verified client backup ${shortId(backup)}: all ${backup.files.length} files are intact`),
+          printLine(`verified node backup ${shortId(backup)}: all ${backup.files.length} files are intact`),
         )
       const snapshot = await chooseSnapshot(repository, id)
       const { accounts, slots, codes } = await verifySnapshot(snapshot, task)
@@ -136,13 +135,13 @@ export const pruneCommand = defineCommand({
     keep: {
       ...keepOption,
       default: '2',
-      help: 'Number of snapshots to keep per feed, and of backups per execution client',
+      help: 'Number of snapshots to keep per feed, and of backups per node',
     },
     dropClient: {
       flag: 'drop-client',
       type: 'text',
       value: 'name',
-      help: 'Delete all execution client backups with this name',
+      help: 'Delete all node backups with this name',
     },
     dropGeneration: {
       flag: 'drop-generation',

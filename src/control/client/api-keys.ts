@@ -27,7 +27,7 @@ export interface KeyPolicy {
   /** Method names. A trailing `*` matches any suffix. */
   readonly allow?: readonly string[] | undefined
   readonly deny?: readonly string[] | undefined
-  /** Methods and tracers of the execution client, in addition to the gateway's lists of the same names. */
+  /** Methods and tracers of the node, in addition to the gateway's lists of the same names. */
   readonly forwardMethods?: readonly string[] | undefined
   readonly denyMethods?: readonly string[] | undefined
   /** Maximum number of open WebSockets, across the gateway group. */

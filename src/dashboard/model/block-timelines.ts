@@ -1,5 +1,5 @@
 /**
- * Block timelines: when each block reached the execution client, the feed, each replica and the served head.
+ * Block timelines: when each block reached the node, the feed, each replica and the served head.
  *
  * The module does no I/O; its caller passes in the events of the members' reports. Blocks are keyed by hash, so a
  * reorg yields two blocks with the same number. An event of an unknown block is ignored, because the next report repeats it.
@@ -81,7 +81,7 @@ export function createBlockTimelines(): BlockTimelines {
       tracked.transactions ??= block.transactions
       tracked.timestampMs ??= block.timestampMs
       blocks.set(block.hash, tracked)
-      // A client that has a block has its ancestors too.
+      // A node that has a block has its ancestors too.
       for (const each of chain(block.hash)) each.firstSeenAt = Math.min(each.firstSeenAt, atMs)
       forget()
     },

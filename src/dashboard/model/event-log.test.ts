@@ -53,7 +53,7 @@ test('a state that lasts less than a second is recorded as an outage but logs no
   )
 })
 
-test('events name the execution client and the gateway by role, with the level "critical"', () => {
+test('events name the node and the gateway by role, with the level "critical"', () => {
   const eventLog = createEventLog()
   play(eventLog, 'client', 'client', 'at head 0, stalled 2000, at head 14000')
   play(eventLog, 'gateway', 'gateway', 'at head 0, down 2000')

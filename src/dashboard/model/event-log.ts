@@ -122,7 +122,7 @@ function describeTransition(
 ): { readonly level: Level; readonly text: string } | undefined {
   const who =
     role === 'client'
-      ? 'Execution client'
+      ? 'Node'
       : `${role.charAt(0).toUpperCase()}${role.slice(1)}${id === role ? '' : ` ${id}`}`
   const severity: Level = role === 'client' || role === 'gateway' ? 'critical' : 'warning'
   const after = seconds(at - before.since)
@@ -141,7 +141,7 @@ function describeTransition(
     case 'draining':
       return { level: 'warning', text: `${who} is draining.` }
     case 'maintaining':
-      return { level: 'warning', text: `${who}: execution client is under maintenance.` }
+      return { level: 'warning', text: `${who}: node is under maintenance.` }
     case 'stalled':
       return {
         level: 'critical',

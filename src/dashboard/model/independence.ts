@@ -1,10 +1,10 @@
-/** Summarizes how much an attached cluster still depends on its execution client for reads. */
+/** Summarizes how much an attached cluster still depends on its node for reads. */
 import type { Independence } from '#dashboard/contract.ts'
 import { type GatewayReport } from '#dashboard/gateway-report.ts'
 import { lacksState } from '#link/partial-state.ts'
 
 /**
- * Lists the sync progress of each attached replica, and the requests that still need the execution client.
+ * Lists the sync progress of each attached replica, and the requests that still need the node.
  *
  * @returns null for a cluster that started at genesis
  */

@@ -45,7 +45,7 @@ export interface MemberInputs {
 export type MemberRow = MemberObservation &
   Partial<Pick<Member, 'active' | 'head' | 'behind' | 'version' | 'conditions' | 'notReadyReason'>>
 
-/** Describes the execution client, the masters, the replicas and the gateways. */
+/** Describes the node, the masters, the replicas and the gateways. */
 export function describeMembers(facts: MemberInputs): readonly MemberRow[] {
   const { report, reachability } = facts
   const { masters, replicas } = report ?? mergeMembers([], reachability)

@@ -10,7 +10,7 @@ const SENTENCES_MAX = 8
 export function summarizeNetwork(reachability: Reachability): NetworkFacts & { readonly summary: string[] } {
   const { peers, unreachable, targets, lostHosts, idleHosts, isolatedHost, feed, control } = reachability
   const label = (role: Role, id: string): string => {
-    if (role === 'client') return 'its execution client'
+    if (role === 'client') return 'its node'
     if (role === 'control') return `${control?.kind === 'etcd' ? 'etcd' : 'control'} member ${id}`
     if (role !== 'feed') return id
     return id === 'feed' ? 'the feed' : feed?.kind === 'kafka' ? `broker ${id}` : `the feed host ${id}`

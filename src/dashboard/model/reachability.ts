@@ -54,7 +54,7 @@ export interface Reachability extends Omit<Network, 'summary'> {
   readonly idleHosts: readonly string[]
   /** The only host that responds, if several others do not. */
   readonly isolatedHost: string | undefined
-  /** The peer at the end of each unreachable path, unless that is an execution client. */
+  /** The peer at the end of each unreachable path, unless that is a node. */
   readonly targets: ReadonlyMap<UnreachablePath, Peer>
   find(role: Peer['role'], address: string, name?: string): Peer | undefined
 }

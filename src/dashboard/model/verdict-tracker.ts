@@ -1,7 +1,7 @@
 /**
  * Follows the verdict over time, so that it keeps the first cause of an outage until that is resolved.
  *
- * A master that is down makes the feed silent and the head old, and one that restarts has no execution client for a
+ * A master that is down makes the feed silent and the head old, and one that restarts has no node for a
  * moment. Such symptoms do not replace the cause while it lasts. They also outlast it by a few seconds, during which the
  * verdict says that the cluster is recovering.
  */

@@ -82,7 +82,7 @@ class Cluster {
 
 const textsOf = ({ events }: ClusterStatus): string[] => events.map(({ text }) => text)
 
-test('the view model tracks a block from the execution client to the served head, whatever the clocks say', () => {
+test('the view model tracks a block from the node to the served head, whatever the clocks say', () => {
   const { blocks, verdict, chain, served, events } = new Cluster().collect(0)
   assert.deepEqual(blocks.at(-1), {
     number: 5,
@@ -149,7 +149,7 @@ test('a stalled chain is dated from its last block, and an idle one is healthy',
   assert.deepEqual([title, since], ['Chain stalled', 5_000])
 })
 
-test('a master is stalled when it does not publish a block that its execution client has', () => {
+test('a master is stalled when it does not publish a block that its node has', () => {
   const cluster = new Cluster()
   cluster.faults = { stopped: ['m2'] }
   assert.equal(cluster.block('a6', 'a5', 'withheld').verdict.title, 'Master m2 is down')

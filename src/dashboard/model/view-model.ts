@@ -59,7 +59,7 @@ export class ViewModel {
   readonly #clocks = createClockOffsets()
   readonly #verdicts = new VerdictTracker()
   readonly #rates = new LRUCache<string, SyncRate>({ max: MEMBERS_MAX, memoMethod: createSyncRate })
-  /** By address. That of the execution client is at null. */
+  /** By address. That of the node is at null. */
   #counters = new Map<string | null, CounterWindow>()
   /** The gateways that reported last, and their merged report. Both are kept while none responds. */
   #gateways: readonly ExpectedMember[] = []
@@ -164,7 +164,7 @@ export class ViewModel {
     const add = (key: string | null, counters: Counters | undefined, ageMs = 0): void => {
       if (counters) this.#counters.set(key, addSample(before.get(key) ?? [], counters, at - ageMs))
     }
-    // In a fixed order, so that the same master's client is shown each time.
+    // In a fixed order, so that the same master's node is shown each time.
     for (const { address, counters, clientCounters, ageMs } of reports.toSorted((a, b) =>
       compare(b.name, a.name),
     )) {

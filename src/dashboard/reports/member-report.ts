@@ -52,7 +52,7 @@ export interface MemberReport extends Omit<MemberAddress, 'role'> {
   readonly feedHead?: number | undefined
   readonly blocks?: readonly BlockReport[] | undefined
   readonly counters?: Counters | undefined
-  /** Those of a master's execution client, if it runs on the same machine and is no dev node. */
+  /** Those of a master's node, if it runs on the same machine and is no dev node. */
   readonly clientCounters?: Counters | undefined
   /** When it made the report, by its own wall clock. */
   readonly wallMs?: number | undefined
@@ -126,7 +126,7 @@ const list = <T>(item: Schema<T>) => boundedArray(item, MEMBERS_MAX)
 
 const amount = v.optional(v.number())
 
-/** Times are by the master's wall clock. Of a block that was never its client's head, it knows only the frame. */
+/** Times are by the master's wall clock. Of a block that was never its node's head, it knows only the frame. */
 const blockReport = v.object({
   number: integer(),
   hash: text,

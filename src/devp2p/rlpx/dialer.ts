@@ -104,7 +104,7 @@ export function frames(wire: Wire, secrets: Secrets): PeerConnection {
       const frame = await open(padded(size), ingress.frameMac)
       const payload = new Uint8Array(frame.buffer, frame.byteOffset + 1, size - 1)
       const code = frame[0] === RLP_ZERO ? 0 : (frame[0] as number)
-      // Some clients do not compress a Disconnect. A compressed one with a reason has at least three bytes.
+      // Some execution clients do not compress a Disconnect. A compressed one with a reason has at least three bytes.
       const isPlain = ingress.messages++ === 0 || (code === DISCONNECT && payload.length < 3)
       return { code, data: isPlain ? payload : uncompress(payload) }
     },

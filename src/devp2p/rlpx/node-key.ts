@@ -1,7 +1,4 @@
-/**
- * A process's devp2p node key. It is kept on disk because an execution client identifies trusted peers by
- * key.
- */
+/** A process's devp2p node key. It is kept on disk because a node identifies trusted peers by key. */
 import { randomBytes } from 'node:crypto'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 

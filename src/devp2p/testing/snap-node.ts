@@ -1,6 +1,6 @@
 /**
- * The P2P port of a simulated execution client. It serves snap/1 as geth does, with tiny pages. Its handshake is
- * as strict as that of any client: it checks the layout of the Status, and requests the announced header.
+ * The P2P port of a simulated node. It serves snap/1 as geth does, with tiny pages. Its handshake is
+ * as strict as that of any node: it checks the layout of the Status, and requests the announced header.
  */
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { rlpBytes, rlpList, rlpOf, rlpStrings } from '#chain/codec/rlp-fields.ts'
@@ -40,13 +40,13 @@ export interface SnapNode {
   readonly upgradesStatus?: boolean
   /** Called for each connection. */
   readonly onDial?: (address: PeerAddress, signal: AbortSignal) => void
-  /** Returns undefined if the client has pruned the state. */
+  /** Returns undefined if the node has pruned the state. */
   stateOf(root: Hex): ServedState | undefined
   codeOf(hash: Hex): Uint8Array | undefined
   /** Returns the number of leaves, trie nodes or codes in the next response. */
   pageSize(): number
   delayMs(): number
-  /** Changes or drops what the client sends. */
+  /** Changes or drops what the node sends. */
   tamper?: (message: PeerMessage) => PeerMessage | undefined
 }
 

@@ -24,7 +24,7 @@ export function transact(
   const { receipts, gas } = made
   const before = receipts.at(-1)?.cumulativeGasUsed ?? 0n
   // From Amsterdam on, different parts of a transaction's limit count towards two gas sums (EIP-8037). The
-  // client has already decided that the transaction fits.
+  // node has already decided that the transaction fits.
   if (
     !isActive(rules, 'amsterdam') &&
     before + transaction.gasLimit > block.header.gasLimit &&

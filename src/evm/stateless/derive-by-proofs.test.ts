@@ -18,7 +18,7 @@ const STORE = code('32 CALLDATALOAD 0 CALLDATALOAD SSTORE STOP')
 const FOLLOW = code('1 SLOAD SLOAD SLOAD 9 SSTORE 3 NUMBER SUB BLOCKHASH 8 SSTORE STOP')
 const SLOTS = 24
 
-/** A block on a known state, and a client that proves single keys of the states before and after it. */
+/** A block on a known state, and a node that proves single keys of the states before and after it. */
 function scene(cleared: readonly number[]) {
   const storage = Object.fromEntries(Array.from({ length: SLOTS }, (_, i) => [i, 7n]))
   const others = Array.from({ length: 30 }, (_, i) => [100 + i, { balance: BigInt(i + 1) }])

@@ -121,9 +121,9 @@ export function decodeFrame(bytes: Uint8Array, compressor: Compressor, digests: 
   )
   if (receipts.length !== transactions.length)
     throw malformed(`${transactions.length} transactions and ${receipts.length} receipts`)
-  if (message.clientJson && !message.withoutRules) throw malformed("a block with rules has the client's JSON")
+  if (message.clientJson && !message.withoutRules) throw malformed("a block with rules has the node's JSON")
   const clientJson =
-    message.clientJson && openSection(message.clientJson, "client's fields", compressor, digests)
+    message.clientJson && openSection(message.clientJson, "node's fields", compressor, digests)
   return {
     block: {
       header: headerFromRlp(message.header),

@@ -361,7 +361,7 @@ function encodeHeadEvent(body: HeadEvent): object {
   }
 }
 
-/** Encodes the safe and finalized heads. A client without finality reports neither. */
+/** Encodes the safe and finalized heads. A node without finality reports neither. */
 function finalityFields({ safe, finalized }: Pick<HeadEvent, 'safe' | 'finalized'>): object {
   return { ...(safe && { safe: refFields(safe) }), ...(finalized && { finalized: refFields(finalized) }) }
 }

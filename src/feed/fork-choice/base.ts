@@ -1,6 +1,6 @@
 /**
  * The base block of a feed, which is the parent of its first frame. The base is set when the feed is created.
- * An attached feed is rebased onto a newer block after a gap that no execution client can fill. Positions and
+ * An attached feed is rebased onto a newer block after a gap that no node can fill. Positions and
  * producers carry over, and the head, safe and finalized blocks never move back.
  */
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
@@ -20,7 +20,7 @@ export function initialState(
   { cluster, schema }: FeedRecord,
   { base, genesisHash, startBlock, settings }: Generation,
 ): MachineState {
-  // Block 0 represents "no safe or finalized block yet", because no client reports it as either.
+  // Block 0 represents "no safe or finalized block yet", because no node reports it as either.
   const none = { number: 0, hash: genesisHash }
   const state: FeedState = {
     cluster,
@@ -73,9 +73,9 @@ export function applyRebase({ state, tree }: MachineState, producer: string, reb
 
 type Finality = Pick<FeedState, 'safe' | 'finalized'>
 
-/** Returns the client's safe and finalized heads, or the previous ones if those are higher. */
+/** Returns the node's safe and finalized heads, or the previous ones if those are higher. */
 function finalityAt(base: BlockRef, startBlock: StartBlock | undefined, before: Finality): Finality {
-  // The client may have advanced while its master read the safe and finalized heads. The base is then below
+  // The node may have advanced while its master read the safe and finalized heads. The base is then below
   // them, so it is safe or finalized too.
   const upToBase = (block: BlockRef): BlockRef => (block.number < base.number ? block : base)
   const finalized = higher(before.finalized, upToBase(startBlock?.finalized ?? before.finalized))

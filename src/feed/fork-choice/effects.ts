@@ -39,7 +39,7 @@ export type FeedEffect =
       readonly join: BlockRef
       readonly undo: readonly BlockRef[]
       readonly apply: readonly BlockRef[]
-      /** Set if the client made the same move in one step, so that the blocks between were not its heads. */
+      /** Set if the node made the same move in one step, so that the blocks between were not its heads. */
       readonly isDirect?: true
       /** After a fence: the undone frames from this number on are void. `apply` may have the same blocks, with new frames. */
       readonly voidFrom?: number
@@ -69,7 +69,7 @@ export type FeedEffect =
 export type Alarm =
   /** Two processes use the same id. Records of the second are dropped. */
   | { readonly code: 'duplicateId'; readonly producer: string; readonly epoch: number }
-  /** A client has finalized or is building on a branch that contradicts the cluster's finalized block. */
+  /** A node has finalized or is building on a branch that contradicts the cluster's finalized block. */
   | {
       readonly code: 'conflictsWithFinalized'
       readonly producer: string
@@ -82,7 +82,7 @@ export type Alarm =
   /** The ancestors of a head are older than the retained blocks. */
   | { readonly code: 'ancestorPruned'; readonly producer: string; readonly head: BlockRef }
 
-/** Two masters derived different deltas for one block. One of the masters or its client is wrong. */
+/** Two masters derived different deltas for one block. One of the masters or its node is wrong. */
 export interface Dispute {
   readonly producer: string
   readonly block: BlockRef

@@ -65,7 +65,7 @@ export function isLeaderDown({ leader: id, producers }: FeedState): boolean {
   )
 }
 
-/** Lists the masters that follow a connected client, and are not silent. */
+/** Lists the masters that follow a connected node, and are not silent. */
 export function servingProducers(state: FeedState): [string, ProducerState][] {
   return [...state.producers].filter(
     ([id, producer]) => producer.phase === 'serving' && !isSilent(state, id, producer),
@@ -110,7 +110,7 @@ function alarm(what: Alarm): FeedEffect[] {
 }
 
 /**
- * Rule 2: a user has rewound the leader's client to an ancestor of H, which only dev nodes allow. That
+ * Rule 2: a user has rewound the leader's node to an ancestor of H, which only dev nodes allow. That
  * block's children must still be retained, or the head could never leave it.
  */
 function isRewind(state: FeedState, id: string, { head }: StoredHeadEvent): boolean {
@@ -174,7 +174,7 @@ function move(
 
 function updateFinality(state: FeedState, tree: BlockTree, id: string, event: StoredHeadEvent): FeedEffect[] {
   const { safe, finalized } = state
-  // Clients are trusted for blocks below the base, for which the feed has no frames. The safe and finalized
+  // Nodes are trusted for blocks below the base, for which the feed has no frames. The safe and finalized
   // heads are below the floor only while the floor is the base.
   const onChain = (ref: BlockRef | undefined): ref is BlockRef =>
     ref !== undefined &&
@@ -199,11 +199,11 @@ function movesSafe(state: FeedState, id: string, head: BlockRef, safe: BlockRef)
   if (safe.number === state.safe.number) return false
   const serving = new Map(servingProducers(state))
   if (safe.number > state.safe.number) {
-    // Each heartbeat repeats the last event of an absent client, whose safe block may have been withdrawn since.
+    // Each heartbeat repeats the last event of an absent node, whose safe block may have been withdrawn since.
     const { phase = 'serving' } = state.producers.get(id) ?? {}
     return phase === 'serving' || (serving.size === 0 && sameBlock(head, state.head))
   }
-  // A client that has not reached the safe block cannot have withdrawn it.
+  // A node that has not reached the safe block cannot have withdrawn it.
   if (!serving.has(id) || head.number < state.safe.number) return false
   return [...serving.values()].every(({ event }) => (event?.event.safe?.number ?? 0) <= safe.number)
 }

@@ -7,7 +7,7 @@ import type { MaintenanceLease, Phase, RecordBody } from '#feed/records/records.
 
 const HASH = `0x${'00'.repeat(32)}` as BlockHash
 
-/** A feed of masters m1, m2, … with clients c1, c2, … unless a test sets others. */
+/** A feed of masters m1, m2, … with nodes c1, c2, … unless a test sets others. */
 function feed() {
   const leases = new Leases()
   let position = 0
@@ -47,7 +47,7 @@ const kinds = (effects: readonly LeaseEffect[]): string[] => effects.map(({ kind
 const reasonOf = ([effect]: readonly LeaseEffect[]): string | undefined =>
   effect?.kind === 'rejected' ? effect.reason : undefined
 
-test('Leases grants one client at a time, and the next once the first serves again', () => {
+test('Leases grants one node at a time, and the next once the first serves again', () => {
   const { heartbeat, request, leases } = feed()
   for (const master of ['m1', 'm2']) heartbeat(master, 'serving')
   heartbeat('m1', 'maintaining')
@@ -62,11 +62,11 @@ test('Leases grants one client at a time, and the next once the first serves aga
   assert.deepEqual(kinds(request('m2', 3n)), ['granted'])
 })
 
-test('Leases rejects a request and names the clients that are behind, silent or not serving', () => {
+test('Leases rejects a request and names the nodes that are behind, silent or not serving', () => {
   const { heartbeat, request, grow } = feed()
   assert.equal(
     reasonOf(request('m1', 1n)),
-    'no other client is available: 1 must keep serving during the maintenance',
+    'no other node is available: 1 must keep serving during the maintenance',
   )
   heartbeat('m1', 'serving')
   heartbeat('m2', 'syncing')
@@ -95,10 +95,10 @@ test('Leases forgets a master after a day of silence, however many others there 
   assert.deepEqual(listed(), ['m1', 'm2', 'm3'])
 })
 
-test('Leases counts masters that share a client as one', () => {
+test('Leases counts masters that share a node as one', () => {
   const { heartbeat, request } = feed()
   for (const master of ['m1', 'm2']) heartbeat(master, 'serving', { client: 'shared' })
-  assert.match(reasonOf(request('m1', 1n, { client: 'shared' })) ?? '', /no other client/)
+  assert.match(reasonOf(request('m1', 1n, { client: 'shared' })) ?? '', /no other node/)
   heartbeat('m3', 'serving')
   assert.deepEqual(kinds(request('m1', 2n, { client: 'shared' })), ['granted'])
   assert.match(reasonOf(request('m3', 3n)) ?? '', /^m1 is under maintenance/)
@@ -114,7 +114,7 @@ test('an operator can override a rejection and release an abandoned lease', () =
   assert.deepEqual(release('m2', 1n), [])
 })
 
-test('Leases raises one alarm each time the only other client is lost', () => {
+test('Leases raises one alarm each time the only other node is lost', () => {
   const { heartbeat, request } = feed()
   for (const master of ['m1', 'm2']) heartbeat(master, 'serving')
   request('m1', 1n)
@@ -138,11 +138,8 @@ test('Leases treats a record that was appended twice as one lease', () => {
   assert.deepEqual(request('m1', 1n), [], 'nor a second one after its end')
 })
 
-/**
- * The guarantee under any behaviour of masters: at most one client stalls, and another one serves when it
- * begins.
- */
-test('without an override, Leases never lets two clients stall at once, nor the last one', () => {
+/** The guarantee under any behaviour of masters: at most one node stalls, and another one serves when it begins. */
+test('without an override, Leases never lets two nodes stall at once, nor the last one', () => {
   const masters = ['m1', 'm2', 'm3', 'm4']
   const client = (master: string): string => (master === 'm4' ? 'c3' : `c${master.slice(1)}`)
   const step = fc.record({

@@ -1,9 +1,9 @@
 /**
- * Maintenance leases decide which execution client may stall (docs/internals/fork-choice.md; P6 in docs/internals/promises.md).
+ * Maintenance leases decide which node may stall (docs/internals/fork-choice.md; P6 in docs/internals/promises.md).
  *
  * A master requests a lease with a feed record, and every reader derives the same decision at that record,
- * without clocks or messages between masters. Leases count clients, not masters, because all masters of one
- * client stall together. A lease is granted if no other lease is open and enough other clients are serving at
+ * without clocks or messages between masters. Leases count nodes, not masters, because all masters of one
+ * node stall together. A lease is granted if no other lease is open and enough other nodes are serving at
  * the head. It ends with its release, with the holder's next `serving` heartbeat (even after a restart), or
  * by an operator's command. It never expires.
  */
@@ -11,7 +11,7 @@ import type { FeedRecord, MaintenanceLease, Phase } from '#feed/records/records.
 import { DOWN_AFTER_HEARTBEATS } from './head-selection.ts'
 
 /**
- * A client more than this many blocks behind the highest head does not count as serving. With short block
+ * A node more than this many blocks behind the highest head does not count as serving. With short block
  * times, a heartbeat may be this old.
  */
 const BEHIND_MAX = 3
@@ -30,7 +30,7 @@ export interface OpenLease {
   readonly reason: string
   /** Position of its record. */
   readonly position: number
-  /** Number of other clients that must serve during the lease. */
+  /** Number of other nodes that must serve during the lease. */
   readonly others: number
   /** After this time an alarm is raised. The lease stays open. */
   readonly alarmAfterMs: number
@@ -40,7 +40,7 @@ export type LeaseEffect =
   | { readonly kind: 'granted'; readonly lease: OpenLease }
   | { readonly kind: 'rejected'; readonly id: bigint; readonly holder: string; readonly reason: string }
   | { readonly kind: 'ended'; readonly lease: OpenLease; readonly by: 'release' | 'serving' | 'operator' }
-  /** Fewer other clients serve than the open lease requires. */
+  /** Fewer other nodes serve than the open lease requires. */
   | { readonly kind: 'tooFewClients'; readonly lease: OpenLease; readonly serving: number }
 
 interface Master {
@@ -67,7 +67,7 @@ export interface LeasesState {
 export class Leases {
   readonly #masters = new Map<string, Master>()
   readonly #open = new Map<bigint, OpenLease>()
-  /** Open leases for which an alarm was raised because too few clients serve. */
+  /** Open leases for which an alarm was raised because too few nodes serve. */
   readonly #alone = new Set<bigint>()
   readonly #judged: bigint[] = []
 
@@ -120,7 +120,7 @@ export class Leases {
     return this.#masters.has(id)
   }
 
-  /** Forgets a master that will not return. Its open lease stays, because its client may still be stalled. */
+  /** Forgets a master that will not return. Its open lease stays, because its node may still be stalled. */
   forget(id: string): void {
     this.#masters.delete(id)
   }
@@ -129,9 +129,7 @@ export class Leases {
     return [...this.#open.values()]
   }
 
-  /**
-   * Returns, for each master, why its client is not serving at the head. `why` is undefined if it is serving.
-   */
+  /** Returns, for each master, why its node is not serving at the head. `why` is undefined if it is serving. */
   clientStatuses(
     highest: number,
   ): { readonly master: string; readonly client: string; readonly reason: string | undefined }[] {
@@ -142,7 +140,7 @@ export class Leases {
     }))
   }
 
-  /** Returns the reason why the client of `holder` may not stall now, or undefined if it may. */
+  /** Returns the reason why the node of `holder` may not stall now, or undefined if it may. */
   rejectionReason(holder: string, client: string, others: number, highest: number): string | undefined {
     const [open] = this.open()
     if (open !== undefined)
@@ -152,7 +150,7 @@ export class Leases {
       .filter((one) => one.master !== holder && one.client !== client && one.reason !== undefined)
       .map(({ master, reason }) => `${master} ${reason}`)
     return absent.length === 0
-      ? `no other client is available: ${others} must keep serving during the maintenance`
+      ? `no other node is available: ${others} must keep serving during the maintenance`
       : `${absent.join('; ')}: try again later`
   }
 
@@ -190,7 +188,7 @@ export class Leases {
     return [{ kind: 'granted', lease }]
   }
 
-  /** Returns the other clients that are serving at the head and are not under maintenance. */
+  /** Returns the other nodes that are serving at the head and are not under maintenance. */
   #otherServingClients(client: string, highest: number): Set<string> {
     const stalled = new Set([client, ...this.open().map((lease) => lease.client)])
     const serving = [...this.#masters].filter(

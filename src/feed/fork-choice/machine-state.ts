@@ -54,7 +54,7 @@ export interface FeedState {
   /** The highest schema of all records. Masters write it. */
   schema: number
   head: BlockRef
-  /** The safe and finalized heads reported by the clients. They may be below the base of the feed. */
+  /** The safe and finalized heads reported by the nodes. They may be below the base of the feed. */
   safe: BlockRef
   finalized: BlockRef
   /** No block up to this one is ever undone: the base, then finalized blocks. */

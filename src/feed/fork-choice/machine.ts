@@ -27,9 +27,7 @@ const PRODUCERS_MAX = 64
 /** What fork choice has decided. */
 export interface FeedHeads {
   readonly head: BlockRef
-  /**
-   * As reported by the clients, or block 0 until one reports them. They may be below the base of the feed.
-   */
+  /** As reported by the nodes, or block 0 until one reports them. They may be below the base of the feed. */
   readonly safe: BlockRef
   readonly finalized: BlockRef
   /** No block up to this one is ever undone: the base of the feed, then the finalized block. */
@@ -76,7 +74,7 @@ export interface FeedMachine {
   startBlockNumber(): number | undefined
   /** True if the head may be rewound to an ancestor. */
   allowRewind(): boolean
-  /** The minimum number of masters, on different clients, that have derived each canonical block. */
+  /** The minimum number of masters, on different nodes, that have derived each canonical block. */
   agree(): number
   /** Proposed new bases that do not have enough votes yet. */
   proposals(): readonly Proposal[]

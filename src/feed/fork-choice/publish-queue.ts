@@ -108,9 +108,7 @@ export class PublishQueue<F extends ProvenFrame> {
       this.#items.push({ kind: 'frame', frame, provenMs: nowMs })
   }
 
-  /**
-   * Reports a new head of the client. Its block must already be proven, by this process or an earlier one.
-   */
+  /** Reports a new head of the node. Its block must already be proven, by this process or an earlier one. */
   addHead(head: BlockRef): void {
     this.#head = head
     const finality = {
@@ -125,7 +123,7 @@ export class PublishQueue<F extends ProvenFrame> {
     this.#checked = []
   }
 
-  /** Updates the client's safe and finalized blocks. A change is published with the last head. */
+  /** Updates the node's safe and finalized blocks. A change is published with the last head. */
   setFinality(safe: BlockRef | undefined, finalized: BlockRef | undefined): void {
     const [newSafe, newFinalized] = [safe ?? this.#safe, finalized ?? this.#finalized]
     if (newSafe?.hash === this.#safe?.hash && newFinalized?.hash === this.#finalized?.hash) return

@@ -48,8 +48,8 @@ export interface Generation {
   readonly chainId: bigint
   readonly genesisHash: BlockHash
   /**
-   * Network id of the first master's client, for `net_version`. It may differ from the chain id. Undefined if
-   * the client did not report one.
+   * Network id of the first master's node, for `net_version`. It may differ from the chain id. Undefined if
+   * the node did not report one.
    */
   readonly networkId?: bigint
   readonly generation: number
@@ -80,7 +80,7 @@ export interface StartBlock {
   /** Hashes of the blocks below the base in ascending order, n × 32, for BLOCKHASH; at most 256. */
   readonly hashesBelow: Uint8Array
   /**
-   * The client's safe and finalized heads when the feed began. They may be below the base. Undefined without
+   * The node's safe and finalized heads when the feed began. They may be below the base. Undefined without
    * finality.
    */
   readonly safe?: BlockRef
@@ -89,7 +89,7 @@ export interface StartBlock {
 
 /**
  * Continues an attached feed at a newer block of a running node. It follows a gap that no master can fill,
- * because clients keep only the states of their latest blocks. All earlier frames are void.
+ * because nodes keep only the states of their latest blocks. All earlier frames are void.
  */
 export interface Rebase {
   readonly kind: 'rebase'
@@ -105,11 +105,11 @@ export interface Rebase {
 
 /** Settings that all replicas must share. Fork choice never depends on a local option. */
 export interface ClusterSettings {
-  /** `--master-quorum N`: masters on N different clients must have derived the same deltaHash. */
+  /** `--master-quorum N`: masters on N different nodes must have derived the same deltaHash. */
   readonly agree: number
   /** Set for a dev node. Its user may rewind it to an older block (`evm_revert`), and the head follows. */
   readonly allowRewind?: true
-  /** The format of trace_* at the first master's client. Without one, replicas serve reth's. */
+  /** The format of trace_* at the first master's node. Without one, replicas serve reth's. */
   readonly traceFormat?: TraceFormat
 }
 
@@ -127,7 +127,7 @@ export interface FramePart {
   readonly bytes: Uint8Array
 }
 
-/** A producer reports its client's head. */
+/** A producer reports its node's head. */
 export interface HeadEvent {
   readonly kind: 'headEvent'
   readonly head: BlockRef
@@ -135,15 +135,13 @@ export interface HeadEvent {
   readonly finalized?: BlockRef
   /** Blocks whose deltas this producer derived since its last event. */
   readonly checked: readonly CheckedBlock[]
-  /**
-   * Id of the client that these blocks came from, as in heartbeats. Only on feeds whose masters must agree.
-   */
+  /** Id of the node that these blocks came from, as in heartbeats. Only on feeds whose masters must agree. */
   readonly client?: string
   /** When the producer received the head, by its own clock. No decision depends on it. */
   readonly receivedAtMs?: number
-  /** The head from which the client moved straight to this one, if the producer knows it. */
+  /** The head from which the node moved straight to this one, if the producer knows it. */
   readonly previousHead?: BlockHash
-  /** The priority fee that the client suggests at this head, in wei per gas. */
+  /** The priority fee that the node suggests at this head, in wei per gas. */
   readonly suggestedTip?: number
 }
 
@@ -159,16 +157,16 @@ export type Phase = (typeof PHASES)[number]
 export interface Heartbeat {
   readonly kind: 'heartbeat'
   readonly phase: Phase
-  /** The client's head as this master last saw it. */
+  /** The node's head as this master last saw it. */
   readonly head: BlockRef
-  /** The client's id. All masters of one client use the same id, and no other client has it. */
+  /** The node's id. All masters of one node use the same id, and no other node has it. */
   readonly client: {
     readonly id: string
     readonly version: string
-    /** The address for other clients (enode://…), as configured at its master. */
+    /** The address for other nodes (enode://…), as configured at its master. */
     readonly enode?: string
   }
-  /** The forks that the client has scheduled after the feed's first block, and all that need trust. Never empty. */
+  /** The forks that the node has scheduled after the feed's first block, and all that need trust. Never empty. */
   readonly forks?: readonly ScheduledFork[]
   /** The number of a block that this master can neither execute nor prove in another way. */
   readonly stoppedAt?: number
@@ -180,20 +178,20 @@ export interface Heartbeat {
   readonly suggestedTip?: number
   /** Never empty. */
   readonly settings?: ClientSettings
-  /** The format of the client's trace_*, if it has those methods. */
+  /** The format of the node's trace_*, if it has those methods. */
   readonly traceFormat?: TraceFormat
   readonly rules?: RulesRecord
 }
 
-/** A master requests a maintenance lease, during which its client may stall. `leases.ts` decides. */
+/** A master requests a maintenance lease, during which its node may stall. `leases.ts` decides. */
 export interface MaintenanceLease {
   readonly kind: 'maintenanceLease'
   /** 64 random bits. A record that was appended twice is therefore one lease. */
   readonly lease: bigint
-  /** The client's id, as in the producer's heartbeats. */
+  /** The node's id, as in the producer's heartbeats. */
   readonly client: string
   readonly reason: string
-  /** The number of other clients that must serve at the head during the lease. */
+  /** The number of other nodes that must serve at the head during the lease. */
   readonly others: number
   /** After this time an alarm is raised. A lease never expires. */
   readonly alarmAfterMs: number

@@ -116,7 +116,7 @@ test('ResponseCache evicts unused entries when it exceeds its size limit', async
   assert.equal(await stage.askedOf(rpc('eth_call', [0])), 1)
 })
 
-test('identical forwarded calls reach the execution client once, unless they read its transaction pool', async () => {
+test('identical forwarded calls reach the node once, unless they read its transaction pool', async () => {
   const client: StubHandler = () => stage.clock.sleep(50).then(() => ({ result: [] }))
   await using stage = await openHarness({
     replicas: [{ respond: () => undefined }],

@@ -1,6 +1,6 @@
 /**
  * Coalesces identical concurrent calls to masters and upstreams. Their responses are unproven, so they are cached
- * only for blocks without trusted rules, where an execution client serves every call, and only until the head moves.
+ * only for blocks without trusted rules, where a node serves every call, and only until the head moves.
  */
 import type { Ask, ForwardRequest, ForwardResponse } from '#gateway/forward/master-request.ts'
 import { SingleFlight } from '#link/single-flight.ts'
@@ -34,7 +34,7 @@ export function coalesceForwards(responses: Responses, clock: Clock): (source: s
       if (call.isCacheable && head !== undefined) moveTo(head)
       const cached = call.isCacheable ? responses.get(key) : undefined
       if (cached !== undefined && !('rest' in cached)) {
-        limits.caller.explain?.("from the cache of the execution client's responses")
+        limits.caller.explain?.("from the cache of the node's responses")
         return { kind: 'answer', value: cached }
       }
       const running = flights.get(source + key)

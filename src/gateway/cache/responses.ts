@@ -1,5 +1,5 @@
 /**
- * The cached responses of replicas and of execution clients. They share one `--cache-size`, because either kind may
+ * The cached responses of replicas and of nodes. They share one `--cache-size`, because either kind may
  * be nearly all of them, and both expire when the head moves.
  */
 import type { ForwardResponse } from '#gateway/forward/master-request.ts'

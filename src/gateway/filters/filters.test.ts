@@ -33,8 +33,8 @@ type Response = {
 }
 
 /**
- * Starts gateways in front of three replicas, whose blocks have one log each, and a master whose execution
- * client announces transactions.
+ * Starts gateways in front of three replicas, whose blocks have one log each, and a master whose node
+ * announces transactions.
  */
 async function rig() {
   const clock = createVirtualClock()
@@ -392,7 +392,7 @@ const LACKING: Readonly<Record<string, ResponseItem>> = {
     kind: 'responded',
     json: '{"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"unknown block"}}',
   },
-  'refer a block to an execution client': {
+  'refer a block to a node': {
     kind: 'forward',
     reason: 'unknown_block',
     blocks: [],

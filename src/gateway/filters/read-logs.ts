@@ -83,7 +83,7 @@ async function listsIn(
 
 /** @throws RpcFailure */
 async function listIn(item: ResponseItem): Promise<string> {
-  // A replica that lacks the oldest blocks refers an unknown hash to an execution client.
+  // A replica that lacks the oldest blocks refers an unknown hash to a node.
   if (item.kind === 'forward') throw failed('server', 'unknown block')
   if (item.kind === 'retry' || item.kind === 'silent') throw retryFailure('no_replica')
   const text = fromUtf8(await collectBody({ body: textOf(item) }))

@@ -61,7 +61,7 @@ import { allowsUnbounded } from './policy.ts'
 import { headId, isNodeHead } from '#chain/block/decided-head.ts'
 import { type EarlierHead, holdsAtLaterHeads } from './earlier-head.ts'
 
-/** For these reasons, a replica's error only says that the call needs an execution client. */
+/** For these reasons, a replica's error only says that the call needs a node. */
 const CLIENT_ONLY: readonly ForwardReason[] = ['old_block', 'client_only', 'pending', 'unknown_transaction']
 /** Stands for all later tiers, so that the planner ends when it is their turn. */
 const LATER_TIERS: Server<never> = {
@@ -542,7 +542,7 @@ export class CallRoute {
   }
 }
 
-/** Replicas fetch missing state with proofs. A client that has not been probed may serve them. */
+/** Replicas fetch missing state with proofs. A node that has not been probed may serve them. */
 function suppliesState(master: Link): boolean {
   const profile = clientOf(master)?.profile
   return profile === undefined || profile.oldest.stateproofs !== undefined

@@ -1,6 +1,6 @@
 /**
  * `eth_capabilities` of the cluster. A replica reports the blocks that it serves itself. The gateway forwards
- * older ones, so it extends each range to the oldest block that a reachable execution client has.
+ * older ones, so it extends each range to the oldest block that a reachable node has.
  */
 import { RESOURCES } from '#link/codec/master-status.ts'
 import type { Link } from '#link/client.ts'
@@ -8,7 +8,7 @@ import { clientOf } from '#gateway/routing/members.ts'
 import { type ForwardResponse, gatewayResult } from './master-request.ts'
 
 /**
- * Merges a replica's capabilities with those of the masters' execution clients.
+ * Merges a replica's capabilities with those of the masters' nodes.
  *
  * @param result the replica's
  */
@@ -24,7 +24,7 @@ export function clusterCapabilities(
   const ranges = RESOURCES.map((resource) => {
     const oldest = Math.min(
       Number(result[resource]?.oldestBlock ?? Number.POSITIVE_INFINITY),
-      // A client may be ahead of the served head.
+      // A node may be ahead of the served head.
       ...clients.flatMap((client) => client.oldest[resource] ?? []).map((number) => Math.min(number, head)),
     )
     const range = Number.isFinite(oldest)

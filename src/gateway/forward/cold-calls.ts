@@ -1,11 +1,11 @@
 /**
  * Gives an EVM call the same response whether or not a replica had its state.
  *
- * A replica that lacks state forwards the call, and serves later ones itself. An execution client's error
+ * A replica that lacks state forwards the call, and serves later ones itself. A node's error
  * cannot always be translated into the replica's, because it lacks the opcode, the address or the amounts. So
- * if the client's response may differ, the call goes back to a replica, which fetches the state and executes
+ * if the node's response may differ, the call goes back to a replica, which fetches the state and executes
  * it. Outputs and reverts, which are nearly all responses, are exact and need no second run, unless the call has
- * fees or overrides that clients apply differently. Any read goes back to a replica if the client has pruned its state.
+ * fees or overrides that nodes apply differently. Any read goes back to a replica if the node has pruned its state.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Clock } from '#io/clock.ts'
@@ -61,20 +61,20 @@ export async function asIfWarm(
     const served = await warm.fromReplicas()
     if (served !== undefined && !isForwarded(served)) return served
   } else if (!mayTraceAtNextHead(call, masters)) return response
-  // A client that proves only its own head can supply the state at the next served head.
+  // A node that proves only its own head can supply the state at the next served head.
   route.isStale ||= mayRepeat && (await hasClientLeft(head, limits, forwarder))
   return response
 }
 
-/** Returns true if a replica with the state may respond differently from the execution client. */
+/** Returns true if a replica with the state may respond differently from the node. */
 function mayDifferWhenWarm({ method, params }: Call, { kind, errorKind }: ForwardResponse): boolean {
   if (errorKind === 'unknownBlock' || errorKind === 'timeout' || errorKind === 'tooLarge') return false
-  // Clients differ in the order of the list and in the gas that they report.
+  // Execution clients differ in the order of the list and in the gas that they report.
   if (method === 'eth_createAccessList') return true
   if (method !== 'eth_call' && method !== 'eth_estimateGas') return false
   const [call, , state, block] = Array.isArray(params) ? (params as readonly unknown[]) : []
   const isOutput = kind === 'result' || errorKind === 'reverted'
-  // Each client estimates in its own way, so a second run for the fees would not make estimates equal.
+  // Each execution client estimates in its own way, so a second run for the fees would not make estimates equal.
   const hasFees = method === 'eth_call' && setsFees(call)
   return !isOutput || hasFees || overridesPrecompile(state) || fieldsOf(block).length > 0
 }
@@ -101,8 +101,8 @@ function fieldsOf(value: unknown): [name: string, value: unknown][] {
 }
 
 /**
- * Returns true for a traced call that a replica has probably forwarded only because a client that proves just
- * its own head had moved on. Beside other clients, the fetch took too long, and would do so again.
+ * Returns true for a traced call that a replica has probably forwarded only because a node that proves just
+ * its own head had moved on. Beside other nodes, the fetch took too long, and would do so again.
  */
 function mayTraceAtNextHead({ method }: Call, masters: readonly Link[]): boolean {
   return (
@@ -114,7 +114,7 @@ function mayTraceAtNextHead({ method }: Call, masters: readonly Link[]): boolean
   )
 }
 
-/** Asks the execution client whether its own head is another block. A master's status would be too late. */
+/** Asks the node whether its own head is another block. A master's status would be too late. */
 async function hasClientLeft(
   { head }: HeadContext,
   limits: CallLimits,

@@ -81,7 +81,7 @@ test('a call with side effects stays with its stalled master', async (t) => {
   assert.deepEqual(second.received, [])
 })
 
-/** How a master can fail a call, and whether its execution client may have received it. */
+/** How a master can fail a call, and whether its node may have received it. */
 const FAILURES: readonly [string, 'sent' | 'unsent', (master: StubMaster) => Promise<RetryItem['cause']>][] =
   [
     ['is slow', 'sent', () => new Promise(() => {})],
@@ -94,9 +94,9 @@ const FAILURES: readonly [string, 'sent' | 'unsent', (master: StubMaster) => Pro
       },
     ],
     ['throws', 'sent', () => Promise.reject(new Error('a bug'))],
-    ['loses its client', 'sent', async () => 'lost'],
-    ['has no client', 'unsent', async () => 'deferred'],
-    ['has a syncing client', 'unsent', async () => 'refused'],
+    ['loses its node', 'sent', async () => 'lost'],
+    ['has no node', 'unsent', async () => 'deferred'],
+    ['has a syncing node', 'unsent', async () => 'refused'],
   ]
 
 for (const method of ['eth_sendBundle', 'mev_sendBundle'])
@@ -116,7 +116,7 @@ for (const method of ['eth_sendBundle', 'mev_sendBundle'])
       )
     })
 
-test("a client's error about pruned state is final unless another client is about to reach the served head", async (t) => {
+test("a node's error about pruned state is final unless another node is about to reach the served head", async (t) => {
   for (const [number, isFinal] of [
     [999, false],
     [900, true],

@@ -2,7 +2,7 @@
  * The nodes and upstreams as sources of a call: which of them may serve it, in what order, and what a response means
  * to the planner (routing/plan.ts).
  *
- * Only a light call is hedged, because a slow call would otherwise occupy every execution client. A read of history
+ * Only a light call is hedged, because a slow call would otherwise occupy every node. A read of history
  * is not, because its masters have their own order (history-masters.ts). Upstreams get only reads of the chain.
  *
  * A heavy call may be what brings a node down, so it goes nowhere else while it is in flight, or once it is lost.
@@ -203,7 +203,7 @@ export class Forwarder {
   async #askNode(link: Link, call: ForwardRequest, limits: CallLimits): Promise<Reply<ForwardResponse>> {
     const { method, params, head, mayStream } = call
     const { explain } = limits.caller
-    explain?.(`forwarded ${method} to the execution client of ${link.member.name}`)
+    explain?.(`forwarded ${method} to the node of ${link.member.name}`)
     const floor = this.#floorOf(link, call)
     const history = historyOf(call)
     const body = encodeCall(method, params, { ...call, finalized: history && finalizedFor(link, history) })
@@ -215,7 +215,7 @@ export class Forwarder {
     if (kind === 'lost') return this.#afterLoss(call, limits)
     if (response?.isShared) explain?.("from the master's history cache")
     const { number = Infinity } = clientOf(link) ?? {}
-    // No reorg goes below the finalized block. Such a client is syncing, which takes longer than a request.
+    // No reorg goes below the finalized block. Such a node is syncing, which takes longer than a request.
     const left = (error: RpcError): Reply<ForwardResponse> => ({
       kind: head === undefined || number < head.finalized.number ? 'refused' : 'left',
       left: headId(head),
@@ -224,7 +224,7 @@ export class Forwarder {
     if (response === undefined) return kind === 'left' ? left(retryError('client_on_other_chain')) : { kind }
     if (isAbsent(response) && number + 1 < (call.chainFrom ?? 0)) return { kind: 'refused' }
     if (hasRewound(link, response, floor)) return { kind: 'deferred' }
-    // The block exists, so null only means that this client lacks it. reth and Besu respond in this way.
+    // The block exists, so null only means that this node lacks it. reth and Besu respond in this way.
     const value = call.held && response.json === 'null' ? UNKNOWN_BLOCK : response
     return call.leftIf?.includes(value.errorKind)
       ? left(retryError('client_left_block'))
@@ -260,7 +260,7 @@ function outcomeOf(method: string, response: ForwardResponse): Outcome['kind'] {
   // Only the other nodes can tell whether the transaction exists.
   const lacks = hasTrait(method, 'lookup') ? 'partial' : 'lacks'
   if (errorKind === 'unsupported' || errorKind === 'unbounded') return lacks
-  // The client has run the call, so its error is final.
+  // The node has run the call, so its error is final.
   if (methodOf(method)?.repeatable !== true) return 'answer'
   if (response.isIncomplete) return 'partial'
   if (isMissingData(errorKind)) return lacks

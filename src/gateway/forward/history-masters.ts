@@ -1,7 +1,7 @@
 /**
- * Chooses among masters for a read of old blocks. Their execution clients may have pruned different data, and each
+ * Chooses among masters for a read of old blocks. Their nodes may have pruned different data, and each
  * master has a cache of its own (master/forwarding/history-cache.ts). So every gateway uses the same order: the
- * clients that have the data come first, then the nearest, and then the masters' names decide.
+ * nodes that have the data come first, then the nearest, and then the masters' names decide.
  */
 import { sameBlock } from '#chain/block/block-ref.ts'
 import type { Link } from '#link/client.ts'
@@ -45,7 +45,7 @@ export function orderForHistory(masters: readonly Link[], read: History): readon
   )
 }
 
-/** Returns true if a client has pruned the blocks of a read, and another one has pruned as much. */
+/** Returns true if a node has pruned the blocks of a read, and another one has pruned as much. */
 export function hasPrunedAsMuch(other: Link, pruned: Link, read: History): boolean {
   const [from, oldest, others] = [read.range?.from ?? 0, oldestAt(pruned, read), oldestAt(other, read)]
   return oldest > from && others > from && others + SKEW_BLOCKS >= oldest
@@ -61,13 +61,13 @@ export function finalizedFor(master: Link, { head: { feed, finalized } }: Histor
   return own !== undefined && sameBlock(own, finalized) ? finalized.number : 0
 }
 
-/** Returns the oldest block for which a client can serve a read. One that has not been probed may have all. */
+/** Returns the oldest block for which a node can serve a read. One that has not been probed may have all. */
 function oldestAt(master: Link, { resource, named }: History): number {
   const profile = clientOf(master)?.profile
   if (profile === undefined) return 0
   const oldest = (resource === 'receipts' ? profile.oldestReceipts : profile.oldest[resource]) ?? Infinity
   const index = named?.by === 'transaction' ? (profile.oldest.tx ?? Infinity) : 0
-  // The genesis block has no transactions, so a client that starts at block 1 has all there is.
+  // The genesis block has no transactions, so a node that starts at block 1 has all there is.
   const first = Math.max(oldest, index)
   return first === 1 ? 0 : first
 }

@@ -49,7 +49,7 @@ for (const [method, gone] of [
   ['eth_getBlockReceipts', { result: null }],
   ['eth_getLogs', { retry: 'left' }],
 ] as const)
-  test(`${method} at a block that the client has left is repeated with its whole batch at the next head`, async () => {
+  test(`${method} at a block that the node has left is repeated with its whole batch at the next head`, async () => {
     await using stage: Stage = await withColdReplica((called, params) => {
       // A range is pinned by numbers, which are the same on both branches.
       const { blockHash = stage.replica.received.at(-1)?.head.head.hash } = (params.at(-1) ?? {
@@ -83,7 +83,7 @@ test('a held read fails as retryable before its deadline, and is not held if no 
   assert.deepEqual(await read('0x50'), [-32005, false], 'a finalized block')
   for (const master of stage.masters) master.client = { state: 'connected', number: 79, behind: 26 }
   await stage.clock.advance(200)
-  assert.deepEqual(await read('latest'), [-32005, false], 'a client that is syncing')
+  assert.deepEqual(await read('latest'), [-32005, false], 'a node that is syncing')
 })
 
 type Stage = Awaited<ReturnType<typeof withColdReplica>>
@@ -124,7 +124,7 @@ for (const [expected, obstacle] of [
     )
   })
 
-test("a cold call gets the replica's response wherever the client's may differ from it", async () => {
+test("a cold call gets the replica's response wherever the node's may differ from it", async () => {
   let response: StubResponse = { result: '0x' }
   await using stage = await withColdReplica(() => response)
   const reverted = failure('execution reverted', 3)
@@ -153,7 +153,7 @@ test("a cold call gets the replica's response wherever the client's may differ f
   }
 })
 
-test("a cold call gets the client's error if the replica cannot fetch the state at the client's own head", async () => {
+test("a cold call gets the node's error if the replica cannot fetch the state at the node's own head", async () => {
   let { hash } = OLD.head
   await using stage = await withColdReplica(
     (method) => (method === 'eth_call' ? failure('stack underflow') : { result: { hash } }),
@@ -170,7 +170,7 @@ test("a cold call gets the client's error if the replica cannot fetch the state 
   assert.equal((await response).json.error.message, 'from the replica')
 })
 
-test('a cold traced call is repeated at the next head only beside a client that proves just its own', async () => {
+test('a cold traced call is repeated at the next head only beside a node that proves just its own', async () => {
   for (const [stateproofs, expected] of [
     [100, { error: { code: -32000, message: 'from the replica' }, forwarded: undefined }],
     [36, { error: undefined, forwarded: '1' }],
@@ -197,7 +197,7 @@ test('a cold traced call is repeated at the next head only beside a client that 
   }
 })
 
-test('a call waits for the only master while its client is stalled, but only briefly while it is down', async () => {
+test('a call waits for the only master while its node is stalled, but only briefly while it is down', async () => {
   await using stage = await withColdReplica(() => ({ result: '0x1' }))
   const master = stage.masters[0] as StubMaster
   const report = (state: ClientState): void => {

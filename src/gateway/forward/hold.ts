@@ -1,13 +1,13 @@
 /**
- * Holds a request until the served head has followed the execution clients, which are usually ahead of it.
+ * Holds a request until the served head has followed the nodes, which are usually ahead of it.
  *
  * A response that is not pinned to a served block, such as a rejection by the pool or a read of `pending`, comes
- * with the client's head. It is held until that block is on the served chain, because the caller's next request
+ * with the node's head. It is held until that block is on the served chain, because the caller's next request
  * would otherwise deny what it revealed (P3 in docs/internals/promises.md). The gateways of a group serve a head only after
  * all have given up the previous one, so this holds at each of them. If another block is served at that height, the
  * call is sent again.
  *
- * The same budget of time covers a pinned read whose block the clients have left. It waits for the next served
+ * The same budget of time covers a pinned read whose block the nodes have left. It waits for the next served
  * head, and its body is repeated there.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
@@ -80,7 +80,7 @@ export class Hold implements HoldBudget {
   }
 
   /**
-   * Returns a response once the client's head that came with it is served, or undefined at the deadline.
+   * Returns a response once the node's head that came with it is served, or undefined at the deadline.
    *
    * @param askAgain repeats the call, or returns undefined if it must not be repeated
    */
@@ -108,7 +108,7 @@ export class Hold implements HoldBudget {
       const served = head.served() as HeadContext
       const isServed = await isOnChain(value.clientHead as BlockRef, served)
       this.#lacksReplica = isServed === undefined
-      // If the client insists on another branch, it is the served chain that has yet to follow a reorg.
+      // If the node insists on another branch, it is the served chain that has yet to follow a reorg.
       if (!isServed) return { kind: 'left', left: value === first ? undefined : headId(served) }
       this.releasedAt = served
       return { kind: 'answer', value }
@@ -126,7 +126,7 @@ export class Hold implements HoldBudget {
     const { head, clock } = this.#deps
     const { signal, explain } = this.#limits.caller
     const hasMoved = () => headId(head.served()) !== headId(from) || undefined
-    explain?.(`the execution client has left block ${from.head.number}: waited for a new head`)
+    explain?.(`the node has left block ${from.head.number}: waited for a new head`)
     await orAborted(
       head.wait(hasMoved, Math.min(this.enter(), clock.nowMs() + NEW_HEAD_WAIT_MS), signal),
       this.stopping,

@@ -1,4 +1,4 @@
-/** Applies the endpoint's limits to the logs that an execution client or an upstream has returned. */
+/** Applies the endpoint's limits to the logs that a node or an upstream has returned. */
 import { exceeds } from '#chain/client-settings.ts'
 import { logsTooLarge, tooManyLogs } from '#rpc/size-errors.ts'
 import { queriedRange } from '#rpc/need.ts'

@@ -1,7 +1,4 @@
-/**
- * Sends one JSON-RPC call to one master, which forwards it to its execution client, and classifies the
- * response.
- */
+/** Sends one JSON-RPC call to one master, which forwards it to its node, and classifies the response. */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
@@ -29,9 +26,7 @@ const UNREAD_GRACE_MS = 60_000
 export interface ForwardRequest {
   readonly method: string
   readonly params?: unknown
-  /**
-   * A block that must be on the execution client's chain, because no block hash in the call ensures that.
-   */
+  /** A block that must be on the node's chain, because no block hash in the call ensures that. */
   readonly at?: { readonly number: string; readonly hash: string }
   /** The head that the call is bound to. A master may use its history cache for the finalized blocks of that head. */
   readonly head?: FeedHead
@@ -39,12 +34,9 @@ export interface ForwardRequest {
   readonly blockNumber?: number
   /** Set if the call names a block of the served chain by its hash, so that the block is known to exist. */
   readonly held?: true
-  /** The errors which mean that the execution client has left that block. */
+  /** The errors which mean that the node has left that block. */
   readonly leftIf?: readonly (ErrorKind | undefined)[] | undefined
-  /**
-   * The replica's first block. An execution client that has not reached it cannot rule out a result in older
-   * blocks.
-   */
+  /** The replica's first block. A node that has not reached it cannot rule out a result in older blocks. */
   readonly chainFrom?: number
   /** Asks for the server's head with a response that may depend on a block from this number on. */
   readonly reportHeadFrom?: number | undefined
@@ -72,15 +64,15 @@ export interface ForwardResponse {
    * and is cancelled if nobody begins to read.
    */
   readonly streamed?: { readonly stream: ByteStream; readonly bytes: number }
-  /** Present for an execution client's error. */
+  /** Present for a node's error. */
   readonly errorKind?: ErrorKind
   /** The response comes from outside the cluster. */
   readonly isUpstream?: true
   /** The response is that of an identical call, so this call was not sent. */
   readonly isShared?: true
-  /** The response is about finalized blocks, and says nothing about the execution client's head. */
+  /** The response is about finalized blocks, and says nothing about the node's head. */
   readonly isHistory?: true
-  /** The execution client may have pruned what the result lacks. */
+  /** The node may have pruned what the result lacks. */
   readonly isIncomplete?: true
   /** The response is the gateway's own, or a replica's. */
   readonly isOwn?: true
@@ -92,7 +84,7 @@ export interface ForwardResponse {
   readonly clientHead?: BlockRef | undefined
   /** The response is the hash of a transaction that a block already included when it was sent. */
   readonly wasIncluded?: true
-  /** The response rejects a transaction that an earlier request has delivered to the same execution client. */
+  /** The response rejects a transaction that an earlier request has delivered to the same node. */
   readonly isDuplicate?: true
 }
 
@@ -101,7 +93,7 @@ export function isForwarded(served: ForwardResponse | ResponseItem): served is F
   return served.kind === 'result' || served.kind === 'error'
 }
 
-/** Sends a body to one master. Every response of its execution client is an `answer`, and only that has a value. */
+/** Sends a body to one master. Every response of its node is an `answer`, and only that has a value. */
 export async function requestMaster(
   link: Link,
   body: Uint8Array,

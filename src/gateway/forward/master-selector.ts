@@ -1,5 +1,5 @@
 /**
- * Tracks the state of each master's execution client, and presents them to the planner as nodes. A node is available
+ * Tracks the state of each master's node for the planner. A node is available
  * while its master is responsive and it is connected, responsive and not under maintenance.
  *
  * Reads of `pending` stick to one node while it is available, because one that was down lacks transactions in its
@@ -16,9 +16,9 @@ import type { Link, Status } from '#link/client.ts'
 import type { MasterStatus } from '#link/codec/master-status.ts'
 import { nearestFirst } from '#net/distance.ts'
 
-/** Clients that follow the same chain, or keep the same window, differ by this much from time to time. */
+/** Nodes that follow the same chain, or keep the same window, differ by this much from time to time. */
 export const SKEW_BLOCKS = 8
-/** The usual bound on an execution client's time for a light call. */
+/** The usual bound on a node's time for a light call. */
 const LIGHT_CALL_MS = 50
 const SLOW_AFTER_MS_MAX = 1_000
 /** Statuses arrive more often than this, unless this process is paused. */
@@ -39,7 +39,7 @@ interface Node {
 interface Deps {
   readonly links: Pick<Links, 'all' | 'members'>
   readonly clock: Clock
-  /** Set in a worker, so that all workers read `pending` from the same execution client. */
+  /** Set in a worker, so that all workers read `pending` from the same node. */
   readonly pendingMaster?: SharedChoice<string> | undefined
 }
 
@@ -91,12 +91,12 @@ export class MasterSelector {
     return this.#deps.links.members('master').length
   }
 
-  /** Returns the masters that sent a status recently, whatever the state of their execution clients. */
+  /** Returns the masters that sent a status recently, whatever the state of their nodes. */
   alive(): readonly Link[] {
     return this.#deps.links.all('master').filter((link) => isResponsive(link, this.#deps.clock))
   }
 
-  /** Returns the masters that are still connected, but whose status or whose execution client is overdue. */
+  /** Returns the masters that are still connected, but whose status or whose node is overdue. */
   stalled(): readonly Link[] {
     return linksOf(this.refresh(), 'silent')
   }

@@ -1,13 +1,13 @@
 /**
  * `rpc_modules` of the cluster. Proxies read it to learn what a backend serves, so the gateway adds those
- * namespaces of the execution client in which the caller can use a pass-through method.
+ * namespaces of the node in which the caller can use a pass-through method.
  */
 import { PASS_THROUGH, type ForwardLists } from '#rpc/pass-through/table.ts'
 import { MODULES } from '#rpc/method-table.ts'
 import { type ForwardResponse, gatewayResult } from './master-request.ts'
 import { forwardingError } from './policy.ts'
 
-/** Merges the namespaces of replicas with a client's. */
+/** Merges the namespaces of replicas with a node's. */
 export function clusterModules(
   client: ForwardResponse | undefined,
   lists: readonly ForwardLists[],

@@ -1,4 +1,4 @@
-/** Collects what the masters have reported of their execution clients' chains (head/machine/follow-node.ts). */
+/** Collects what the masters have reported of their nodes' chains (head/machine/follow-node.ts). */
 import { masterStatus } from './master-selector.ts'
 import type { NodeReports } from '#gateway/head/head.ts'
 import type { Clock } from '#io/clock.ts'

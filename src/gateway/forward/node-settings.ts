@@ -14,11 +14,11 @@ interface Context {
   readonly head: HeadContext
   /** Reads the header of `head` from a replica, if there is one. */
   readonly readHeader: () => Promise<unknown>
-  /** Sends a call to a client that has `head`. */
+  /** Sends a call to a node that has `head`. */
   readonly request: (method: string, params: readonly unknown[]) => Promise<ForwardResponse | undefined>
 }
 
-/** Returns the call that makes a client apply the endpoint's settings, or undefined if the client fails. */
+/** Returns the call that makes a node apply the endpoint's settings, or undefined if the node fails. */
 export async function withinSettings(call: Call, context: Context): Promise<Call | undefined> {
   const { settings, head } = context
   const needsTip = call.method === 'eth_fillTransaction' && settings.minPriorityFee > 0
@@ -35,7 +35,7 @@ export async function withinSettings(call: Call, context: Context): Promise<Call
 
 /**
  * Returns the error of an `eth_fillTransaction` that needs more than a lowered gas cap, or else the call with its gas.
- * The client would estimate that under its own cap. Returns undefined if the client fails.
+ * The node would estimate that under its own cap. Returns undefined if the node fails.
  */
 export async function withEstimatedGas(
   call: Call,
@@ -63,7 +63,9 @@ export function limitError(
   return gatewayError({ code: CODE.clientLimit, message })
 }
 
-/** Serves a method with the trait `fee` as a replica at the served head would. Returns undefined if no client responds. */
+/**
+ * Serves a method with the trait `fee` as a replica at the served head would. Returns undefined if no node responds.
+ */
 export async function feeResponse(method: string, context: Context) {
   const result = await feeOf(method, context)
   return result === undefined ? undefined : toForwardResponse({ result })

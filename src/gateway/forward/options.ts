@@ -12,7 +12,7 @@ export const methodListOptions = {
     default: '',
     value: 'method,...',
     group: 'Routing',
-    help: 'Send these methods and tracers to an execution client, and to a replica only if no client can serve the call, as in trace_*,callTracer. A change in the cluster file applies at once',
+    help: 'Send these methods and tracers to a node, and to a replica only if no node can serve the call, as in trace_*,callTracer. A change in the cluster file applies at once',
   },
   skipSelfCheck: {
     flag: 'skip-self-check',
@@ -20,7 +20,7 @@ export const methodListOptions = {
     default: '',
     value: 'method,...',
     group: 'Routing',
-    help: "Do not compare the replicas' answers to these methods and tracers with the execution client's; * turns the self-check off. A change in the cluster file applies at once",
+    help: "Do not compare the replicas' answers to these methods and tracers with the node's; * turns the self-check off. A change in the cluster file applies at once",
   },
 } as const satisfies OptionTable
 
@@ -33,7 +33,7 @@ export const routeOptions = {
     secret: 'url',
     value: 'url,...',
     group: 'Routing',
-    help: 'Archive nodes or providers for requests that neither a replica nor the execution client can serve',
+    help: 'Archive nodes or providers for requests that neither a replica nor your own node can serve',
   },
   privateRelays: {
     flag: 'private-relays',
@@ -51,7 +51,7 @@ export const routeOptions = {
     default: '',
     value: 'method,...',
     group: 'Routing',
-    help: 'Also forward these methods of the execution client: patterns such as debug_* for those that are off by default, exact names for unlisted ones, jsTracers for JavaScript tracers, unboundedCalls for traces and bundles whose output the client cannot limit, and eth_subscribe:NAME for an unlisted subscription',
+    help: 'Also forward these methods of the node: patterns such as debug_* for those that are off by default, exact names for unlisted ones, jsTracers for JavaScript tracers, unboundedCalls for traces and bundles whose output the node cannot limit, and eth_subscribe:NAME for an unlisted subscription',
   },
   denyMethods: {
     flag: 'deny-methods',
@@ -59,20 +59,20 @@ export const routeOptions = {
     default: '',
     value: 'method,...',
     group: 'Routing',
-    help: 'Reject these methods and all with the same effect, whoever serves them, and these tracers of the execution client, such as debug_* or jsTracers. A bare * stands for all that only the client has',
+    help: 'Reject these methods and all with the same effect, whoever serves them, and these tracers of the node, such as debug_* or jsTracers. A bare * stands for all that only the node has',
   },
   ...methodListOptions,
   preconfirmations: {
     flag: 'preconfirmations',
     type: 'switch',
     group: 'Routing',
-    help: 'Return a receipt as soon as the execution client has it, as from a flashblock. Its block may then be unknown to the next request, or never exist',
+    help: 'Return a receipt as soon as the node has it, as from a flashblock. Its block may then be unknown to the next request, or never exist',
   },
   idempotentSends: {
     flag: 'idempotent-sends',
     type: 'switch',
     group: 'Routing',
-    help: "Return the hash of a transaction that the execution client already has, in its pool or in a block, instead of the client's error. Two callers that sign the same payment then both see a success",
+    help: "Return the hash of a transaction that the node already has, in its pool or in a block, instead of the node's error. Two callers that sign the same payment then both see a success",
   },
   txSyncTimeoutMs: {
     flag: 'txsync-default-timeout',

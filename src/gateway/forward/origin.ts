@@ -5,13 +5,13 @@ import type { Caller } from '#link/requests.ts'
 import type { ForwardRequest, ForwardResponse } from './master-request.ts'
 import { isSubmission, methodOf } from '#rpc/method-table.ts'
 
-/** Who answered a call. A call that needed an execution client counts as `node`, even if a replica answered it. */
+/** Who answered a call. A call that needed a node counts as `node`, even if a replica answered it. */
 export const SOURCES = ['gateway', 'cache', 'replica', 'node', 'upstream'] as const
 export type Source = (typeof SOURCES)[number]
 
 export interface Origin {
   readonly source: Source
-  /** Present if the call reached an execution client or an upstream. */
+  /** Present if the call reached a node or an upstream. */
   readonly reason?: ForwardReason
 }
 

@@ -37,7 +37,7 @@ test('a denial applies to every method, whoever serves it', () => {
   assert.equal(deniesServedMethod({ denyMethods: ['*', 'ots_*', 'jsTracers'] }), false)
 })
 
-test('a bare * denies only what needs the execution client', () => {
+test('a bare * denies only what needs the node', () => {
   for (const method of ['eth_call', 'debug_traceCall', 'eth_sendRawTransaction'])
     assert.equal(errorOf(method, [], { denyMethods: ['*'] }), undefined)
   for (const method of ['txpool_content', 'debug_intermediateRoots', 'debug_traceBadBlock'])

@@ -1,5 +1,5 @@
 /**
- * The forwarding policy: which of the methods, tracers and subscriptions that only execution clients have a caller may use.
+ * The forwarding policy: which of the methods, tracers and subscriptions that only nodes have a caller may use.
  *
  * The pass-through table sets the defaults. The gateway's lists and those of the caller's API key add to them, and
  * a denial in either wins. Wildcards enable only what is in the table, and never JavaScript or unbounded work. A denial
@@ -30,10 +30,10 @@ const JS_TRACERS = 'jsTracers'
 const DENIED = 'it is denied by --deny-methods'
 /** The prefix of a subscription's name in the lists. */
 const SUBSCRIPTION = 'eth_subscribe:'
-/** The name of a tracer that a client may have built in. */
+/** The name of a tracer that a node may have built in. */
 const TRACER_NAME = /^[a-z\d]{1,58}Tracer$/i
 
-/** The methods that only read, and that only an execution client serves. */
+/** The methods that only read, and that only a node serves. */
 const SELECTABLE: ReadonlySet<string> = new Set([
   ...PASS_THROUGH.keys(),
   ...['debug_intermediateRoots', 'debug_traceBadBlock', 'eth_pendingTransactions'],
@@ -106,7 +106,7 @@ function tracerError(name: string, lists: readonly ForwardLists[]): RpcError | u
   return unknownTracerError(name) ?? { code: CODE.server, message }
 }
 
-/** Returns whether a caller may open this subscription of an execution client. */
+/** Returns whether a caller may open this subscription of a node. */
 export function isForwardedSubscription(name: string, lists: readonly ForwardLists[]): boolean {
   const entry = `${SUBSCRIPTION}${name}`
   return (CLIENT_SUBSCRIPTIONS.has(name) || isNamed(entry, lists)) && !isDenied(entry, lists)

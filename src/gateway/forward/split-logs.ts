@@ -1,5 +1,5 @@
 /**
- * Splits a log query at the oldest block of a replica. An execution client serves the older part, and a replica the
+ * Splits a log query at the oldest block of a replica. A node serves the older part, and a replica the
  * rest, at the request's head. The older part stays the same while the head moves, so a master can cache it.
  *
  * The replica has already checked the length of the whole range, and the limit on logs applies to the joined result.

@@ -34,7 +34,7 @@ import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import { isNodeHead } from '#chain/block/decided-head.ts'
 
-/** Results that a replica has without reading anything. A client's own accounts stay hidden. */
+/** Results that a replica has without reading anything. A node's own accounts stay hidden. */
 const CONSTANTS: Readonly<Record<string, unknown>> = { eth_accounts: [], net_listening: true }
 /** The parent of a block in RLP. See `parentSelectors`. */
 const PARENT = [0, 1].map((index) => ({ index, by: 'block' as const }))

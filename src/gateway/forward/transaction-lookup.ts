@@ -1,5 +1,5 @@
 /**
- * Makes forwarded transaction lookups consistent with the served head. A master's execution client may be
+ * Makes forwarded transaction lookups consistent with the served head. A master's node may be
  * ahead of that head or on another branch, and may then return a block that the next replica response would
  * contradict (P3 and P4 in docs/internals/promises.md). Such a response is rewritten as of the served head, where the
  * transaction is pending and has no receipt.
@@ -21,7 +21,7 @@ export function isAbsent({ json }: ForwardResponse): boolean {
 
 /**
  * Rewrites a lookup response as of `head`. The replica has searched every block from `chainFrom` up to the
- * head, so if the execution client returns a block in that range, it is on another branch.
+ * head, so if the node returns a block in that range, it is on another branch.
  *
  * With `preconfirmations`, a response from a later block than `head` stays as it is.
  */

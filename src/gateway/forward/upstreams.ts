@@ -1,6 +1,6 @@
 /**
  * An upstream: a node or provider outside the cluster, which is the last source for the calls that
- * neither a replica nor a master's execution client can serve. An upstream must be on the same chain. Unless
+ * neither a replica nor a master's node can serve. An upstream must be on the same chain. Unless
  * a call identifies its block by hash, the served head must be canonical at the upstream both before and
  * after the call, or the finalized block if the call reads nothing newer. Upstream responses are unproven, and are
  * marked as such.

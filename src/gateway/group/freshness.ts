@@ -21,7 +21,7 @@ export const MAX_LAG_FORMS = 'a number of blocks, such as 2, or of seconds, such
 
 /** The oldest acceptable head. A bound that is not set is infinite. */
 export interface MaxLag {
-  /** Blocks behind the highest block of the execution clients. */
+  /** Blocks behind the highest block of the nodes. */
   readonly lagBlocks: number
   /** Age by the head's timestamp. */
   readonly lagSeconds: number
@@ -117,7 +117,7 @@ export class FreshnessChecker {
   }
 
   /**
-   * Returns the highest block of any execution client. Replicas count only if there is no master, because a
+   * Returns the highest block of any node. Replicas count only if there is no master, because a
    * replica may be wrong.
    */
   highest(): number {

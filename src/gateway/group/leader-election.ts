@@ -53,7 +53,7 @@ import type { CoordinatorTerm } from './coordinator-term.ts'
 import type { GroupSettings } from './options.ts'
 
 const DOUBTERS_MAX = 4
-/** The faults of a client that finds another store at the address of its own. */
+/** The faults of a control client that finds another store at the address of its own. */
 const OTHER_STORE: readonly unknown[] = ['handshake/cluster', 'control/store-mismatch']
 /** A coordinator resigns for being slow at most once in this many lease durations: the whole network may be at fault. */
 const SLOW_RESIGNATION_LEASES = 3_600

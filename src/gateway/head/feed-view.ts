@@ -21,7 +21,7 @@ import type { GatewayConditions, GatewayMetrics } from '#gateway/metrics.ts'
 import type { ReplicasView } from './machine/follow-node.ts'
 import { holdersOf } from './machine/streams.ts'
 
-/** How long no replica must have had the served head before an execution client serves its reads. */
+/** How long no replica must have had the served head before a node serves its reads. */
 export const STAND_IN_DELAY_MS = 400
 
 export interface FeedView {
@@ -48,7 +48,7 @@ export interface FeedViewDeps {
   readonly requestFeedEnd: (address: string, nonce: number) => void
   /** Abandons the requests in flight at this address, so that they are retried elsewhere. */
   readonly giveUp: (address: string) => void
-  /** Returns true if an execution client can take over the requests of silent replicas. */
+  /** Returns true if a node can take over the requests of silent replicas. */
   readonly hasStandIn?: () => boolean
 }
 
@@ -70,7 +70,7 @@ export function createFeedView(nonce: number, deps: FeedViewDeps, changed: () =>
   const state = createServedHead(nonce)
   /**
    * Unresponsive streams, which may only be slow, and when they were evicted. Their requests are not abandoned until
-   * another replica or an execution client can serve them.
+   * another replica or a node can serve them.
    */
   const silent = new Map<string, number>()
   let timer: Timer | undefined

@@ -4,8 +4,8 @@ import type { Hex } from '#lib/bytes.ts'
 import { createAnnouncements } from './announcements.ts'
 
 /**
- * Returns the announcements that count as new, in order. `a1 b1` means that client a announces transaction 1
- * and then client b does; `-a` means that client a is lost.
+ * Returns the announcements that count as new, in order. `a1 b1` means that node a announces transaction 1
+ * and then node b does; `-a` means that node a is lost.
  */
 function newAnnouncementsIn(script: string, keptMax = 100): string {
   const announcements = createAnnouncements<string>(keptMax)
@@ -18,15 +18,15 @@ function newAnnouncementsIn(script: string, keptMax = 100): string {
   return reported.join(' ')
 }
 
-test('a transaction that several execution clients announce is reported once', () => {
+test('a transaction that several nodes announce is reported once', () => {
   assert.equal(newAnnouncementsIn('a1 b1 c1 b2 a2 c2'), 'a1 b2')
 })
 
-test('a transaction is reported again after each reorg that makes execution clients announce it again', () => {
+test('a transaction is reported again after each reorg that makes nodes announce it again', () => {
   assert.equal(newAnnouncementsIn('a1 b1 b1 a1 a1 b1'), 'a1 b1 a1')
 })
 
-test('announcements that a reconnected execution client replays are not reported again', () => {
+test('announcements that a reconnected node replays are not reported again', () => {
   assert.equal(newAnnouncementsIn('a1 a2 b1 -a a1 a2 a1'), 'a1 a2 a1')
 })
 
@@ -34,13 +34,13 @@ test('a transaction is reported again once it has been evicted', () => {
   assert.equal(newAnnouncementsIn('a1 a2 a3 b1', 2), 'a1 a2 a3 b1')
 })
 
-test('if a reconnected execution client replays more than is remembered, only the latest announcements are reported', () => {
+test('if a reconnected node replays more than is remembered, only the latest announcements are reported', () => {
   const announcements = createAnnouncements<string>(100)
   const isNew = (client: string, n: number, nowMs: number, receivedMs: number) =>
     announcements.isNew(client, `0x${n}`, { nowMs, ageMs: nowMs - receivedMs })
   for (let n = 0; n < 200; n++) assert.ok(isNew('a', n, n * 1_000, n * 1_000))
   const repeated = Array.from({ length: 111 }, (_, i) => 90 + i)
-  // This client received each transaction three seconds later.
+  // This node received each transaction three seconds later.
   assert.deepEqual(
     repeated.filter((n) => isNew('b', n, 203_000, n * 1_000 + 3_000)),
     [200],

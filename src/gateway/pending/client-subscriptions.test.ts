@@ -1,4 +1,4 @@
-/** Runs relayed subscriptions from a caller's WebSocket, over production links, to simulated execution clients. */
+/** Runs relayed subscriptions from a caller's WebSocket, over production links, to simulated nodes. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/wasm.ts'
@@ -12,7 +12,7 @@ import { openHarness, rpc } from '#gateway/testing/harness.ts'
 const REFUSAL = { code: -32602, message: 'Invalid params' }
 const MISSED = [[1013, 'notifications were missed, subscribe again']]
 
-/** An execution client that sends a first notification, `hello`, right after it has accepted a subscription. */
+/** A node that sends a first notification, `hello`, right after it has accepted a subscription. */
 function createNode(kind: 'accepts' | 'refuses' | 'silent') {
   const subscriptions = new Map<string, string>()
   let deliver = (_text: string): void => {}
@@ -127,7 +127,7 @@ test('callers with equal parameters share a subscription, which ends with the la
   assert.deepEqual(node.subscribed(), [])
 })
 
-test("a subscription passes over clients that refuse or stay silent, and otherwise gets a client's error", async () => {
+test("a subscription passes over nodes that refuse or stay silent, and otherwise gets a node's error", async () => {
   const node = createNode('accepts')
   await using cluster = await rig(createNode('refuses'), createNode('silent'), node)
   const caller = cluster.connect()
@@ -138,12 +138,7 @@ test("a subscription passes over clients that refuse or stay silent, and otherwi
   assert.deepEqual((await cluster.connect().call('eth_subscribe', 'newFlashblocks')).error, REFUSAL)
 })
 
-for (const loss of [
-  'client',
-  'master',
-  'response from the client',
-  'notification that is too large',
-] as const)
+for (const loss of ['client', 'master', 'response from the node', 'notification that is too large'] as const)
   test(`the loss of a ${loss} closes the WebSocket, and a new subscription works`, async () => {
     const [first, second] = [createNode('accepts'), createNode('accepts')]
     await using cluster = await rig(first, second)
@@ -154,9 +149,9 @@ for (const loss of [
     assert.deepEqual([first.subscribed().length, caller.socket.closed], [1, []])
     if (loss === 'client') first.stop()
     else if (loss === 'master') master.port.close()
-    else if (loss === 'response from the client') master.client = { ...master.client, state: 'silent' }
+    else if (loss === 'response from the node') master.client = { ...master.client, state: 'silent' }
     else first.publish('', 'x'.repeat(8 * 1024 * 1024))
-    await cluster.clock.advance(loss === 'response from the client' ? 6_000 : 10)
+    await cluster.clock.advance(loss === 'response from the node' ? 6_000 : 10)
     assert.deepEqual([first.subscribed(), caller.socket.closed], [[], MISSED])
     const next = cluster.connect()
     await next.call('eth_subscribe', 'newFlashblocks')

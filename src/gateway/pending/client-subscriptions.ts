@@ -1,7 +1,7 @@
 /**
- * Relays the subscriptions that only an execution client has (link/shared-subscriptions.ts). Each runs at the first
- * master whose client accepts it. If that master or its client goes away, the callers' connections are closed, as
- * the client's own would be, because another client could not continue at the same notification.
+ * Relays the subscriptions that only a node has (link/shared-subscriptions.ts). Each runs at the first
+ * master whose node accepts it. If that master or its node goes away, the callers' connections are closed, as
+ * the node's own would be, because another node could not continue at the same notification.
  */
 import { Semaphore } from '#lib/semaphore.ts'
 import type { Clock, Timer } from '#io/clock.ts'
@@ -55,7 +55,7 @@ export function createClientSubscriptions(deps: Deps): ClientSubscriptions {
       deps.masters.count() > 0 && isForwardedSubscription(name, [deps.forwardLists, keyLists]),
     open(given, consumer) {
       const params = wellFormed(JSON.stringify(given))
-      // A client may close its connection for a large message, and with it everybody's subscriptions.
+      // A node may close its connection for a large message, and with it everybody's subscriptions.
       if (params.length > PARAMS_BYTES_MAX)
         throw failed('invalidParams', `the parameters of this subscription exceed ${PARAMS_BYTES_MAX} bytes`)
       if (!usage.has(params) && !permits.tryAcquire(consumer.client)) throw retryFailure('subscription_limit')
@@ -85,7 +85,7 @@ export function createClientSubscriptions(deps: Deps): ClientSubscriptions {
   }
 }
 
-/** Subscribes at one master after another until a client accepts, and ends if that one stays unavailable. */
+/** Subscribes at one master after another until a node accepts, and ends if that one stays unavailable. */
 function subscribeAtMaster(
   params: string,
   reader: SubscriptionReader,
@@ -124,7 +124,7 @@ function subscribeAtMaster(
   void forward
     .toAllNodes(async () => ({ kind: 'answer' }), limits)
     .then(() => {
-      // The client that serves reads of `pending` comes first, so that these agree with the notifications.
+      // The node that serves reads of `pending` comes first, so that these agree with the notifications.
       if (!closed.signal.aborted) attempt([...new Set([...masters.atHead(), ...masters.ordered()])])
     })
   return () => {

@@ -1,5 +1,5 @@
 /**
- * Fetches full pending transactions that a master has announced only by hash: first from the execution client
+ * Fetches full pending transactions that a master has announced only by hash: first from the node
  * that announced each one, then from the others.
  */
 import type { Link } from '#link/client.ts'
@@ -12,7 +12,7 @@ import { FORWARD_CONCURRENCY } from '#gateway/limits.ts'
 import type { Announced } from './pending.ts'
 
 /**
- * Returns the JSON of each transaction in its pending form. An entry is undefined if no execution client has
+ * Returns the JSON of each transaction in its pending form. An entry is undefined if no node has
  * the transaction any more, because it was replaced, and null if no master responded.
  *
  * @param charactersMax if set, the list ends soon after this total length, or after a null

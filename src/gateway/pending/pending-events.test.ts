@@ -11,7 +11,7 @@ import { createPendingEvents } from './pending-events.ts'
 
 const by = {} as Link
 
-/** Sets up subscriptions to transactions that the test announces. No execution client has transaction 9. */
+/** Sets up subscriptions to transactions that the test announces. No node has transaction 9. */
 async function rig() {
   const clock = createVirtualClock()
   await clock.advance(100)

@@ -21,10 +21,7 @@ import { createPending } from './pending.ts'
 
 const hashOf = (n: number): Hex => `0x${n.toString(16).padStart(64, '0')}`
 
-/**
- * Connects gateways over production links to two masters, whose execution clients announce what the test
- * specifies.
- */
+/** Connects gateways over production links to two masters, whose nodes announce what the test specifies. */
 async function rig() {
   const clock = createVirtualClock()
   const transport = createMemoryTransport(clock)
@@ -114,7 +111,7 @@ async function rig() {
   }
 }
 
-test('subscribers get a transaction once from two execution clients, again after a reorg, and only while subscribed', async () => {
+test('subscribers get a transaction once from two nodes, again after a reorg, and only while subscribed', async () => {
   const { clock, scope, masters, startGateway } = await rig()
   const [one, other] = masters as [(typeof masters)[0], (typeof masters)[0]]
   const { want, received } = await startGateway()

@@ -1,5 +1,5 @@
 /**
- * The cluster's stream of pending transactions: the announcements of all masters' execution clients,
+ * The cluster's stream of pending transactions: the announcements of all masters' nodes,
  * deduplicated. The gateway subscribes at the masters only while a subscription or a filter needs them. Links
  * carry full transactions only while one of those wants them; `full-transactions.ts` fetches any that are missing.
  */
@@ -20,9 +20,9 @@ const POLL_INTERVAL_MS = 5
 
 export interface Announced {
   readonly hash: Hex
-  /** When the first execution client announced it, by this gateway's clock. */
+  /** When the first node announced it, by this gateway's clock. */
   readonly atMs: number
-  /** The master of that execution client. */
+  /** The master of that node. */
   readonly by: Link
   /** The full transaction, if the master has sent it and it is still buffered. */
   json?: string | undefined

@@ -5,7 +5,7 @@ import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import { effectsOf, grants, matches, restricts, SUBSCRIPTIONS } from '#rpc/effects.ts'
 
 const BY_LANE = { light: 1, scan: 5, compute: 50 } satisfies Record<Method['costClass'], number>
-/** Cost of a call that is forwarded to an execution client. */
+/** Cost of a call that is forwarded to a node. */
 export const FORWARDED_COST = 10
 /** Costs of the pass-through methods that are heavy, and of those that are off by default. */
 const PASS_THROUGH_COSTS = { heavy: 100, off: 500 }

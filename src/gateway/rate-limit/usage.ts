@@ -82,7 +82,7 @@ export function declareUsageMetrics(meter: CollectingMeter, usages: () => Record
   )
   meter.collectedCounter(
     'drover_gateway_key_forwarded_calls_total',
-    'Forwarded calls by key: those that needed an execution client or an upstream.',
+    'Forwarded calls by key: those that needed a node or an upstream.',
     { key: [] },
     read('forwarded'),
   )

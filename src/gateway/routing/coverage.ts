@@ -19,7 +19,7 @@ const DISCOVERY_MS = 10_000
 const MASTER_DOWN = retryError('no_master')
 const NO_MASTERS: RpcError = {
   code: CODE.server,
-  message: 'this request needs an execution client, and the gateway has no masters: start it with --masters',
+  message: 'this request needs a node, and the gateway has no masters: start it with --masters',
 }
 
 export class Coverage {
@@ -66,7 +66,7 @@ export class Coverage {
     return this.#deps.usesGossip || this.#deps.links.members('master').length > 0
   }
 
-  /** Returns the error for a call that needs an execution client and has reached none. */
+  /** Returns the error for a call that needs a node and has reached none. */
   masterError(): RpcError {
     return this.expectsMaster() ? MASTER_DOWN : NO_MASTERS
   }

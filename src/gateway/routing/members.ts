@@ -9,14 +9,14 @@ import type { ClientStatus } from '#link/codec/master-status.ts'
 import type { RoundTripView } from '#net/round-trip.ts'
 import { feedOf } from './links.ts'
 
-/** Returns the last status of a master's execution client, or undefined for a replica. */
+/** Returns the last status of a master's node, or undefined for a replica. */
 export function clientOf(link: Link | undefined): ClientStatus | undefined {
   const status = link?.lastStatus()?.status
   return status?.kind === 'masterStatus' ? status.client : undefined
 }
 
 /**
- * Returns the highest block of the execution clients, or undefined without a master. A stalled master or client may
+ * Returns the highest block of the nodes, or undefined without a master. A stalled master or node may
  * have missed a reorg to a shorter branch, so its block counts only while no other has the served head.
  */
 export function highestAtClients(members: readonly Link[], served: number, clock: Clock): number | undefined {

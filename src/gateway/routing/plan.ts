@@ -20,7 +20,7 @@ import { BUSY_BACKOFF } from '#link/limits.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { headId } from '#chain/block/decided-head.ts'
 
-/** In the order of preference. A node is a master's execution client. */
+/** In the order of preference. */
 const TIERS = ['replica', 'node', 'upstream'] as const
 export type Tier = (typeof TIERS)[number]
 
@@ -125,7 +125,7 @@ const PATIENCE_MS = {
   syncing: Infinity,
   /** Replicas that fell silent under load. */
   busy: Infinity,
-  /** Connected, but its status or its execution client is overdue. */
+  /** Connected, but its status or its node is overdue. */
   silent: Infinity,
   /** It lacks the served head, which the request needs. */
   behind: OUTAGE_MS,

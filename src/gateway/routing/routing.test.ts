@@ -303,7 +303,7 @@ test('replicas that each store one part share a batch at one head, and the node 
   assert.equal((await stage.post(BALANCE)).json.result, 'state')
 })
 
-test('a call that no execution client can serve goes to the first capable upstream, and the response is marked', async () => {
+test('a call that no node can serve goes to the first capable upstream, and the response is marked', async () => {
   const pruned = { error: { code: -32000, message: 'missing trie node' } }
   await using stage = await openHarness({
     replicas: [cannot],
@@ -319,7 +319,7 @@ test('a call that no execution client can serve goes to the first capable upstre
   assert.deepEqual([json.result, headers['x-drover-forwarded']], ['old', 'upstream'])
   assert.match(
     String(headers['x-drover-explain']),
-    /forwarded \w+ to the execution client of master .*; upstream 1: wrong chain; upstream 2: no response; upstream 3: lacks the data; upstream 4: responded$/,
+    /forwarded \w+ to the node of master .*; upstream 1: wrong chain; upstream 2: no response; upstream 3: lacks the data; upstream 4: responded$/,
   )
   assert.deepEqual((await stage.post(rpc('eth_getBalance', ['0x1', 'pending']))).json.error, pruned.error)
 })
@@ -375,7 +375,7 @@ test("a replica's error becomes retryable while no master responds", async () =>
   assert.deepEqual([status, json.error.code], [503, -32005])
 })
 
-test('a null receipt is ignored from an execution client that has not reached the old blocks', async () => {
+test('a null receipt is ignored from a node that has not reached the old blocks', async () => {
   const replicas = [{ ...cannot, chainFrom: 50 }]
   await using stage = await openHarness({ replicas, masters: [() => ({ result: null })] })
   const [master = assert.fail()] = stage.masters
@@ -419,7 +419,7 @@ test('the circuit breaker of an upstream opens when it is down, but not because 
 })
 
 for (const state of ['unreachable', 'silent'] as const)
-  test(`reads go straight to an upstream once all clients have been ${state} for 400 ms`, async () => {
+  test(`reads go straight to an upstream once all nodes have been ${state} for 400 ms`, async () => {
     await using stage = await openHarness({
       replicas: [cannot],
       masters: [() => ({ result: 'node' })],
@@ -467,7 +467,7 @@ test('a new head waits at most a second for a replica of each part', async () =>
   assert.equal((await stage.post(BALANCE)).headers['x-block-number'], '106')
 })
 
-test('a null from an execution client is not returned while the replica with older blocks is unreachable', async () => {
+test('a null from a node is not returned while the replica with older blocks is unreachable', async () => {
   await using stage = await openHarness({
     replicas: [returning('old'), { ...cannot, chainFrom: 90 }, { ...cannot, chainFrom: 90 }],
     masters: [() => ({ result: null })],
@@ -488,7 +488,7 @@ test('the forwarded responses of a batch share a size limit, beyond which no mas
   assert.equal(stage.masters[0]?.received.length, 32)
 })
 
-test('a replica far ahead of all execution clients does not make X-Max-Lag fail', async () => {
+test('a replica far ahead of all nodes does not make X-Max-Lag fail', async () => {
   await using stage = await openHarness({
     replicas: [returning(1), returning(1), returning(1)],
     masters: [() => undefined],
@@ -509,7 +509,7 @@ test('a batch below its X-Min-Block waits once, and each call reports the cause'
   for (const { error } of json) assert.match(error.message, /below X-Min-Block/)
 })
 
-test('a historical read prefers an execution client at the head to a lagging one, and skips those that cannot serve it', async () => {
+test('a historical read prefers a node at the head to a lagging one, and skips those that cannot serve it', async () => {
   const clients = [
     { state: 'maintenance', number: 105, behind: 0 },
     { state: 'connected', number: 85, behind: 20 },

@@ -222,7 +222,7 @@ for (const [name, changes] of Object.entries(HARMLESS))
     assert.deepEqual(stage.report().differences, [])
   })
 
-test('the node gets no call that is large, denied, skipped, or known to differ at its client', async () => {
+test('the node gets no call that is large, denied, skipped, or known to differ there', async () => {
   await using stage = await openStage({ denyMethods: ['eth_getProof'] })
   stage.master.client = { ...stage.master.client, profile: { ...PROFILE, isOtherClient: true } }
   stage.lists.skipSelfCheck = ['eth_getStorage*']

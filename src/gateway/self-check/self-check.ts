@@ -45,7 +45,7 @@ const TRIES_MAX = 8
 const REPLICAS_MAX = 3
 /** Newer calls that must agree to end a finding whose own call cannot be repeated. Few of them may show the field. */
 const AGREEMENTS_MIN = 10
-/** What a client other than geth computes in its own way (docs/reference/differences-from-geth.md). */
+/** What a node other than geth computes in its own way (docs/reference/differences-from-geth.md). */
 const CLIENT_SPECIFIC = [
   'eth_estimateGas',
   'eth_createAccessList',

@@ -10,7 +10,7 @@ const HASH = `0x${'ab'.repeat(32)}`
 const BALANCE = rpc('eth_getBalance', [`0x${'11'.repeat(20)}`, 'latest'])
 const never = () => new Promise<never>(() => {})
 
-/** Opens a gateway at block 105, with one master whose client is at that block too. */
+/** Opens a gateway at block 105, with one master whose node is at that block too. */
 async function cluster(config: Partial<Parameters<typeof openHarness>[0]> = {}) {
   const respond = () => ({ result: { timestamp: `0x${stampedAt.toString(16)}` } })
   const stage = await openHarness({ replicas: [{ respond }], masters: [() => ({ result: HASH })], ...config })
@@ -85,7 +85,7 @@ test('max-lag in seconds is measured from the timestamp, and any other form gets
     assert.equal(await stage.ready(`?max-lag${value}`), 400, value)
 })
 
-test('/ready stays 200 while the client is down or syncs again, and eth_syncing reports an old head', async () => {
+test('/ready stays 200 while the node is down or syncs again, and eth_syncing reports an old head', async () => {
   await using stage = await cluster()
   await stage.clientAt(105, 'unreachable')
   assert.deepEqual([await stage.ready('?max-lag=0'), await stage.syncing()], [200, false])
@@ -111,7 +111,7 @@ test('eth_syncing is false on a quiet chain, also while its next block is on the
   assert.equal((await stage.syncing()).highestBlock, '0x6a')
 })
 
-test('eth_syncing reports a head that neither a replica nor a connected client has', async () => {
+test('eth_syncing reports a head that neither a replica nor a connected node has', async () => {
   await using stage = await cluster()
   await stage.clientAt(105, 'unreachable')
   await stage.replica.port.close()
@@ -181,7 +181,7 @@ test('a draining gateway fails /ready, keeps serving, and then answers every kin
   assert.deepEqual([json[0].error.code, json[1].error.code, ms], [-32005, -32005, 0])
 })
 
-test('/ready stays 200 while the client stands in for a missing feed, as the table of conditions says', async () => {
+test('/ready stays 200 while the node stands in for a missing feed, as the table of conditions says', async () => {
   await using stage = await cluster({ isInGroup: true })
   await stage.clock.advance(2_000)
   await stage.replica.port.close()

@@ -3,7 +3,7 @@
  *
  * Two questions are kept apart. *Can this gateway serve?* decides `/ready`. *Is its head current?* decides
  * `eth_syncing` and the alerts, and affects `/ready` only through a maximum lag that the operator sets. Otherwise an
- * outage of the execution client would take all gateways out of service at once.
+ * outage of the node would take all gateways out of service at once.
  */
 import { publicBlockTimeMs } from '#chain/fork/public-chains.ts'
 import { type FreshnessChecker, type MaxLag, MAX_LAG_FORMS, parseMaxLag } from '#gateway/group/freshness.ts'
@@ -33,7 +33,7 @@ const LAG_BLOCKS = { count: 4, waitMs: 3_000 }
 const UNHELD_MS_MAX = 15_000
 /** geth keeps the state of 128 blocks. The margin gives a load balancer time to notice before reads fail. */
 const STAND_IN_LAG_BLOCKS_MAX = 96
-/** Time for the served head to follow a reorg of the execution clients. Reads wait for longer than this. */
+/** Time for the served head to follow a reorg of the nodes. Reads wait for longer than this. */
 const REORG_MS_MAX = 3_000
 /** Bounds the record of unserved blocks. It spans more than `LAG_MS_MAX`. */
 const SIGHTINGS_MAX = 128
@@ -55,7 +55,7 @@ export class Health {
   readonly #maxLag: MaxLag | undefined
   readonly #deps: HealthDeps
   readonly #watchers = new Set<Parameters<WatchSyncStatus>[0]>()
-  /** The heads of the execution clients that are not served yet, in ascending order, and when each was first seen. */
+  /** The heads of the nodes that are not served yet, in ascending order, and when each was first seen. */
   #unserved: { readonly number: number; readonly atMs: number }[] = []
   /** The timestamp of the newest head for which it was read. */
   #timestamp: number | undefined
@@ -64,7 +64,7 @@ export class Health {
   #isDraining = false
   /** Since when no replica has had the served head, if none has. */
   #unheld: { readonly number: number; readonly sinceMs: number } | undefined
-  /** The last served head that a working execution client shared, and until when. */
+  /** The last served head that a working node shared, and until when. */
   #quiet: { readonly number: number; readonly atMs: number } | undefined
 
   constructor(maxLag: MaxLag | undefined, deps: HealthDeps) {
@@ -155,19 +155,19 @@ export class Health {
     const { head, links, standIn, pins, conditions } = this.#deps
     const [served, identity] = [head.served(), links.identity()]
     if (served === undefined)
-      return 'there is no head to serve yet: the cluster is starting, or its masters are waiting for the execution client to sync'
+      return 'there is no head to serve yet: the cluster is starting, or its masters are waiting for the node to sync'
     if (served.head.number === 0 && identity !== undefined && publicBlockTimeMs(identity) !== undefined)
-      return 'the head is the genesis block of a public chain: the execution client has not synced yet'
+      return 'the head is the genesis block of a public chain: the node has not synced yet'
     if (head.isReady()) return undefined
     if (conditions.has('gateway/no-lease') && !('isOwn' in served))
       return `this gateway has no read lease from the coordinator of its group: it serves only blocks up to finalized block ${served.finalized.number}, by number or hash`
     const noReplica = `no replica that this gateway can reach has the served head, block ${served.head.number}`
-    if (!standIn.isAvailable()) return `${noReplica}, and no execution client can serve reads instead`
+    if (!standIn.isAvailable()) return `${noReplica}, and no node can serve reads instead`
     if ((standIn.leftForMs(served) ?? 0) >= REORG_MS_MAX)
-      return `${noReplica}, and the execution clients have left that block`
+      return `${noReplica}, and the nodes have left that block`
     const blocks = pins.highest() - served.head.number
     return blocks > STAND_IN_LAG_BLOCKS_MAX
-      ? `${noReplica}, and the execution clients are ${blocks} blocks ahead, so they will not keep its state`
+      ? `${noReplica}, and the nodes are ${blocks} blocks ahead, so they will not keep its state`
       : undefined
   }
 
@@ -178,7 +178,7 @@ export class Health {
     const { lagBlocks, lagSeconds } = maxLag
     const blocks = pins.highest() - served
     if (blocks > lagBlocks)
-      return `the served head is ${blocks} behind the execution client's block ${served + blocks}, and max-lag is ${lagBlocks}`
+      return `the served head is ${blocks} behind the node's block ${served + blocks}, and max-lag is ${lagBlocks}`
     if (lagSeconds === Infinity) return undefined
     if (this.#timestamp === undefined) return "the served head's timestamp is not known yet"
     const seconds = Math.floor(clock.wallMs() / 1_000) - this.#timestamp
@@ -205,8 +205,8 @@ export class Health {
   }
 
   /**
-   * Returns true if the served head is too old or has no replica, or all execution clients are syncing. A head that
-   * a working client shares has not stopped, however old it is: the chain is quiet.
+   * Returns true if the served head is too old or has no replica, or all nodes are syncing. A head that
+   * a working node shares has not stopped, however old it is: the chain is quiet.
    */
   #hasStopped(served: number): boolean {
     const statusesOf = (role: 'replica' | 'master') =>

@@ -63,7 +63,7 @@ export interface GatewayStatus {
   readonly dispute?: DisputeReport | undefined
   /** Present while a master cannot prove its next block. */
   readonly stopped?: StopReport | undefined
-  /** Present while a master has no trusted rules for its client's head. `source` is where its state comes from. */
+  /** Present while a master has no trusted rules for its node's head. `source` is where its state comes from. */
   readonly rules?: (UntrustedRules & { readonly source?: string | undefined }) | undefined
   /** Codes of the gateway's active conditions (telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
@@ -133,11 +133,11 @@ export interface ReplicaSummary
 export interface MasterSummary {
   readonly address: string
   readonly id: string
-  /** The state of its execution client; `unlinked` while the master itself is unreachable. */
+  /** The state of its node; `unlinked` while the master itself is unreachable. */
   readonly client: ClientState | 'unlinked'
-  /** How long the execution client has been in this state; null if the master has never connected. */
+  /** How long the node has been in this state; null if the master has never connected. */
   readonly clientSeconds: number | null
-  /** The execution client's head block number. */
+  /** The node's head block number. */
   readonly head: number | null
   /** Blocks behind the highest head that is decided on the feed. */
   readonly behind: number | null
@@ -145,7 +145,7 @@ export interface MasterSummary {
   /** Condition codes, as for a replica. */
   readonly conditions: readonly string[]
   readonly recordVersion: number | null
-  /** What its execution client serves. Absent while the master is unreachable. */
+  /** What its node serves. Absent while the master is unreachable. */
   readonly profile?: ClientSummary
 }
 

@@ -1,9 +1,9 @@
-/** Builds what a master reports of its execution client, with the blocks of the stub replicas. */
+/** Builds what a master reports of its node, with the blocks of the stub replicas. */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { type ClientChain, RECENT_BLOCKS } from '#chain/block/client-chain.ts'
 import { block } from './stub-replica.ts'
 
-/** Returns a master's report of a healthy client. From block `fork` on, its chain is on branch 1. */
+/** Returns a master's report of a healthy node. From block `fork` on, its chain is on branch 1. */
 export function chainAt(
   number: number,
   { fork = Infinity, ...changes }: Partial<ClientChain> & { readonly fork?: number } = {},

@@ -31,7 +31,7 @@ interface HarnessOptions {
     readonly respond: StubHandler
   })[]
   readonly masters?: readonly StubHandler[]
-  /** Returns the client subscriptions of the master with this index. */
+  /** Returns the node subscriptions of the master with this index. */
   readonly subscribeAt?: (index: number, clock: Clock) => Subscribe
   readonly preconfirmations?: boolean
   readonly sends?: SendOptions

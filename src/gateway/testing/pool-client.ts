@@ -1,7 +1,7 @@
 /**
- * Fake execution clients for a single account, which share one chain and have one transaction pool each. They
+ * Fake nodes for a single account, which share one chain and have one transaction pool each. They
  * respond as geth does: with `nonce too low`, with `already known`, and with a `pending` nonce that includes
- * the pool. They do not gossip, so a block includes a transaction only if the client that builds it has
+ * the pool. They do not gossip, so a block includes a transaction only if the node that builds it has
  * received that transaction.
  */
 import { keccak256 } from '#wasm/keccak.ts'
@@ -108,7 +108,7 @@ export function createPoolClient(chain: PoolChain, clock: Clock): PoolClient {
       if (healed === undefined) return response(method, params)
       const late = clock.sleep(TIMEOUT_MS).then(() => 'late' as const)
       if ((await Promise.race([healed.promise, late])) === 'late')
-        throw new Fault('master/client-timeout', 'request to execution client timed out')
+        throw new Fault('master/client-timeout', 'request to node timed out')
       return response(method, params)
     },
     call: () => Promise.reject(new Error('forwarded calls must not use call()')),

@@ -1,7 +1,4 @@
-/**
- * Stub master for gateway tests: a real link server, with an execution client status and a request handler
- * that the test sets.
- */
+/** Stub master for gateway tests: a real link server, with a node status and a request handler that the test sets. */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
@@ -35,7 +32,7 @@ export interface StubMaster {
   conditions?: readonly string[]
   /** The newest head that the feed has decided; undefined until the master has read it. */
   head: HeadContext | undefined
-  /** Handles a forwarded call. Returning undefined simulates an execution client that is down. */
+  /** Handles a forwarded call. Returning undefined simulates a node that is down. */
   respond: (method: string, params: readonly unknown[]) => StubOutcome | Promise<StubOutcome>
   /** Replaces the stub's own handling of calls, as with a master's real forwarder. */
   forward?: LinkHandler<undefined>

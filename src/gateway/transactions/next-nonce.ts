@@ -1,7 +1,4 @@
-/**
- * Detects the calls whose result depends on an account's next nonce, which no single execution client can
- * determine.
- */
+/** Detects the calls whose result depends on an account's next nonce, which no single node can determine. */
 import { toHex } from '#lib/bytes.ts'
 import type { ForwardRequest } from '#gateway/forward/master-request.ts'
 import { callObject } from '#rpc/decode/call-object.ts'
@@ -16,7 +13,7 @@ export interface NonceRequest {
 
 /**
  * Returns the nonce request that an `eth_getTransactionCount` or `eth_fillTransaction` implies. Returns undefined if
- * there is none, and for a call that an execution client will reject.
+ * there is none, and for a call that a node will reject.
  */
 export function nonceRequestOf(call: ForwardRequest): NonceRequest | undefined {
   const [first] = Array.isArray(call.params) ? (call.params as unknown[]) : []

@@ -1,6 +1,6 @@
 /**
  * Queries about pending transactions: the next nonce of an account, and the status of a transaction. Both
- * combine the pools of all masters' execution clients with the gateway's own transaction tracker.
+ * combine the pools of all masters' nodes with the gateway's own transaction tracker.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Hex } from '#lib/bytes.ts'
@@ -25,8 +25,8 @@ interface Deps extends Tracking, ReceiptPollDeps {
 }
 
 /**
- * Returns the highest `pending` nonce of all execution clients at the head, advanced past any consecutive
- * transactions in the tracker that the clients have not dropped.
+ * Returns the highest `pending` nonce of all nodes at the head, advanced past any consecutive
+ * transactions in the tracker that the nodes have not dropped.
  */
 export async function pendingNonce(
   address: string,
@@ -50,11 +50,11 @@ export async function pendingNonce(
   return { ...result(quantityText(next)), clientHead: source?.clientHead }
 }
 
-/** Stops tracking a public transaction that the execution clients have had, and that none of them has any more. */
+/** Stops tracking a public transaction that the nodes have had, and that none of them has any more. */
 async function checkDropped(one: PendingEntry, limits: CallLimits, deps: Deps): Promise<void> {
   if (one.lane !== 'public' || one.rejection !== undefined) return
   one.checkedMs = deps.clock.nowMs()
-  // A client that has just restarted lacks the transaction without having dropped it.
+  // A node that has just restarted lacks the transaction without having dropped it.
   await resendOne(one, one, deps)
   const clients = Math.max(1, deps.masters.atHead().length)
   const responses = await deps.forward.requestAll(
@@ -121,7 +121,7 @@ function statusFrom(
   return results.length > 0 ? UNKNOWN : responses[0]
 }
 
-/** Returns the highest head of the execution clients. A master's status would be too late. */
+/** Returns the highest head of the nodes. A master's status would be too late. */
 export async function requestClientHead(
   forward: Forwarder,
   limits: CallLimits,

@@ -1,4 +1,4 @@
-/** Extracts the hash, sender and nonce of a raw transaction. Validation is left to the execution clients. */
+/** Extracts the hash, sender and nonce of a raw transaction. Validation is left to the nodes. */
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { recoverSender } from '#chain/transaction/sender.ts'
 import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
@@ -39,7 +39,7 @@ function senderNonceOf(params: unknown): SenderNonce | undefined {
   })
 }
 
-/** Returns whether the parameters contain a typed transaction (EIP-2718) that only the chain's clients can read. */
+/** Returns whether the parameters contain a typed transaction (EIP-2718) that only the chain's nodes can read. */
 function hasUnknownType(params: unknown): boolean {
   return (
     withRawBytes(params, ([type = 0, list = 0]) => type > TYPE_MAX && type < 0x80 && list >= 0xc0) === true

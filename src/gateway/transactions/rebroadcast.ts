@@ -1,7 +1,7 @@
 /**
  * Rebroadcasts pending transactions as the head moves, public ones to masters and private ones to relays,
  * until a served block includes the transaction or another one with its nonce. A master passes one on only if
- * its client has not had it, as after an outage or a restart. Each round checks all of them,
+ * its node has not had it, as after an outage or a restart. Each round checks all of them,
  * because otherwise mined transactions would fill the tracker and displace pending ones.
  */
 import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
@@ -44,7 +44,7 @@ export function createRebroadcast(
   let lastMs = clock.nowMs()
   const round = async (signal: AbortSignal): Promise<void> => {
     const open = await settle(deps, signal).finally(() => (isChecking = false))
-    // Slow execution clients delay the next broadcast, but not the next lookup.
+    // Slow nodes delay the next broadcast, but not the next lookup.
     if (isSending) return
     isSending = true
     await resend(open, deps, signal).finally(() => (isSending = false))
@@ -106,7 +106,7 @@ const RELAY_WAIT_MS = 50
 
 /**
  * Chooses the transactions of one round, in the order of their acceptance. Senders take turns, and each starts at
- * its lowest nonce, because a client that has lost its pool rejects a blob transaction after a gap.
+ * its lowest nonce, because a node that has lost its pool rejects a blob transaction after a gap.
  */
 function chooseDue(open: readonly PendingEntry[], nowMs: number): PendingEntry[] {
   const due = open.filter(({ lane, sentMs }) => lane === 'public' || nowMs - sentMs >= PRIVATE_EVERY_MS)
@@ -155,7 +155,7 @@ async function lookUp(due: readonly PendingEntry[], options: ReadOptions, reader
     if (items[i]?.kind === 'streamed' || resultIn(items[i]) !== undefined) return 'included'
     if (items[i]?.kind === 'retry') return undefined
     const count = senderNonce && resultIn(items[due.length + senders.indexOf(senderNonce.from)])
-    // If replicas lack the sender's nonce, use the execution client's rejection from the last round.
+    // If replicas lack the sender's nonce, use the node's rejection from the last round.
     const isUsed =
       senderNonce && count !== undefined
         ? Number(count) > senderNonce.nonce

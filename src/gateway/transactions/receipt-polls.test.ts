@@ -54,14 +54,14 @@ interface Block extends BlockRef {
   readonly included: readonly (Transaction & { readonly number: number })[]
 }
 
-/** A chain with one sender, and the execution clients' view of it. */
+/** A chain with one sender, and the nodes' view of it. */
 class Chain {
   readonly blocks = new Map<string, Block>()
   head: Block = { ...block(START - 2), included: [{ ...OLD, number: 50 }] }
   finalized = block(80)
-  /** The calls that have reached a client, except for the shared reads of its head (node-head.test.ts). */
+  /** The calls that have reached a node, except for the shared reads of its head (node-head.test.ts). */
   readonly calls: { readonly method: string; readonly params: readonly unknown[] }[] = []
-  /** How a client responds to a transaction whose nonce is used. */
+  /** How a node responds to a transaction whose nonce is used. */
   onUsedNonce: 'nonce too low' | 'already known' | 'accept' = 'nonce too low'
   /** If set, replicas forward the receipts that they find, for this reason. */
   unencodable: 'client_only' | 'no_rules' | undefined

@@ -26,10 +26,10 @@ import { TX_SYNC_SECONDS } from '#gateway/forward/options.ts'
 
 /** geth's error code for a transaction that was not included in time. */
 const NOT_IN_TIME = 4
-/** Intervals at which a client is asked for a preconfirmed receipt. It has a new flashblock about every 200 ms. */
+/** Intervals at which a node is asked for a preconfirmed receipt. It has a new flashblock about every 200 ms. */
 const RECEIPT_POLL = { minMs: 20, maxMs: 100 }
 
-/** The response to a submission, with the client's receipt if the transaction was already in a block. */
+/** The response to a submission, with the node's receipt if the transaction was already in a block. */
 type Sent = ForwardResponse & { readonly receipt?: ForwardResponse }
 
 /** See `routeOptions`. */
@@ -42,8 +42,8 @@ export interface SendOptions {
 
 export interface TransactionSender {
   /**
-   * Submits a transaction and returns its hash, or an execution client's rejection. Returns undefined if no
-   * master is available. With `idempotentSends`, one that a client has in its pool or in a block counts as accepted.
+   * Submits a transaction and returns its hash, or a node's rejection. Returns undefined if no
+   * master is available. With `idempotentSends`, one that a node has in its pool or in a block counts as accepted.
    *
    * @param method a conditional variant. Such a transaction is not tracked: its sender decides whether to repeat it.
    */
@@ -106,7 +106,7 @@ export function createTransactionSender(deps: {
       response === undefined ? 'unavailable' : response.kind === 'result' ? 'accepted' : 'rejected'
     deps.metrics.transactionsSent.add(1, { outcome })
     const raw: unknown = Array.isArray(params) ? params[0] : undefined
-    // The first response to a known transaction may have been lost, so other clients may still need it.
+    // The first response to a known transaction may have been lost, so other nodes may still need it.
     const known = reply && isKnown(reply) ? transactionHash(params) : undefined
     const hash = reply?.kind === 'result' ? String(JSON.parse(reply.json)).toLowerCase() : known
     if (method === undefined && hash !== undefined && typeof raw === 'string') {

@@ -1,10 +1,10 @@
 /**
- * Broadcasts a raw transaction to the execution client of every live master, because any of them may build
- * the next block. The clients at the head determine the response. A lagging client accepts nonces that are
- * already used, so its acceptance counts only if no client at the head responds.
+ * Broadcasts a raw transaction to the node of every live master, because any of them may build
+ * the next block. The nodes at the head determine the response. A lagging node accepts nonces that are
+ * already used, so its acceptance counts only if no node at the head responds.
  *
- * A caller's duplicate gets the client's error. Duplicates also arise within one request, by a retry or by gossip
- * between the clients, and those count as accepted (decision 81).
+ * A caller's duplicate gets the node's error. Duplicates also arise within one request, by a retry or by gossip
+ * between the nodes, and those count as accepted (decision 81).
  */
 import { LRUCache } from 'lru-cache'
 import type { BlockRef } from '#chain/block/block-ref.ts'
@@ -30,7 +30,7 @@ import { transactionHash } from './raw-transaction.ts'
 const SEND = 'eth_sendRawTransaction'
 /** Each rebroadcast renews its entry, so those of mined transactions are evicted first. */
 const DELIVERED_MAX = 16_384
-/** Rejections that reflect one execution client's pool or settings rather than the transaction itself. */
+/** Rejections that reflect one node's pool or settings rather than the transaction itself. */
 const CLIENT_SPECIFIC: readonly ForwardResponse['errorKind'][] = ['poolPolicy', 'unsupported']
 export const RELAYS_UNREACHABLE = gatewayError(retryError('no_relay'))
 const UNSIGNED = gatewayError({ code: CODE.invalidParams, message: 'not a signed transaction' })
@@ -40,7 +40,7 @@ const NO_RELAY = gatewayError({
 })
 
 interface Submitted extends ForwardResponse {
-  /** Set if a client has not responded, so that this very request may have used the nonce. */
+  /** Set if a node has not responded, so that this very request may have used the nonce. */
   readonly mayBeSent?: boolean
 }
 
@@ -67,7 +67,7 @@ interface SubmitDeps {
 }
 
 /**
- * Creates a `Submit` that waits for a master to recover if no execution client has received the transaction. If a client
+ * Creates a `Submit` that waits for a master to recover if no node has received the transaction. If a node
  * went down instead of responding, it sends the transaction only once more, because that may have been the cause.
  */
 export function createSubmit(deps: SubmitDeps): Submit {
@@ -77,7 +77,7 @@ export function createSubmit(deps: SubmitDeps): Submit {
     let mayBeSent = false
     return deps.forward.toAllNodes<Submitted>(async () => {
       const outcome = await broadcast(params, untilMs, mayBeSent ? { ...sender, isIdempotent: true } : sender)
-      // The client may have passed the transaction on before it went down.
+      // The node may have passed the transaction on before it went down.
       if (!Array.isArray(outcome))
         return { kind: 'answer', value: mayBeSent ? afterLoss(outcome, params) : outcome }
       mayBeSent ||= outcome.length > 0
@@ -86,10 +86,10 @@ export function createSubmit(deps: SubmitDeps): Submit {
   }
 }
 
-/** If no master responds, the broadcast returns those whose clients may have received the transaction. */
+/** If no master responds, the broadcast returns those whose nodes may have received the transaction. */
 function createBroadcast({ masters, clock }: SubmitDeps) {
   const order = new DeliveryOrder<Link>()
-  /** The names of the masters whose clients have had each transaction. */
+  /** The names of the masters whose nodes have had each transaction. */
   const delivered = new LRUCache<string, Set<string>>({ max: DELIVERED_MAX })
   const recipientsOf = (sent: SentTransaction | undefined) => delivered.get(sent?.hash ?? '') ?? new Set()
   return async (
@@ -106,7 +106,7 @@ function createBroadcast({ masters, clock }: SubmitDeps) {
         reportHeadFrom,
         transaction: transaction && { ...transaction, wasDelivered: hadIt.has(member.name) },
       })
-    for (const { member } of links) explain?.(`sent to the execution client of ${member.name}`)
+    for (const { member } of links) explain?.(`sent to the node of ${member.name}`)
     const responses = links.map((): ForwardResponse | undefined => undefined)
     const changed = new Set<() => void>()
     let open = links.length
@@ -133,9 +133,9 @@ function createBroadcast({ masters, clock }: SubmitDeps) {
     }
 
     const responseOf = (link: Link): ForwardResponse | undefined => responses[links.indexOf(link)]
-    // Concurrent duplicates may each be the first at another client, so all gateways let the same one decide.
+    // Concurrent duplicates may each be the first at another node, so all gateways let the same one decide.
     const byName = leading.toSorted((a, b) => (a.member.name < b.member.name ? -1 : 1))
-    /** Returns the response of the execution clients at the head: an acceptance, unless the caller sent a duplicate. */
+    /** Returns the response of the nodes at the head: an acceptance, unless the caller sent a duplicate. */
     const ofLeading = (): ForwardResponse | undefined => {
       const deciding = byName.map(responseOf).find((reply) => reply && (isFinal(reply) || isKnown(reply)))
       return deciding?.isDuplicate ? deciding : best(leading.map(responseOf))
@@ -147,7 +147,7 @@ function createBroadcast({ masters, clock }: SubmitDeps) {
     )
     const haveAccepted = (): boolean => awaited.every((link) => responseOf(link)?.kind === 'result')
     await until(() => open === 0 || haveAccepted(), { changed, clock, timeMs: slowAfterMs(links) })
-    // A rejection waits for the other clients at the head: a caller that receives it must not find the
+    // A rejection waits for the other nodes at the head: a caller that receives it must not find the
     // transaction in a block later.
     const isDecided = (): boolean => {
       const response = ofLeading()
@@ -159,10 +159,10 @@ function createBroadcast({ masters, clock }: SubmitDeps) {
     for (const [link, request] of unfinished) order.precede(batch, link, request)
     const response = ofLeading() ?? best(responses)
     if (response?.isDuplicate && (isKnown(response) || isNonceUsed(response))) return response
-    // A client that is behind may have passed the transaction on.
+    // A node that is behind may have passed the transaction on.
     if (response && isKnown(response) && best(responses)?.kind === 'result') return best(responses)
-    // A client at the head whose response was lost may have accepted it, and a caller that receives a
-    // rejection may sign another transaction. If no client is at the head, that holds for all.
+    // A node at the head whose response was lost may have accepted it, and a caller that receives a
+    // rejection may sign another transaction. If no node is at the head, that holds for all.
     const deciding = leading.length > 0 ? leading : [...reached]
     return deciding.every(responseOf) ? response : afterLoss(response, params)
   }
@@ -191,7 +191,7 @@ export function createPrivateSubmit(
     const accepted = Promise.withResolvers<ForwardResponse>()
     const hash = JSON.stringify(transaction.hash)
     const limits = { untilMs, caller: { signal: new AbortController().signal, client } }
-    // Masters would look up a transaction of an unknown type by its hash, which their clients must not see.
+    // Masters would look up a transaction of an unknown type by its hash, which their nodes must not see.
     const recorded = transaction.senderNonce && record(transaction, limits)
     const requests = relays.map((relay) =>
       order.send(batch, relay, () => relay.request(method, params, limits)),
@@ -212,7 +212,7 @@ export function createPrivateSubmit(
     const response = all.every(Boolean) ? found : knownIsAccepted(found, params)
     const relay = relays[all.indexOf(response)]
     if (response.kind === 'result' || relay === undefined || from === undefined) return response
-    // Many relays serve no blocks. The head of the cluster's own clients is then the best estimate of theirs.
+    // Many relays serve no blocks. The head of the cluster's own nodes is then the best estimate of theirs.
     const withHead = await relay.withHead({ method, params, from }, response, limits)
     return withHead ?? { ...response, clientHead: await clientHead(limits) }
   }
@@ -228,13 +228,13 @@ function best(responses: readonly (ForwardResponse | undefined)[]): ForwardRespo
   return responses.filter((reply) => reply !== undefined).sort((a, b) => rank(a) - rank(b))[0]
 }
 
-/** Returns what a response means if a client may have accepted the same request without responding. */
+/** Returns what a response means if a node may have accepted the same request without responding. */
 function afterLoss(reply: ForwardResponse | undefined, params: unknown): Submitted | undefined {
   const response = reply && knownIsAccepted(reply, params)
   return response && isFinal(response) ? { ...response, mayBeSent: true } : undefined
 }
 
-/** Returns true for a response that holds whatever another client has done with the transaction. */
+/** Returns true for a response that holds whatever another node has done with the transaction. */
 function isFinal(response: ForwardResponse): boolean {
   return response.kind === 'result' || isNonceUsed(response)
 }

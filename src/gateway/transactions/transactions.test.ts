@@ -25,7 +25,7 @@ function signed(nonce: number, value = 1n): Promise<string> {
   return wallet.sign({ to: wallet.address, value })
 }
 
-/** An execution client that accepts each transaction and drops it at once. */
+/** A node that accepts each transaction and drops it at once. */
 function forgetful(got: unknown[], pendingNonce = '0x0'): StubHandler {
   return (method, [raw]) => {
     if (method === 'eth_sendRawTransaction') return got.push(raw) ? { result: hashOf(raw) } : undefined
@@ -69,10 +69,10 @@ test('the pending nonce is the highest of all pools, and counts tracked transact
     master.respond = (method) =>
       method === 'eth_getTransactionCount' ? { result: '0x3' } : rejecting('insufficient funds')()
   await stage.grow(1_000)
-  assert.equal(await stage.nonce(), '0x3', 'a transaction that all clients refuse leaves its nonce free')
+  assert.equal(await stage.nonce(), '0x3', 'a transaction that all nodes refuse leaves its nonce free')
 })
 
-test('a rejection is not final while another execution client may have accepted the transaction', async () => {
+test('a rejection is not final while another node may have accepted the transaction', async () => {
   for (const [rejection, expected] of [
     ['txpool is full', /try again/],
     ['nonce too low', /nonce too low/],
@@ -104,7 +104,7 @@ test('a transaction is rebroadcast until its sender or a block replaces it', asy
   assert.deepEqual(got, [first, second, second])
 })
 
-test('a conditional transaction reaches every client once, with its conditions, and a failed condition keeps its code', async () => {
+test('a conditional transaction reaches every node once, with its conditions, and a failed condition keeps its code', async () => {
   for (const method of ['bor_sendRawTransactionConditional', 'eth_sendRawTransactionConditional']) {
     const got: unknown[] = []
     const accepting: StubHandler = (name, params) =>
@@ -143,7 +143,7 @@ test('the patterns that cover eth_sendRawTransaction also cover its conditional 
   }
 })
 
-test('the most informative of several rejections is returned, and no status is invented without an execution client', async () => {
+test('the most informative of several rejections is returned, and no status is invented without a node', async () => {
   await using stage = await rig([rejecting('txpool is full'), rejecting('insufficient funds')])
   const raw = await signed(0)
   assert.equal(await stage.call('eth_sendRawTransaction', [raw]), 'insufficient funds')
@@ -151,7 +151,7 @@ test('the most informative of several rejections is returned, and no status is i
   assert.match(await stage.status(raw), /try again/)
 })
 
-/** An execution client whose pool accepts all transactions, or none. */
+/** A node whose pool accepts all transactions, or none. */
 function pool(takes: 'all' | 'none'): StubHandler {
   const raws = new Map<unknown, unknown>()
   return (method, [param]) => {
@@ -200,7 +200,7 @@ test('a flood of unknown hashes goes to one master, and does not hide transactio
   assert.equal(requestCount() - later, 2, 'the next second has a new budget')
 })
 
-test('a hung execution client delays a lookup only briefly', async () => {
+test('a hung node delays a lookup only briefly', async () => {
   const working = pool('all')
   await using stage = await rig([() => new Promise(() => {}), working])
   const raw = await signed(0)
@@ -216,7 +216,7 @@ test('a hung execution client delays a lookup only briefly', async () => {
   assert(sent.ms < 50, `a transaction that was sent through the gateway took ${sent.ms} ms`)
 })
 
-test('a slow client that lacks a transaction does not cancel the lookup at the one that has it', async () => {
+test('a slow node that lacks a transaction does not cancel the lookup at the one that has it', async () => {
   const slow =
     (ms: number, result: unknown): StubHandler =>
     () =>
@@ -227,7 +227,7 @@ test('a slow client that lacks a transaction does not cancel the lookup at the o
 
 const lacking: StubHandler = () => ({ error: { code: -32601, message: 'the method does not exist' } })
 
-test('an execution client that lacks the method does not end the search of a slower pool', async () => {
+test('a node that lacks the method does not end the search of a slower pool', async () => {
   const working = pool('all')
   const slow: StubHandler = (...call) => stage.clock.sleep(600).then(() => working(...call))
   await using stage: Awaited<ReturnType<typeof rig>> = await rig([lacking, slow])
@@ -236,7 +236,7 @@ test('an execution client that lacks the method does not end the search of a slo
   assert.equal(await stage.call('eth_getRawTransactionByHash', [hashOf(raw)]), raw)
 })
 
-test('a transaction is not reported as absent if one execution client lacks the method and the other is down', async () => {
+test('a transaction is not reported as absent if one node lacks the method and the other is down', async () => {
   await using stage = await rig([lacking, () => undefined])
   const lookUp = rpc('eth_getRawTransactionByHash', [hashOf('0x')])
   const { json } = await stage.post(Array(gatewayLimits.txPoolSearchesMax.value + 1).fill(lookUp))
@@ -246,7 +246,7 @@ test('a transaction is not reported as absent if one execution client lacks the 
   assert.match(await stage.call(lookUp.method, [hashOf('0x')]), /try again/, 'also if it is not asked')
 })
 
-test('no lookup reports a transaction as absent without an execution client', async () => {
+test('no lookup reports a transaction as absent without a node', async () => {
   await using stage = await rig([() => undefined, () => undefined])
   for (const method of ['eth_getTransactionByHash', 'eth_getRawTransactionByHash', 'debug_getRawTransaction'])
     assert.match(await stage.call(method, [hashOf('0x')]), /try again/)
@@ -295,10 +295,7 @@ test('the response headers list the masters that received a transaction, and non
     })
     return [headers['x-drover-forwarded'], headers['x-drover-explain']]
   }
-  assert.deepEqual(await headersOf('eth_sendRawTransaction'), [
-    '1',
-    'sent to the execution client of master at m0:1',
-  ])
+  assert.deepEqual(await headersOf('eth_sendRawTransaction'), ['1', 'sent to the node of master at m0:1'])
   assert.deepEqual(await headersOf('drover_sendPrivateRawTransaction'), [undefined, 'served by the gateway'])
 })
 
@@ -447,7 +444,7 @@ test('every method that returns the next nonce counts a private transaction', as
     assert.deepEqual(await filled(unchanged), unchanged)
 })
 
-test('sending fails with a retryable error if no execution client or relay is available', async () => {
+test('sending fails with a retryable error if no node or relay is available', async () => {
   await using stage = await rig([() => undefined], [() => undefined])
   for (const call of [
     rpc('eth_getTransactionCount', [wallet.address, 'pending']),
@@ -459,7 +456,7 @@ test('sending fails with a retryable error if no execution client or relay is av
   }
 })
 
-test('a lookup skips an execution client that is still indexing transactions', async () => {
+test('a lookup skips a node that is still indexing transactions', async () => {
   const indexing = rejecting('transaction indexing is in progress')
   const lookUp = async (masters: StubHandler[]) => {
     await using stage = await rig(masters)
@@ -470,7 +467,7 @@ test('a lookup skips an execution client that is still indexing transactions', a
   assert.match((await lookUp([indexing])).error.message, /indexing/)
 })
 
-test("a pool method with invalid parameters gets geth's error, even if the execution client would accept them", async () => {
+test("a pool method with invalid parameters gets geth's error, even if the node would accept them", async () => {
   await using stage = await rig([() => ({ result: '0x1' })])
   for (const [method, params, message] of [
     ['eth_sendRawTransaction', ['01'], /without 0x prefix/],

@@ -75,8 +75,8 @@ function createOwnTracking(clock: Clock): Tracking {
 type PlanPoolSearch = (call: ForwardRequest, client: CallerKey) => ForwardOptions['search']
 
 /**
- * Decides which transaction lookups search the pools of all masters' execution clients. Pools differ, because
- * one client may accept a transaction that another rejects. A transaction that this gateway has accepted is
+ * Decides which transaction lookups search the pools of all masters' nodes. Pools differ, because
+ * one node may accept a transaction that another rejects. A transaction that this gateway has accepted is
  * always searched for. Any other hash may have come through another gateway, but callers poll many unknown
  * hashes, so those searches have a budget. Beyond the budget, only one master is queried.
  */

@@ -50,11 +50,11 @@ export const memberRecordSchema = v.object({
   link: v.optional(addressSchema),
   /** Masters only. The address never contains credentials. */
   feed: v.optional(v.object({ address: text(1_024), chainId: chainIdSchema })),
-  /** Set by a master whose execution client is a dev node, which can change state without a block. */
+  /** Set by a master that follows a dev node, which can change state without a block. */
   isDevNode: v.optional(v.boolean()),
   /** keccak-256 of the genesis file that it serves. */
   genesis: v.optional(hashSchema),
-  /** Replicas only: it has the full state from before the feed, or is syncing it from an execution client. */
+  /** Replicas only: it has the full state from before the feed, or is syncing it from a node. */
   state: v.optional(v.picklist(['full', 'syncing'])),
   /** The newest complete snapshot of each generation that it serves on its link. */
   snapshots: v.optional(boundedArray(snapshotOffer, OFFERS_MAX)),

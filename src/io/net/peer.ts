@@ -1,7 +1,4 @@
-/**
- * Outbound devp2p connections to an execution client's peer port (rlpx.md). Drover only dials; it never
- * listens.
- */
+/** Outbound devp2p connections to a node's peer port (rlpx.md). Drover only dials; it never listens. */
 export interface PeerDialer {
   /** The local public key, 64 bytes. */
   readonly id: Uint8Array

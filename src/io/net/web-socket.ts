@@ -1,4 +1,4 @@
-/** WebSocket interfaces: a client for connections to execution clients, and a server for JSON-RPC callers. */
+/** WebSocket interfaces: a client for connections to nodes, and a server for JSON-RPC callers. */
 import type { ByteStream } from '#lib/byte-stream.ts'
 import type { ByteParts } from '#lib/bytes.ts'
 import type { HttpHead, HttpResponse, HttpUpgrade, BufferedBody, Overflow, Throttle } from './http.ts'

@@ -22,7 +22,7 @@ test('createCallerResolver picks the last forwarded address that is not a truste
   assert.equal(client('127.0.0.1', '192.0.2.9'), '192.0.2.9')
   assert.equal(client('10.1.2.3', '192.0.2.8, 192.0.2.9:443, 10.9.9.9'), '192.0.2.9')
   assert.equal(client('11.1.2.3', '192.0.2.9'), '11.1.2.3')
-  assert.equal(client('::1', '10.0.0.1'), '10.0.0.1', 'a client may be in the network of the proxies')
+  assert.equal(client('::1', '10.0.0.1'), '10.0.0.1', 'a caller may be in the network of the proxies')
   assert.equal(client('fd7f::1', '[2001:db8:1:2::7]:80'), '2001:db8:1:2')
   assert.equal(client('fd80::1', '192.0.2.9'), 'fd80:0:0:0')
 })

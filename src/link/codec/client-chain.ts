@@ -1,4 +1,4 @@
-/** Codec for the part of a master's status from which gateways can follow its execution client without the feed. */
+/** Codec for the part of a master's status from which gateways can follow its node without the feed. */
 import { type ClientChain, VETOES } from '#chain/block/client-chain.ts'
 import { type LinkReader, type LinkWriter, malformed } from './bytes.ts'
 

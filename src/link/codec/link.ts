@@ -51,22 +51,16 @@ export type ToServer =
   | { readonly kind: 'requestFeedEnd'; readonly nonce: number }
   /** Subscribes to the moves of the cluster's head. The recent moves are sent first. */
   | { readonly kind: 'wantMoves' }
-  /**
-   * Unless `form` is `none`, a master sends its client's pending transactions, starting with the recent
-   * ones.
-   */
+  /** Unless `form` is `none`, a master sends its node's pending transactions, starting with the recent ones. */
   | { readonly kind: 'wantPending'; readonly form: PendingForm | 'none' }
-  /** Opens a subscription at a master's execution client (link/shared-subscriptions.ts). `params` is JSON. */
+  /** Opens a subscription at a master's node (link/shared-subscriptions.ts). `params` is JSON. */
   | { readonly kind: 'subscribe'; readonly id: number; readonly params: string }
   | { readonly kind: 'unsubscribe'; readonly id: number }
 
 export interface LinkRequest {
   readonly kind: 'request'
   readonly id: number
-  /**
-   * The head at which a replica must serve the request. If undefined, a master forwards the call to its
-   * execution client.
-   */
+  /** The head at which a replica must serve the request. If undefined, a master forwards the call to its node. */
   readonly head: LinkHead | undefined
   /** Time remaining until the deadline when the request is sent. */
   readonly deadlineMs: number
@@ -94,7 +88,7 @@ export type ToCaller =
   | { readonly kind: 'feedEnd'; readonly nonce: number; readonly next: number }
   /** Sent before the first status that reports this head or a later one. */
   | ({ readonly kind: 'headMoved' } & HeadMove)
-  /** The first message may be empty; it confirms that the master is listening to its client. */
+  /** The first message may be empty; it confirms that the master is listening to its node. */
   | { readonly kind: 'pending'; readonly transactions: readonly PendingTransaction[] }
   | SubscriptionEvent
 

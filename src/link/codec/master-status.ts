@@ -1,7 +1,6 @@
 /**
- * Codec for the link messages that only a master sends: its status and its execution client's pending
- * transactions. The status contains the head that the master derives from the feed, and the state of its
- * client.
+ * Codec for the link messages that only a master sends: its status and its node's pending
+ * transactions. The status contains the head that the master derives from the feed, and the state of its node.
  */
 import { fromHex, type Hex } from '#lib/bytes.ts'
 import type { ErrorKind } from '#rpc/dialect/error-table.ts'
@@ -11,7 +10,7 @@ import type { ClientChain } from '#chain/block/client-chain.ts'
 import { readClientChain, writeClientChain } from './client-chain.ts'
 import { TRACE_FORMATS, type TraceFormat } from '#chain/trace-format.ts'
 
-/** Asks a master for its execution client's current head, which becomes the block of the response. */
+/** Asks a master for its node's current head, which becomes the block of the response. */
 export const CLIENT_HEAD = 'drover_clientHead'
 
 export interface MasterStatus {
@@ -23,7 +22,7 @@ export interface MasterStatus {
   readonly head: LinkHead | undefined
   /** The most recent heads that were decided before `head`. */
   readonly passed: readonly LinkHead[]
-  /** Number of calls in flight to the execution client. */
+  /** Number of calls in flight to the node. */
   readonly inFlight: number
   readonly client: ClientStatus
   /**
@@ -49,7 +48,7 @@ export interface StopReport {
   readonly isDisproved?: true
 }
 
-/** Describes, for operators, why a master has no trusted rules for its client's head. */
+/** Describes, for operators, why a master has no trusted rules for its node's head. */
 export interface UntrustedRules {
   readonly reason: string
   /** The number of blocks in a row that the nearest rules have matched, if the operator can trust them. */
@@ -66,9 +65,9 @@ export interface DisputeReport {
 
 export interface ClientStatus {
   readonly state: ClientState
-  /** The client's head number, as last seen by the master. */
+  /** The node's head number, as last seen by the master. */
   readonly number: number
-  /** Number of blocks by which the client lags the highest head decided on the feed. */
+  /** Number of blocks by which the node lags the highest head decided on the feed. */
   readonly behind: number
   readonly profile?: ClientSummary | undefined
   /** Undefined if it must not be followed: it has left the feed's finalized chain, or is a dev node, which may do so. */
@@ -79,11 +78,11 @@ export interface ClientStatus {
 export const RESOURCES = ['state', 'tx', 'logs', 'receipts', 'blocks', 'stateproofs'] as const
 export type Resource = (typeof RESOURCES)[number]
 
-/** Whether a client still serves a block that has left its chain. It is unknown until the first reorg. */
+/** Whether a node still serves a block that has left its chain. It is unknown until the first reorg. */
 export const SIDE_CHAINS = ['unknown', 'kept', 'dropped'] as const
 export type SideChains = (typeof SIDE_CHAINS)[number]
 
-/** What gateways and operators learn of an execution client's profile. */
+/** What gateways and operators learn of a node's profile. */
 export interface ClientSummary {
   /** `web3_clientVersion`, or an empty string. */
   readonly version: string
@@ -92,14 +91,14 @@ export interface ClientSummary {
   readonly sideChains: SideChains
   /** Set if it is neither geth nor a fork of it, so that some of its results are known to differ. */
   readonly isOtherClient?: boolean
-  /** The oldest block for which the client has each resource. A resource that it does not serve is absent. */
+  /** The oldest block for which the node has each resource. A resource that it does not serve is absent. */
   readonly oldest: Readonly<Partial<Record<Resource, number>>>
-  /** The oldest block whose receipts and logs the client stores. `oldest` may only say where its indexes end. */
+  /** The oldest block whose receipts and logs the node stores. `oldest` may only say where its indexes end. */
   readonly oldestReceipts?: number | undefined
 }
 
 /**
- * States of an execution client. `maintenance`: under a maintenance lease, so it may stall. `silent`: connected
+ * States of a node. `maintenance`: under a maintenance lease, so it may stall. `silent`: connected
  * but unresponsive.
  */
 export const CLIENT_STATES = ['connected', 'maintenance', 'silent', 'unreachable'] as const
@@ -192,9 +191,9 @@ export type PendingForm = 'hash' | 'full'
 
 export interface PendingTransaction {
   readonly hash: Hex
-  /** Time since the client announced the transaction. */
+  /** Time since the node announced the transaction. */
   readonly ageMs: number
-  /** The full transaction, if the gateway wants it and the client has sent it. */
+  /** The full transaction, if the gateway wants it and the node has sent it. */
   readonly json?: string
 }
 
@@ -222,9 +221,9 @@ export function readPending(reader: LinkReader): readonly PendingTransaction[] {
 /**
  * The member `history` of a master's response to a read of old blocks.
  *
- * - `fetched`: the blocks are finalized, and the execution client has responded without a check of its head.
- * - `cached`: the same, but the call did not reach the client.
- * - `incomplete`: the client may have pruned the data, which its result does not show.
+ * - `fetched`: the blocks are finalized, and the node has responded without a check of its head.
+ * - `cached`: the same, but the call did not reach the node.
+ * - `incomplete`: the node may have pruned the data, which its result does not show.
  */
 export type HistoryMark = 'fetched' | 'cached' | 'incomplete'
 
@@ -234,7 +233,7 @@ export interface MasterResponse {
   readonly json: string
   readonly errorKind?: ErrorKind | undefined
   readonly history?: HistoryMark | undefined
-  /** Set on the rejection of a transaction that an earlier request has delivered to the execution client. */
+  /** Set on the rejection of a transaction that an earlier request has delivered to the node. */
   readonly isDuplicate?: true | undefined
   /** The length of a result that is streamed. */
   readonly bytes?: number | undefined

@@ -16,16 +16,16 @@ export interface SentTransaction {
   readonly hash: string
   /** Undefined for a transaction type that this release cannot decode. */
   readonly senderNonce: SenderNonce | undefined
-  /** Set if no caller has sent it this time. A client that has had it since it connected does not get it again. */
+  /** Set if no caller has sent it this time. A node that has had it since it connected does not get it again. */
   readonly isRebroadcast?: true
-  /** Set if this master's client has had it. A master that has restarted since has no record of that. */
+  /** Set if this master's node has had it. A master that has restarted since has no record of that. */
   readonly wasDelivered?: boolean
 }
 
-/** Records a transaction that a relay gets instead of the execution client. It has no parameters, and returns true. */
+/** Records a transaction that a relay gets instead of the node. It has no parameters, and returns true. */
 export const RECORD_TRANSACTION = 'drover_recordTransaction'
 
-/** Takes an `AbsenceQuery`. Returns true if the absence is proven, and false if only the client can tell. */
+/** Takes an `AbsenceQuery`. Returns true if the absence is proven, and false if only the node can tell. */
 export const PROVE_ABSENCE = 'drover_proveAbsence'
 
 /** Asks whether a transaction is in no block below `chainFrom`, on the chain that ends in `head`. */

@@ -102,12 +102,9 @@ const MESSAGES = {
     request: { name: text, offset: number, callerName: text },
     response: { piece: bytes, isLast: flag, isBusy: flag },
   },
-  /** Served by a master: the enode of its execution client, or an empty text if the client does not tell it. */
+  /** Served by a master: the enode of its node, or an empty text if the node does not tell it. */
   enode: { request: {}, response: { enode: text } },
-  /**
-   * Served by a master: makes its execution client accept the peer with this public key even at its peer
-   * limit.
-   */
+  /** Served by a master: makes its node accept the peer with this public key even at its peer limit. */
   admit: { request: { id: bytes }, response: {} },
 } as const
 

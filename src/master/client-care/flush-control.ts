@@ -25,9 +25,9 @@ const LONG_INTERVAL_FACTOR = 2
  * new head may have been imported earlier.
  */
 const HEADS_AFTER = 2
-/** How often the client's flush interval is checked, because a restart resets it. */
+/** How often the node's flush interval is checked, because a restart resets it. */
 const CHECK_INTERVAL_MS = 10_000
-/** Cap of the backoff between checks of a client that does not support the interval. */
+/** Cap of the backoff between checks of a node that does not support the interval. */
 const UNSUPPORTED_MS_MAX = 300_000
 /** Delay before a rejected flush is requested again. */
 const RETRY_MS = 2_000
@@ -53,7 +53,7 @@ export async function controlFlushes(
   const unsupported = new Backoff({ minMs: CHECK_INTERVAL_MS, maxMs: UNSUPPORTED_MS_MAX })
 
   /**
-   * Sets the long interval unless the client already has it.
+   * Sets the long interval unless the node already has it.
    *
    * @throws the errors of ExecutionClient.request
    */
@@ -63,7 +63,7 @@ export async function controlFlushes(
     if (isLong(found.result)) return { kind: 'kept' }
     const set = await client.request('debug_setTrieFlushInterval', [long])
     if ('error' in set) return { kind: 'rejected', reason: describeRpcError(set.error) }
-    // Some clients accept the call and do nothing.
+    // Some execution clients accept the call and do nothing.
     const now = await client.request('debug_getTrieFlushInterval', [])
     return 'result' in now && isLong(now.result)
       ? { kind: 'kept' }
@@ -106,7 +106,7 @@ export async function controlFlushes(
     try {
       const result = await ensureLongInterval()
       if (result.kind === 'rejected') {
-        clientCare.report('flush control', `not supported by the client: ${result.reason}`, 'warn')
+        clientCare.report('flush control', `not supported by the node: ${result.reason}`, 'warn')
         await clock.sleep(unsupported.nextMs(), signal)
         continue
       }
@@ -119,14 +119,14 @@ export async function controlFlushes(
         dueMs = clock.nowMs() + everyMs
         clientCare.report('flush control', 'on', 'info', { every: long })
         metrics.trieFlushes.add(1)
-        log.info('execution client flushed its trie')
+        log.info('node flushed its trie')
       } else {
         await clock.sleep(RETRY_MS, signal)
         continue
       }
     } catch (error) {
       if (signal.aborted || !isTransientClientError(error)) throw error
-      log.debug('cannot check trie flush interval of execution client', { reason: messageOf(error) })
+      log.debug('cannot check trie flush interval of node', { reason: messageOf(error) })
     }
     await clock.sleep(Math.min(CHECK_INTERVAL_MS, Math.max(dueMs - clock.nowMs(), RETRY_MS)), signal)
   }
@@ -134,7 +134,7 @@ export async function controlFlushes(
 
 /**
  * Ends a flush lease that this master held before it restarted. The long interval is restored by now, so the
- * client no longer stalls.
+ * node no longer stalls.
  */
 function endStaleLease(session: Session, maintenance: Maintenance): void {
   const isOurs = maintenance

@@ -10,7 +10,7 @@ import { PEER_CHECK_INTERVAL_MS, peerClients, advertisedEnode } from './peering.
 const KEY = 'ab'.repeat(64)
 const options = { clientHost: '10.0.0.7' }
 
-test('advertisedEnode replaces a loopback address with the host at which the master reaches the client', () => {
+test('advertisedEnode replaces a loopback address with the host at which the master reaches the node', () => {
   for (const nowhere of ['127.0.0.1', '0.0.0.0', '[::]', '[::1]', 'localhost'])
     assert.equal(advertisedEnode(`enode://${KEY}@${nowhere}:30303`, options), `enode://${KEY}@10.0.0.7:30303`)
   assert.equal(
@@ -24,7 +24,7 @@ test('advertisedEnode keeps a routable address', () => {
   assert.equal(advertisedEnode(enode, options), enode)
 })
 
-/** Starts a master whose client already has the peer `enodeAt(1)`. */
+/** Starts a master whose node already has the peer `enodeAt(1)`. */
 async function peered(scope: Scope) {
   const clock = createVirtualClock()
   const other = { master: 'other', enode: enodeAt(1), isConnected: false }
@@ -42,10 +42,10 @@ async function peered(scope: Scope) {
     heartbeatNow() {},
   } as unknown as Session
   const clients = () => new Map([[other.master, { id: 'other', enode: other.enode } as Heartbeat['client']]])
-  scope.spawn('peer the clients', (signal) => peerClients(session, clients, signal))
+  scope.spawn('peer the nodes', (signal) => peerClients(session, clients, signal))
   await clock.advance(0)
   assert.deepEqual(orders.splice(0), [`admin_addPeer ${enodeAt(1)}`])
-  /** Returns the admin calls that the client receives at the next check. */
+  /** Returns the admin calls that the node receives at the next check. */
   return async (now: Partial<typeof other>): Promise<string[]> => {
     Object.assign(other, now)
     await clock.advance(PEER_CHECK_INTERVAL_MS)
@@ -75,7 +75,7 @@ test('peerClients immediately removes the old enode of a peer whose key changed'
   ])
 })
 
-test("peerClients removes the client of a forgotten master, unless it is another master's now", async () => {
+test("peerClients removes the node of a forgotten master, unless it is another master's now", async () => {
   await using scope = openScope('test')
   const ordersAfter = await peered(scope)
   assert.deepEqual(await ordersAfter({ master: 'renamed', isConnected: true }), [])

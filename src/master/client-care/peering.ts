@@ -1,10 +1,10 @@
 /**
- * Peers the execution clients of all masters with each other (`--peer-clients`), using
- * `admin_nodeInfo` and `admin_addPeer`. A client that has lost its peers or its newest blocks then still has
+ * Peers the nodes of all masters with each other (`--peer-clients`), using
+ * `admin_nodeInfo` and `admin_addPeer`. A node that has lost its peers or its newest blocks then still has
  * a peer at the head.
  *
- * Each master advertises its client's enode in its heartbeats and adds the other masters' enodes to its own
- * client. Clients keep added peers only in memory, so the master checks them periodically. When a client
+ * Each master advertises its node's enode in its heartbeats and adds the other masters' enodes to its own
+ * node. Nodes keep added peers only in memory, so the master checks them periodically. When a node
  * moves, or its master is fenced or forgotten, its old enode is removed, provided that this master has added it.
  */
 import { Backoff } from '#lib/backoff.ts'
@@ -13,14 +13,11 @@ import type { Heartbeat } from '#feed/records/records.ts'
 import { remedyFor } from '#master/profile/remedies.ts'
 import { isTransientClientError, type PeeringOptions, type Session } from '#master/session/session.ts'
 
-/** How often the client's peers are checked, because a restart drops them. */
+/** How often the node's peers are checked, because a restart drops them. */
 export const PEER_CHECK_INTERVAL_MS = 2_000
-/** Cap of the backoff between checks of a client that refuses them. */
+/** Cap of the backoff between checks of a node that refuses them. */
 const REFUSED_MS_MAX = 60_000
-/**
- * Captures the public key, the host and the ports. Only enodes of this form are passed from the feed to the
- * client.
- */
+/** Captures the public key, the host and the ports. Only enodes of this form are passed from the feed to the node. */
 const ENODE =
   /^enode:\/\/([0-9a-f]{128})@(\[[0-9a-f:.]{2,60}\]|[a-z0-9._-]{1,253})(:[0-9]{1,5}(?:\?discport=[0-9]{1,5})?)$/i
 
@@ -31,15 +28,15 @@ interface AddedPeer {
 }
 
 /**
- * Two clients that dial each other simultaneously reject each other, and geth redials only after 30 s. So one
+ * Two nodes that dial each other simultaneously reject each other, and geth redials only after 30 s. So one
  * side dials first, and the other only after this many checks.
  */
 const MISSED_BEFORE_BOTH_DIAL = 5
 
 /**
- * Keeps the client peered until the signal is aborted. Returns immediately without `--peer-clients`.
+ * Keeps the node peered until the signal is aborted. Returns immediately without `--peer-clients`.
  *
- * @param clients each master's client, as reported in its heartbeats
+ * @param clients each master's node, as reported in its heartbeats
  */
 export async function peerClients(
   session: Session,
@@ -57,15 +54,15 @@ export async function peerClients(
       if (await checkPeers(session, peering, clients(), { addedPeers, dialed })) backoff.reset()
     } catch (error) {
       if (signal.aborted || !isTransientClientError(error)) throw error
-      log.debug('cannot check peers of execution client', { reason: messageOf(error) })
-      backoff.reset() // a client that restarts needs its peers at once
+      log.debug('cannot check peers of node', { reason: messageOf(error) })
+      backoff.reset() // a node that restarts needs its peers at once
     }
     await clock.sleep(backoff.nextMs(), signal)
   }
 }
 
 /**
- * Checks the client's peers once and adds the missing ones. Returns false if the client refuses.
+ * Checks the node's peers once and adds the missing ones. Returns false if the node refuses.
  *
  * @param addedPeers the enodes wanted so far, by master
  * @param dialed those passed to `admin_addPeer`. Any other may be a peer that the operator has configured.
@@ -83,7 +80,7 @@ async function checkPeers(
     const reason = 'error' in info ? info.error.message : `its enode is ${JSON.stringify(own)}`
     session.clientCare.report(
       'peering',
-      `not supported by the client: ${reason} (${remedyFor('admin', session.profile?.now() ?? { version: undefined })})`,
+      `not supported by the node: ${reason} (${remedyFor('admin', session.profile?.now() ?? { version: undefined })})`,
       'warn',
     )
     return false
@@ -101,7 +98,7 @@ async function checkPeers(
   }
   for (const [master, { enode }] of addedPeers) {
     if (clients.has(master)) continue
-    // A master with a new ID may run beside the same client.
+    // A master with a new ID may run beside the same node.
     const isWanted = [...clients.values()].some((other) => keyOf(other.enode ?? '') === keyOf(enode))
     if (!isWanted) await remove(enode)
     addedPeers.delete(master)
@@ -110,18 +107,18 @@ async function checkPeers(
     const before = addedPeers.get(master)
     const isConnected = peers.has(keyOf(enode) as string)
     if (before !== undefined && before.enode !== enode) {
-      // geth removes peers by key, so this would also close the connection that the moved client has opened.
+      // geth removes peers by key, so this would also close the connection that the moved node has opened.
       if (isConnected && keyOf(before.enode) === keyOf(enode)) continue
       await remove(before.enode)
     }
-    if (before?.enode !== enode) log.info('adding peer to execution client', { master, enode })
+    if (before?.enode !== enode) log.info('adding peer to node', { master, enode })
     const missed = isConnected ? 0 : before?.enode === enode ? before.missed + 1 : 1
     addedPeers.set(master, { enode, missed })
     if (missed >= (dialsFirst(own, enode) ? 1 : MISSED_BEFORE_BOTH_DIAL)) {
       dialed.add(enode)
       const outcome = await client.request('admin_addPeer', [enode])
       if ('error' in outcome) {
-        session.clientCare.report('peering', `rejected by the client: ${outcome.error.message}`, 'warn')
+        session.clientCare.report('peering', `rejected by the node: ${outcome.error.message}`, 'warn')
         return false
       }
     }
@@ -129,7 +126,7 @@ async function checkPeers(
   const connectedCount = [...wanted.values()].filter((enode) => peers.has(keyOf(enode) as string)).length
   session.clientCare.report(
     'peering',
-    `on: connected to ${connectedCount} of ${wanted.size} other clients`,
+    `on: connected to ${connectedCount} of ${wanted.size} other nodes`,
     'info',
   )
   return true
@@ -142,7 +139,7 @@ async function peerKeys({ deps: { client } }: Session): Promise<ReadonlySet<stri
   return new Set(peers.flatMap(({ enode }) => keyOf(String(enode)) ?? []))
 }
 
-/** Returns the enodes of the other masters' clients, by master. */
+/** Returns the enodes of the other masters' nodes, by master. */
 function othersIn(
   clients: ReadonlyMap<string, Heartbeat['client']>,
   ownId: string,
@@ -155,7 +152,7 @@ function othersIn(
   return others
 }
 
-/** Returns whether `own` dials first: the client with the lower key does. */
+/** Returns whether `own` dials first: the node with the lower key does. */
 function dialsFirst(own: string, other: string): boolean {
   return (keyOf(own) as string) < (keyOf(other) as string)
 }
@@ -165,7 +162,7 @@ function keyOf(enode: string): string | undefined {
   return ENODE.exec(enode)?.[1]?.toLowerCase()
 }
 
-/** Rewrites the client's enode with a host that other clients can reach. */
+/** Rewrites the node's enode with a host that other nodes can reach. */
 export function advertisedEnode(enode: string, { clientHost }: PeeringOptions): string {
   const [, key, reportedHost = '', ports] = ENODE.exec(enode) ?? []
   const isLocalOnly = reportedHost === 'localhost' || /^(127\.|0\.0\.0\.0|\[::1?\])/.test(reportedHost)

@@ -1,5 +1,5 @@
 /**
- * Tracks the JSON-RPC calls in flight to one execution client: assigns ids, limits concurrency and enforces a
+ * Tracks the JSON-RPC calls in flight to one node: assigns ids, limits concurrency and enforces a
  * timeout per call. Responses may arrive in any order, and one that arrives after its timeout is ignored.
  */
 import { Fault, faultCode } from '#lib/fault.ts'
@@ -65,10 +65,7 @@ export function createCallTracker(
     if (pendingCall === undefined) return
     if (response === undefined)
       pendingCall.fail(
-        new Fault(
-          'master/client-bad-response',
-          `invalid JSON-RPC response from execution client: ${text.slice(0, 200)}`,
-        ),
+        new Fault('master/client-bad-response', `invalid JSON-RPC response from node: ${text.slice(0, 200)}`),
       )
     // Some proxies send `"error":null` alongside a result.
     else
@@ -80,23 +77,16 @@ export function createCallTracker(
   return {
     async request(method, params, batchCalls) {
       if (semaphore.waiting >= CALLS_QUEUED_MAX)
-        throw new Fault(
-          'master/client-busy',
-          `${CALLS_QUEUED_MAX} calls are already queued for the execution client`,
-        )
+        throw new Fault('master/client-busy', `${CALLS_QUEUED_MAX} calls are already queued for the node`)
       await semaphore.acquire()
       const id = ++lastId
       const { promise, resolve, reject } = Promise.withResolvers<RpcOutcome>()
       pending.set(id, { settle: resolve, fail: reject })
       const onTimeout = (): void =>
         reject(
-          new Fault(
-            'master/client-timeout',
-            `the execution client did not respond to ${method} within ${timeoutMs} ms`,
-            {
-              method,
-            },
-          ),
+          new Fault('master/client-timeout', `the node did not respond to ${method} within ${timeoutMs} ms`, {
+            method,
+          }),
         )
       const timer = afterGrace(clock, timeoutMs, onTimeout)
       const call = { jsonrpc: '2.0', id, method, params }
@@ -127,7 +117,7 @@ export function createCallTracker(
 export function rejectionFault(method: string, error: RpcError): Fault {
   return new Fault(
     isOverloaded(error) ? 'master/client-busy' : 'master/client-error',
-    `the execution client rejected ${method}: ${error.message}`,
+    `the node rejected ${method}: ${error.message}`,
     { method, code: error.code, kind: classifyError(error) },
   )
 }

@@ -9,10 +9,7 @@ import { createResponsePacer } from './response-pacer.ts'
 
 const TIME_MAX_MS = 1_000
 
-/**
- * Creates a client that responds to `fast` immediately, rejects `wrong`, fails `lost` and never responds to
- * `slow`.
- */
+/** Creates a node that responds to `fast` immediately, rejects `wrong`, fails `lost` and never responds to `slow`. */
 function client(onEnd: () => void): ExecutionClient {
   return {
     request: async (_, [how]) => {

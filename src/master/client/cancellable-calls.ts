@@ -1,6 +1,6 @@
 /**
- * Cancellable calls to the execution client. They use a dedicated connection, because closing it makes the
- * client stop working on them. On the shared connection an abandoned call would keep one of the client's CPU
+ * Cancellable calls to the node. They use a dedicated connection, because closing it makes the
+ * node stop working on them. On the shared connection an abandoned call would keep one of the node's CPU
  * cores busy.
  */
 import { faultCode } from '#lib/fault.ts'
@@ -9,7 +9,7 @@ import type { ExecutionClient } from './client.ts'
 
 export interface BestEffortCalls {
   /**
-   * Calls `method` once per parameter list. A result is undefined if the client rejected that call or did not
+   * Calls `method` once per parameter list. A result is undefined if the node rejected that call or did not
    * respond in time.
    */
   request(
@@ -23,7 +23,7 @@ export interface BestEffortCalls {
  * Creates a sender of best-effort batches. Each batch runs on its own connection, which closes when all calls
  * have completed or the timeout expires.
  *
- * @param connect creates a client with the short call timeout
+ * @param connect creates a connection with the short call timeout
  * @param isPersistent false over HTTP, where each call has its own connection
  */
 export function createBestEffortCalls(

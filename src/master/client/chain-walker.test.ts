@@ -23,7 +23,7 @@ const refAt = (number: number): BlockRef => ({
   hash: `0x${number.toString(16).padStart(64, '0')}` as BlockHash,
 })
 
-test('ChainWalker waits for a crashed client whose head fell below the retained chain', async () => {
+test('ChainWalker waits for a crashed node whose head fell below the retained chain', async () => {
   const named: BlockRef[] = []
   const executor = {
     request: async (_: 'hashAt', { number }: { number: number }) =>
@@ -114,7 +114,7 @@ test('ChainWalker rejects a nearby head whose branch forks below the retained ch
   )
 })
 
-test('ChainWalker does not mistake temporary errors of a client that is far ahead for a foreign chain', async () => {
+test('ChainWalker does not mistake temporary errors of a node that is far ahead for a foreign chain', async () => {
   const nothing = () => assert.fail('nothing is executed or named')
   const hashAt = async (_: 'hashAt', { number }: BlockRef) => refAt(number).hash
   const walk = new ChainWalker(refAt(502), {
@@ -226,7 +226,7 @@ test('ChainWalker fills a gap near the head from the feed, at most once per head
   const headers = Array.from({ length: 4 }, () => chain.next().block.header)
   const headerOf = (hash: unknown) => headers.find((one) => one.hash === hash) ?? assert.fail()
   const [first, second, , fourth] = headers.map(refOf) as [BlockRef, BlockRef, BlockRef, BlockRef]
-  /** The client lacks the state for the second block. */
+  /** The node lacks the state for the second block. */
   const outcomeWith = async (onFeed: BlockRef, failingMs?: number, code = 'master/client-error') => {
     const clock = createVirtualClock()
     const lacking = () => (failingMs === undefined ? 'gap' : Promise.reject(new Fault(code, 'no node')))
@@ -288,7 +288,7 @@ test('AnnouncedHeads knows a previous head only within one connection', async ()
   )
 })
 
-test('ChainWalker reports a gap once the client has kept saying that it pruned the next blocks, and only then', async () => {
+test('ChainWalker reports a gap once the node has kept saying that it pruned the next blocks, and only then', async () => {
   const nothing = () => assert.fail('nothing is executed or named')
   const pruned = { error: { code: 4444, message: 'pruned history unavailable' } }
   for (const [response, canSkip, isGap] of [

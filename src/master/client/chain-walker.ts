@@ -1,5 +1,5 @@
 /**
- * The chain walker advances the master's local chain to the execution client's head, which may be many blocks
+ * The chain walker advances the master's local chain to the node's head, which may be many blocks
  * ahead, on another branch, or an ancestor.
  *
  * It follows parent hashes back to a local block, undoes the local blocks above it, and executes the new
@@ -43,18 +43,18 @@ const HEAD_EVENT_EVERY_ROWS = ROWS_PER_COMMIT_MAX / 4
 /** Rejected blocks that are remembered, so that each new head on top of one does not execute it again. */
 const REJECTED_BLOCKS_MAX = 64
 /**
- * Delays before a rejected block is retried. The cause may have been a single bad response from the client, and a
- * client of a fast chain keeps the block's state for less than half a minute.
+ * Delays before a rejected block is retried. The cause may have been a single bad response from the node, and a
+ * node of a fast chain keeps the block's state for less than half a minute.
  */
 const REJECTED_RETRY = { minMs: 1_000, maxMs: 5_000 }
 
 /**
  * The result of advancing to a head:
  * - `reached`: the head is on the local chain.
- * - `left`: the client no longer has that branch, or is far behind. Its next head shows where it went.
+ * - `left`: the node no longer has that branch, or is far behind. Its next head shows where it went.
  * - `rejected`: a block is invalid, or no source proves it.
  * - `tooDeep`: the branch forks below the oldest block that can be undone.
- * - `gap`: the client no longer has the next block, or its parent state.
+ * - `gap`: the node no longer has the next block, or its parent state.
  * - `held`: the next block is above the ceiling.
  */
 export type AdvanceResult = 'reached' | 'left' | 'rejected' | 'tooDeep' | 'gap' | 'held'
@@ -70,10 +70,7 @@ interface WithHeader {
 export interface ChainWalkerDeps<Fetched extends WithHeader = WithHeader> {
   readonly client: ExecutionClient
   readonly executor: ExecutorClient
-  /**
-   * Fetches a block with everything needed to execute it. Resolves with undefined if the client does not have
-   * it.
-   */
+  /** Fetches a block with everything needed to execute it. Resolves with undefined if the node does not have it. */
   readonly fetch: (hash: BlockHash) => Promise<Fetched | 'gap' | undefined>
   readonly execute: (fetched: Fetched) => Promise<ProofOutcome>
   readonly clock: Clock
@@ -86,9 +83,9 @@ export interface ChainWalkerDeps<Fetched extends WithHeader = WithHeader> {
   readonly onFrame: (frame: EncodedFrame, role: 'head' | 'passed') => Promise<void>
   /** True if the feed can skip blocks, which one that starts at the genesis cannot. */
   readonly canSkip?: boolean
-  /** Heads that the client announced while this master was busy. */
+  /** Heads that the node announced while this master was busy. */
   readonly announced?: { consume(hash: BlockHash): boolean }
-  /** Called with the former local head, when the client turns out to have left it. */
+  /** Called with the former local head, when the node turns out to have left it. */
   readonly onReorg?: (dropped: BlockHash) => Promise<void>
   /** Returns whether a source proves the changes of this block, whatever the local head. */
   readonly hasSource?: (hash: BlockHash) => Promise<boolean>
@@ -106,7 +103,7 @@ export interface ChainWalkerDeps<Fetched extends WithHeader = WithHeader> {
 /** The methods that a wrapper of the walker provides. */
 export type Walker = Pick<ChainWalker, 'advance' | 'head' | 'restart'>
 
-/** Owns the master's local head, and moves it by executing the branches that lead to the client's heads. */
+/** Owns the master's local head, and moves it by executing the branches that lead to the node's heads. */
 export class ChainWalker<Fetched extends WithHeader = WithHeader> {
   readonly #deps: ChainWalkerDeps<Fetched>
   readonly #finder: BranchFinder
@@ -115,9 +112,9 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
   #own: BlockRef
   /** Blocks passed to `onFrame` since the last head event, including those of abandoned branches. */
   #sinceHead = { blocks: 0, rows: 0 }
-  /** Since when the client has failed to serve what the child of `above` needs. */
+  /** Since when the node has failed to serve what the child of `above` needs. */
   #failing: { readonly above: BlockHash; readonly sinceMs: number } | undefined
-  /** Since when the client has said that it lacks the blocks after `above`. */
+  /** Since when the node has said that it lacks the blocks after `above`. */
   #pruned: { readonly above: BlockHash; readonly sinceMs: number } | undefined
 
   constructor(start: BlockRef, deps: ChainWalkerDeps<Fetched>) {
@@ -154,8 +151,8 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
   }
 
   /**
-   * Returns whether the client has pruned the history that follows the local head, so that retrying is pointless.
-   * A gap costs every replica its state, so the client must keep saying so.
+   * Returns whether the node has pruned the history that follows the local head, so that retrying is pointless.
+   * A gap costs every replica its state, so the node must keep saying so.
    */
   async #isPruned(target: BlockRef, refusal?: Fault): Promise<boolean> {
     const { client, clock, canSkip } = this.#deps
@@ -164,7 +161,7 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
     const lacks = async (wanted: number): Promise<boolean> => {
       const outcome = await client.request('eth_getBlockByNumber', [`0x${wanted.toString(16)}`, false])
       if ('error' in outcome) return classifyError(outcome.error) === 'prunedHistory'
-      // Some clients return null for a pruned block. Near the head, a reorg is the likelier cause.
+      // Some execution clients return null for a pruned block. Near the head, a reorg is the likelier cause.
       return outcome.result === null && target.number > number + FROM_FEED_BLOCKS
     }
     // A search by numbers also needs the local head itself.
@@ -196,14 +193,14 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
       if (far) this.#deps.log.info('catching up', { head: this.#own.number, target: target.number })
     }
     this.#finder.onHeadReached()
-    // If the target is an ancestor (the client lost its newest blocks), the master keeps its state. Fork
+    // If the target is an ancestor (the node lost its newest blocks), the master keeps its state. Fork
     // choice decides whether this head counts.
     if (!hasPublishedHead) await this.#deps.onHead(target)
     return 'reached'
   }
 
   /**
-   * Executes a branch, and falls back to the feed at a gap. A restarted client may lack even recent states,
+   * Executes a branch, and falls back to the feed at a gap. A restarted node may lack even recent states,
    * while other masters have published those blocks. geth does not report such a gap but keeps failing, so
    * persistent errors count as a gap too. A single error is no reason to trust another master.
    */
@@ -294,7 +291,7 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
   async #undoTo(ancestor: BlockRef): Promise<void> {
     const { log, metrics, executor } = this.#deps
     if (sameBlock(ancestor, this.#own)) return
-    log.info('chain reorg on execution client', {
+    log.info('chain reorg on node', {
       from: describeBlock(this.#own),
       ancestor: describeBlock(ancestor),
     })
@@ -328,7 +325,7 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
   }
 
   /**
-   * Avoids a pointless walk at the ceiling. If the client is on another branch, there may be lower blocks to
+   * Avoids a pointless walk at the ceiling. If the node is on another branch, there may be lower blocks to
    * execute.
    */
   async #isAtCeiling(): Promise<boolean> {
@@ -346,7 +343,7 @@ interface Branch {
   readonly hashes: readonly BlockHash[]
 }
 
-/** Finds the branch that connects the local chain to a block of the execution client. */
+/** Finds the branch that connects the local chain to a block of the node. */
 class BranchFinder {
   readonly #head: () => BlockRef
   readonly #deps: Pick<ChainWalkerDeps, 'client' | 'executor'>
@@ -358,14 +355,13 @@ class BranchFinder {
     this.#head = head
     this.#deps = deps
     this.#missingBlock = createProblemLog(deps.log, {
-      message:
-        'execution client is missing a block between its head and the local chain; retrying at the next poll',
-      resolved: "execution client's head connects to the local chain again",
+      message: 'node is missing a block between its head and the local chain; retrying at the next poll',
+      resolved: "node's head connects to the local chain again",
     })
     this.#deepFork = createProblemLog(deps.log, {
       message:
-        "execution client's branch forks below the oldest block that this master can undo; waiting for another head",
-      resolved: 'execution client is back on a branch that this master can follow',
+        "node's branch forks below the oldest block that this master can undo; waiting for another head",
+      resolved: 'node is back on a branch that this master can follow',
     })
   }
 
@@ -377,7 +373,7 @@ class BranchFinder {
   }
 
   /**
-   * Returns whether a block is below the retained chain. A crashed client may rewind thousands of blocks
+   * Returns whether a block is below the retained chain. A crashed node may rewind thousands of blocks
    * before it catches up again, and the executor does not remember that many.
    */
   async isBelowRetained({ number }: BlockRef): Promise<boolean> {
@@ -399,7 +395,7 @@ class BranchFinder {
     const hashes: BlockHash[] = []
     let cursor = target
     while (!(await this.isLocal(cursor))) {
-      // A restarted client may be on a stale branch. It counts as a foreign chain only if it grows far ahead.
+      // A restarted node may be on a stale branch. It counts as a foreign chain only if it grows far ahead.
       if (await this.isBelowRetained(cursor)) {
         this.#deepFork.report({ head: describeBlock(target), own: describeBlock(this.#head()) })
         return 'tooDeep'
@@ -475,7 +471,7 @@ async function* fetchAhead<T>(
 function foreignChain(target: BlockRef, own: BlockRef): Fault {
   return new Fault(
     'master/foreign-chain',
-    `the execution client's block ${describeBlock(target)} has no common ancestor with the local head ${describeBlock(own)} within ${WALK_BLOCKS_MAX} blocks`,
+    `the node's block ${describeBlock(target)} has no common ancestor with the local head ${describeBlock(own)} within ${WALK_BLOCKS_MAX} blocks`,
     { target: target.hash, own: own.hash },
   )
 }

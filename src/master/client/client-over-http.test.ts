@@ -9,10 +9,7 @@ import { createExecutionClient } from './client.ts'
 
 const BLOCK_MS = 2_000
 
-/**
- * A fake HTTP execution client that produces a block every 2 s of virtual time and optionally offers a
- * WebSocket.
- */
+/** A fake HTTP node that produces a block every 2 s of virtual time and optionally offers a WebSocket. */
 class HttpOnly implements AsyncDisposable {
   readonly clock = createVirtualClock()
   readonly stop = new AbortController()
@@ -121,7 +118,7 @@ test('ExecutionClient falls back to polling if the WebSocket has no subscription
   assert.deepEqual([fixture.dials, fixture.client.connection?.()], [2, connection], 'a retry is no reconnect')
 })
 
-test('ExecutionClient polls for the latest block if the client lacks eth_blockNumber', async () => {
+test('ExecutionClient polls for the latest block if the node lacks eth_blockNumber', async () => {
   await using fixture = new HttpOnly('none')
   fixture.hasBlockNumber = false
   await fixture.clock.advance(5 * BLOCK_MS)

@@ -1,7 +1,7 @@
 /**
- * The master's snap/1 connection to the P2P port of its own execution client, whose address it takes from
+ * The master's snap/1 connection to the P2P port of its own node, whose address it takes from
  * `admin_nodeInfo`. The connection is opened by the first request. It is closed when idle, because it occupies a
- * peer slot and receives the client's transaction broadcasts.
+ * peer slot and receives the node's transaction broadcasts.
  */
 import type { RlpItem } from '#chain/codec/rlp.ts'
 import { dialClient } from '#devp2p/dial-client.ts'
@@ -23,16 +23,16 @@ const IDLE_MS = 120_000
 const REDIAL = { minMs: 500, maxMs: 8_000 }
 
 const REMEDIES: Readonly<Record<string, string>> = {
-  'peer/address': 'Run a client that has a P2P port, and connect to it over IPC or enable its admin API',
+  'peer/address': 'Run a node that has a P2P port, and connect to it over IPC or enable its admin API',
   'peer/full': 'Free a peer slot, or let the master call admin_addTrustedPeer',
-  'peer/no-snap': "Enable the client's snap server, if it has one",
+  'peer/no-snap': "Enable the node's snap server, if it has one",
 }
 const OPEN_THE_PORT =
   "Let the master reach that port: check the firewall, published ports and geth's --netrestrict"
 
 export interface ClientPeerOptions {
   readonly dialer: PeerDialer
-  /** The host at which the master reaches the client. It is tried before the host that the client advertises. */
+  /** The host at which the master reaches the node. It is tried before the host that the node advertises. */
   readonly clientHost: string
 }
 
@@ -65,7 +65,7 @@ export class ClientPeer {
   }
 
   /**
-   * Sends a snap request. If a connection that used to work is lost, as after a restart of the client, the request is
+   * Sends a snap request. If a connection that used to work is lost, as after a restart of the node, the request is
    * repeated on a new one.
    *
    * @param header the block to announce as the latest, if a connection must be opened
@@ -122,13 +122,13 @@ export class ClientPeer {
     if (peer === undefined || typeof enode !== 'string')
       throw new Fault(
         'peer/address',
-        'its address is unknown, because the client does not serve admin_nodeInfo',
+        'its address is unknown, because the node does not serve admin_nodeInfo',
       )
     return dialClient(enode, peer.clientHost, {
       dial: async (address) => {
-        // The client's key identifies it, so its genesis need not be compared.
+        // The node's key identifies it, so its genesis need not be compared.
         const sendRequest = await dialSnap(address, { dialer: peer.dialer, clock, chain: { header } }, signal)
-        log.info('connected to P2P port of execution client', { address: `${address.host}:${address.port}` })
+        log.info('connected to P2P port of node', { address: `${address.host}:${address.port}` })
         return sendRequest
       },
       admit: async () => {
@@ -139,7 +139,7 @@ export class ClientPeer {
             'peer/full',
             `it has no free peer slot, and rejects admin_addTrustedPeer (${outcome.error.message})`,
           )
-        log.info('execution client has no free peer slot; added this master as a trusted peer', {
+        log.info('node has no free peer slot; added this master as a trusted peer', {
           enode: own,
         })
       },
@@ -149,6 +149,6 @@ export class ClientPeer {
 
 function withRemedy(cause: Fault): Fault {
   const code = cause.code.startsWith('peer/') ? cause.code : 'peer/protocol'
-  const message = `the client's P2P port is not available: ${cause.message}. ${REMEDIES[code] ?? OPEN_THE_PORT}`
+  const message = `the node's P2P port is not available: ${cause.message}. ${REMEDIES[code] ?? OPEN_THE_PORT}`
   return new Fault(code, message, cause.detail, { cause })
 }

@@ -15,10 +15,7 @@ import { fetchWitness } from './fetch-witness.ts'
 
 type Request = { id: number; method: string; params: unknown[] }
 
-/**
- * Creates a fake execution client that responds with the callback's result, or not at all if that is
- * undefined.
- */
+/** Creates a fake node that responds with the callback's result, or not at all if that is undefined. */
 function simulatedClient(response: (request: Request) => unknown) {
   const sockets: { deliver(text: string): void; lose(cause?: Error): void }[] = []
   const seen: Request[] = []
@@ -169,7 +166,7 @@ test('ExecutionClient fails calls in flight when the connection is lost, and sen
   assert.equal(await client.call('again', []), 2)
 })
 
-test('after an oversized response, witnesses count as too large until the client has reconnected', async () => {
+test('after an oversized response, witnesses count as too large until the node has reconnected', async () => {
   await using incarnation = running(() => undefined)
   const witness = () => fetchWitness(incarnation.client, '0x01' as BlockHash)
   await incarnation.waitForHeads(1)

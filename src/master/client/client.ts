@@ -1,9 +1,9 @@
 /**
- * JSON-RPC connection to an unmodified execution client (geth, reth, anvil …): sends calls and reports
+ * JSON-RPC connection to an unmodified node (geth, reth, anvil …): sends calls and reports
  * whenever the head may have changed.
  *
  * With `ws://` or `ipc:PATH`, one connection carries everything. With `http://`, calls use HTTP, and heads
- * arrive over WebSocket if the client offers it, or else by polling. A lost connection fails the calls in
+ * arrive over WebSocket if the node offers it, or else by polling. A lost connection fails the calls in
  * flight with `master/client-lost` and is reopened with backoff and jitter. Each new connection counts as a
  * new head, because heads may have been missed.
  */
@@ -30,7 +30,7 @@ import { isRefusedPoll, pollHeads } from './poll-heads.ts'
 import { assertIpcMethod } from './ipc-allowlist.ts'
 import { parseInPieces, type SizeLimits, STREAMED_BYTES_MIN, withinLimits } from '#rpc/large-responses.ts'
 
-/** Called when the head may have changed. `announced` is the new head's hash, if the client sent it. */
+/** Called when the head may have changed. `announced` is the new head's hash, if the node sent it. */
 type OnHead = (announced?: string) => void
 
 export interface ExecutionClient {
@@ -38,14 +38,14 @@ export interface ExecutionClient {
    * Calls a method and returns its result.
    *
    * @throws Fault master/client-lost, master/client-timeout, master/client-busy, or master/client-error if
-   *   the client responds with a JSON-RPC error
+   *   the node responds with a JSON-RPC error
    */
   call(method: string, params: readonly unknown[]): Promise<unknown>
   /** Like `call`, but returns a JSON-RPC error instead of throwing it, as forwarded calls require. */
   request(method: string, params: readonly unknown[]): Promise<RpcOutcome>
   /**
    * Sends a batch of `calls` calls to a method without parameters, and returns the outcome of the first. Resolves to
-   * undefined over IPC, where clients do not limit batches.
+   * undefined over IPC, where nodes do not limit batches.
    */
   requestBatch?(method: string, calls: number): Promise<RpcOutcome | undefined>
   connected(): boolean
@@ -81,7 +81,7 @@ export interface ExecutionClientDeps {
 const ADDRESS = /^((http|ws)s?:\/\/|ipc:.)/
 
 /**
- * Creates the connection to an execution client. Nothing is dialled until `run` is called.
+ * Creates the connection to a node. Nothing is dialled until `run` is called.
  *
  * @throws Fault master/client-url if a URL has an unsupported scheme
  */
@@ -130,7 +130,7 @@ class ReconnectingClient implements ExecutionClient {
     if (!ADDRESS.test(options.url))
       throw new Fault(
         'master/client-url',
-        `invalid execution client URL ${this.#redactedUrl}: use ipc:PATH, ws://… or http://…`,
+        `invalid node URL ${this.#redactedUrl}: use ipc:PATH, ws://… or http://…`,
         { client: this.#redactedUrl },
       )
     this.#calls = createCallTracker(options, deps.clock, async (text, id) => {
@@ -207,7 +207,7 @@ class ReconnectingClient implements ExecutionClient {
       if (isResponseTooLarge(error)) {
         this.#oversized = (error as Fault).cause
         const fields = { client: this.#redactedHeadsUrl, reason: messageOf(this.#oversized) }
-        this.#deps.log.warn('execution client response is over the size limit; reconnecting', fields)
+        this.#deps.log.warn('node response is over the size limit; reconnecting', fields)
       }
       throw error
     } finally {
@@ -221,7 +221,7 @@ class ReconnectingClient implements ExecutionClient {
   #onConnected(): void {
     this.#polled = false
     this.#connections++
-    this.#deps.log.info('connected to the execution client', { client: this.#redactedHeadsUrl })
+    this.#deps.log.info('connected to the node', { client: this.#redactedHeadsUrl })
   }
 
   /**
@@ -236,7 +236,7 @@ class ReconnectingClient implements ExecutionClient {
     const client = this.#redactedHeadsUrl
     if (this.#overHttp)
       throw new Fault('master/no-heads', `cannot subscribe to newHeads at ${client}: ${refusal}`, {})
-    this.#deps.log.info('execution client refuses to announce heads; polling for them', {
+    this.#deps.log.info('node refuses to announce heads; polling for them', {
       client,
       reason: refusal,
     })
@@ -254,7 +254,7 @@ class ReconnectingClient implements ExecutionClient {
       if (subscribeError !== undefined && !hasResponded) {
         this.#redialAtMs = clock.nowMs() + limits.WEB_SOCKET_RETRY_MS
         if (!this.#polled)
-          log.info('execution client has no WebSocket subscription; polling for heads', {
+          log.info('node has no WebSocket subscription; polling for heads', {
             client: this.#redactedUrl,
             reason: subscribeError,
           })
@@ -268,7 +268,7 @@ class ReconnectingClient implements ExecutionClient {
       const shouldContinue = (): boolean => clock.nowMs() < this.#redialAtMs
       await pollHeads({ call, onResponse, onHead, shouldContinue }, clock, signal)
     } catch (error) {
-      // A client that responds with refusals never gets connected, so the follower must find out why.
+      // A node that responds with refusals never gets connected, so the follower must find out why.
       if (this.#connections === 0 && isRefusedPoll(error)) onHead()
       this.#polled = false
       throw error
@@ -277,7 +277,7 @@ class ReconnectingClient implements ExecutionClient {
 
   #onLost(reason: string): void {
     this.#disconnectReason = reason
-    this.#deps.log.debug('no connection to the execution client', {
+    this.#deps.log.debug('no connection to the node', {
       client: this.#redactedHeadsUrl,
       reason,
     })
@@ -287,7 +287,7 @@ class ReconnectingClient implements ExecutionClient {
 interface HeadListener {
   readonly url: string
   readonly onHead: OnHead
-  /** Called with the client's response to the subscription: undefined, or why it refused. */
+  /** Called with the node's response to the subscription: undefined, or why it refused. */
   readonly onSubscribed: (refusal: string | undefined) => void
   readonly overflow: Overflow | undefined
   readonly signal: AbortSignal
@@ -382,10 +382,7 @@ export async function post(
   const body = new TextDecoder().decode(response.body)
   const { status } = response
   if (status === 429)
-    throw new Fault(
-      'master/client-busy',
-      'the execution client limits the rate of requests (HTTP status 429)',
-    )
+    throw new Fault('master/client-busy', 'the node limits the rate of requests (HTTP status 429)')
   // A proxy's error page says nothing about a block. Do not quote it: it may echo an API key from the URL.
   if (status !== 200 && !body.includes('"jsonrpc"'))
     throw lost(redactUrl(options.url), `HTTP status ${status}`, { status })
@@ -397,7 +394,7 @@ export function lost(url: string, cause?: unknown, detail: { readonly status?: n
   const reason = cause === undefined ? '' : `: ${messageOf(cause)}`
   return new Fault(
     'master/client-lost',
-    `no connection to the execution client at ${url}${reason}`,
+    `no connection to the node at ${url}${reason}`,
     { url, ...detail },
     { cause },
   )

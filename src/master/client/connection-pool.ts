@@ -3,7 +3,7 @@
  * or cancelled, or can fail for its size, without affecting another. The cap on forwarded calls bounds their number.
  *
  * Closing its connection ends a search or a call in geth, but not a trace. So a trace is awaited even if its caller
- * has given up, and keeps its permit for as long as the client works on it.
+ * has given up, and keeps its permit for as long as the node works on it.
  */
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { Timer } from '#io/clock.ts'
@@ -24,7 +24,7 @@ const PAUSED_MS_MAX = 9_000
 export interface PooledCall {
   /** Aborted when nobody wants the response any more. */
   readonly signal?: AbortSignal
-  /** Set if the client stops working on the call when its connection closes: how long an unwanted call may run. */
+  /** Set if the node stops working on the call when its connection closes: how long an unwanted call may run. */
   readonly cancelAfterMs?: number | undefined
   readonly throttle?: Throttle
   /** Opens the sink for a large response, which ends by reporting the call's result. Without it, such a call fails. */
@@ -43,7 +43,7 @@ interface Connection {
 
 type Deps = Pick<ExecutionClientDeps, 'clock' | 'http' | 'webSocket'>
 
-/** Sends calls to one execution client, each on a connection of its own. */
+/** Sends calls to one node, each on a connection of its own. */
 export class ConnectionPool {
   readonly #options: ClientOptions
   readonly #deps: Deps
@@ -77,7 +77,7 @@ export class ConnectionPool {
     connection.idleTimer?.cancel()
     connection.overflow = call.overflow
     connection.throttle = (bytes) => {
-      // Once a response arrives, the client's work on it is done.
+      // Once a response arrives, the node's work on it is done.
       if ((received += bytes) > DRAINED_BYTES_MAX && signal?.aborted) cancel()
       if (received > STREAMED_BYTES_MIN) {
         // The rest takes no memory, and so never waits. geth may give up on it in silence, as after a pause.

@@ -1,5 +1,5 @@
 /**
- * Engine API client: JSON-RPC over HTTP to an execution client's authenticated port, with a fresh JWT for
+ * Engine API client: JSON-RPC over HTTP to a node's authenticated port, with a fresh JWT for
  * each call (execution-apis, engine/authentication: HS256, `iat`).
  */
 import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'

@@ -1,7 +1,7 @@
 /**
  * Fetches a block access list (EIP-7928), which has every key that the block reads and every value that it writes.
- * Most clients serve it with `eth_getBlockAccessList`; geth before 1.17.12 serves it only through the Engine API. The list is
- * only decoded here.
+ * Most execution clients serve it with `eth_getBlockAccessList`; geth before 1.17.12 serves it only through the
+ * Engine API. The list is only decoded here.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { jsonBigint, jsonBytes, jsonFixed, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
@@ -17,7 +17,7 @@ import type { EngineClient } from './engine-client.ts'
 
 export interface AccessListSource {
   readonly client: ExecutionClient
-  /** The client's Engine API, if the master may use it. */
+  /** The node's Engine API, if the master may use it. */
   readonly engine?: EngineClient | undefined
 }
 
@@ -45,7 +45,7 @@ export async function fetchAccessList(
     [engine, 'engine_getPayloadBodiesByHashV2', [hash], listFromBodies],
   ] as const) {
     const outcome = await server?.request(method, [param]).catch((error: unknown) => {
-      // The Engine API has its own port, which may be unreachable while the client serves everything else.
+      // The Engine API has its own port, which may be unreachable while the node serves everything else.
       if (server === client || !(error instanceof Fault)) throw error
       reasons.push(`${method}: ${error.message}`)
       return undefined
@@ -68,7 +68,7 @@ export function isWritten({ nonce, balance, code, slots }: AccessedAccount): boo
   return nonce !== undefined || balance !== undefined || code !== undefined || slots.size > 0
 }
 
-/** Clients follow different drafts of the specification, which name the same fields differently. */
+/** Execution clients follow different drafts of the specification, which name the same fields differently. */
 function listFromJson(list: unknown): AccessedAccount[] {
   return jsonList(list, 'the access list').map((item) => {
     const entry = jsonObject(item, 'an entry')

@@ -1,5 +1,5 @@
 /**
- * Fetches Merkle proofs (`eth_getProof`) and contract code from the execution client. They are only decoded
+ * Fetches Merkle proofs (`eth_getProof`) and contract code from the node. They are only decoded
  * here; the executor verifies trie nodes and code by their hashes.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
@@ -11,13 +11,13 @@ import type { ExecutionClient } from './client.ts'
 
 /** Slots per eth_getProof call; geth rejects more. */
 const SLOTS_MAX = 1_024
-/** Concurrent calls per block. Eight blocks are fetched at once, and the client's queue holds 1,024. */
+/** Concurrent calls per block. Eight blocks are fetched at once, and the node's queue holds 1,024. */
 const CALLS_MAX = 96
 
 export interface FetchedProofs {
   /** RLP of trie nodes. */
   readonly nodes: readonly Uint8Array[]
-  /** The code hash of each account, as the client reports it. */
+  /** The code hash of each account, as the node reports it. */
   readonly codeHashes: ReadonlyMap<Hex, Hex>
 }
 
@@ -90,7 +90,7 @@ export function decodeState<T>(what: string, decode: () => T): T {
     return decode()
   } catch (cause) {
     if (!(cause instanceof Fault)) throw cause
-    const message = `cannot decode state of ${what} from execution client: ${messageOf(cause)}`
+    const message = `cannot decode state of ${what} from node: ${messageOf(cause)}`
     throw new Fault('master/client-bad-response', message, { what }, { cause })
   }
 }

@@ -12,7 +12,7 @@ type Selector = 'hash' | 'number' | 'none'
 /**
  * Fetches a block and its receipts, and proves them against the header's roots without applying any rule.
  *
- * @returns undefined if the client does not have the block
+ * @returns undefined if the node does not have the block
  * @throws Fault master/client-bad-response if it does not prove, and the errors of ExecutionClient.call
  */
 export async function fetchBlockWithoutRules(
@@ -30,7 +30,7 @@ export async function fetchBlockWithoutRules(
     if (method === 'eth_getBlockByHash') return block
     if (method === 'eth_getBlockReceipts') {
       const receipts = client.call(method, params)
-      // Some clients return an error for the receipts of a block that they do not have.
+      // Some execution clients return an error for the receipts of a block that they do not have.
       return receipts.catch(async (error) => ((await block) === null ? null : Promise.reject(error)))
     }
     if (selectors[method] === 'none') return undefined

@@ -11,14 +11,14 @@ import { CODE } from '#rpc/errors.ts'
 import { isResponseTooLarge, type RpcError } from './calls.ts'
 import type { ExecutionClient } from './client.ts'
 
-/** Some clients accept a hash only under the second name. */
+/** Some execution clients accept a hash only under the second name. */
 export const WITNESS_METHODS = ['debug_executionWitness', 'debug_executionWitnessByBlockHash'] as const
 export type WitnessMethod = (typeof WITNESS_METHODS)[number]
 
 export type WitnessOutcome<T = Witness> = { readonly witness: T } | { readonly error: RpcError }
 
 /**
- * Fetches the witness of a block, or the client's JSON-RPC error. A witness that cannot be decoded counts as one.
+ * Fetches the witness of a block, or the node's JSON-RPC error. A witness that cannot be decoded counts as one.
  *
  * @throws the errors of ExecutionClient.request
  */
@@ -56,7 +56,7 @@ async function requestWitness<T>(
     return { error: { code: CODE.tooLarge, message: messageOf(error) }, isOurLimit: true }
   })
   if ('error' in outcome) {
-    // Clients use the code for an oversized response for other errors too.
+    // Execution clients use the code for an oversized response for other errors too.
     const isTooLarge = 'isOurLimit' in outcome || classifyError(outcome.error) === 'tooLarge'
     return { error: { ...outcome.error, code: isTooLarge ? CODE.tooLarge : CODE.server } }
   }

@@ -10,7 +10,7 @@ import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import type { ExecutionClient } from './client.ts'
 import { fetchBlockToExecute, fetchGenesisHeader } from './fetch.ts'
 
-test('fetchGenesisHeader falls back to eth_getHeaderByNumber if the client has pruned its history', async () => {
+test('fetchGenesisHeader falls back to eth_getHeaderByNumber if the node has pruned its history', async () => {
   const { header } = createChainBuilder().genesis
   const pruned = (outcome: object) =>
     ({
@@ -22,7 +22,7 @@ test('fetchGenesisHeader falls back to eth_getHeaderByNumber if the client has p
     await assert.rejects(fetchGenesisHeader(pruned(outcome)), /no block 0: pruned history unavailable/)
 })
 
-test("fetchGenesisHeader keeps the client's hash for a block 0 that does not have it, as on op-reth", async () => {
+test("fetchGenesisHeader keeps the node's hash for a block 0 that does not have it, as on op-reth", async () => {
   const { header } = createChainBuilder().genesis
   const client = {
     call: async () => ({ ...headerJson(header), stateRoot: `0x${'11'.repeat(32)}` }),
@@ -31,7 +31,7 @@ test("fetchGenesisHeader keeps the client's hash for a block 0 that does not hav
   assert.equal((await fetchGenesisHeader(client)).hash, header.hash)
 })
 
-test('fetchBlockToExecute asks for JSON unless the client serves the requested block raw, and with signatures', async () => {
+test('fetchBlockToExecute asks for JSON unless the node serves the requested block raw, and with signatures', async () => {
   const builder = createChainBuilder()
   const { header } = builder.genesis
   const rawBlock = (type: 0 | 1, signature: bigint, of = header): string => {

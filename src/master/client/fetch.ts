@@ -1,5 +1,5 @@
 /**
- * Fetches blocks and headers from the execution client, by hash wherever it is known, because two responses
+ * Fetches blocks and headers from the node, by hash wherever it is known, because two responses
  * for one number may come from different branches. Responses are only decoded here. The header must hash to
  * the requested hash, and the executor verifies everything else against the header.
  */
@@ -20,18 +20,18 @@ import type { ExecutionClient } from './client.ts'
 const RLP_EMPTY = 0x80
 
 /**
- * Fetches the client's chain ID.
+ * Fetches the node's chain ID.
  *
  * @throws Fault master/client-bad-response, and the errors of ExecutionClient.call
  */
 export async function fetchChainId(client: ExecutionClient): Promise<bigint> {
   const id = String(await client.call('eth_chainId', []))
   if (/^(0x[\da-f]+|\d+)$/i.test(id)) return BigInt(id)
-  throw new Fault('master/client-bad-response', 'the execution client returned no chain ID')
+  throw new Fault('master/client-bad-response', 'the node returned no chain ID')
 }
 
 /**
- * Fetches a full block, or returns undefined if the client does not have it.
+ * Fetches a full block, or returns undefined if the node does not have it.
  *
  * @throws Fault master/client-bad-response, and the errors of ExecutionClient.call
  */
@@ -50,7 +50,7 @@ export async function fetchBlock(client: ExecutionClient, hash: BlockHash): Prom
 }
 
 /**
- * Fetches a block as RLP, or as JSON if the client does not serve it that way. For JSON, geth first recovers all
+ * Fetches a block as RLP, or as JSON if the node does not serve it that way. For JSON, geth first recovers all
  * senders, whereas the executor recovers those of a raw block while it executes.
  *
  * @throws the errors of `fetchBlock`
@@ -87,7 +87,7 @@ function isUnsigned(transaction: RlpItem): boolean {
     : transaction.at(-1)?.length === 0
 }
 
-/** Some clients serve a raw block only by number. The transactions root exposes one from another branch. */
+/** Some execution clients serve a raw block only by number. The transactions root exposes one from another branch. */
 async function fetchRlpOf(client: ExecutionClient, hash: BlockHash, json: unknown): Promise<unknown> {
   const outcome = await client.request('debug_getRawBlock', [hash])
   if ('result' in outcome && outcome.result !== null) return outcome.result
@@ -112,7 +112,7 @@ async function headerOf(client: ExecutionClient, json: unknown, wanted?: BlockHa
     return checkedHeaderFromJson(json, hash)
   } catch (error) {
     if (!(error instanceof Fault)) throw error
-    // Some clients serve raw forms only by number.
+    // Some execution clients serve raw forms only by number.
     for (const selector of [hash, `0x${number.toString(16)}`])
       for (const method of ['debug_getRawHeader', 'debug_getRawBlock']) {
         const raw = await fetchOptional(client, method, [selector])
@@ -129,7 +129,7 @@ function headerIn(item: RlpItem): Header {
   return headerFromRlp(encodeRlp(Array.isArray(first) ? first : item))
 }
 
-/** Calls a method that the client may lack. Returns undefined if it responds with an error. */
+/** Calls a method that the node may lack. Returns undefined if it responds with an error. */
 export async function fetchOptional(
   client: ExecutionClient,
   method: string,
@@ -154,7 +154,7 @@ function refIn(json: ReturnType<typeof jsonObject>): BlockRef {
   return { number: jsonNumber(json['number'], 'number'), hash: jsonHash(json['hash'], 'hash') as BlockHash }
 }
 
-/** A head of the client, as it reports it. `timestamp` is in seconds. */
+/** A head of the node, as it reports it. `timestamp` is in seconds. */
 export type ClientHead = BlockRef & {
   readonly timestamp: number
   readonly parentHash?: unknown
@@ -187,7 +187,7 @@ export async function fetchHeaderAt(client: ExecutionClient, number: number): Pr
  * Fetches the header of block 0. geth prunes that block's body with the rest of its old history (EIP-4444),
  * and then serves only the header.
  *
- * The hash names the chain, and is the client's even if the header does not have it: op-reth lacks the genesis state
+ * The hash names the chain, and is the node's even if the header does not have it: op-reth lacks the genesis state
  * of OP Mainnet, and reports that block with another state root.
  *
  * @throws Fault master/client-error, master/client-bad-response, and the errors of ExecutionClient.call
@@ -203,7 +203,7 @@ export async function fetchGenesisHeader(client: ExecutionClient): Promise<Heade
   }
   const outcome = await client.request('eth_getHeaderByNumber', ['0x0'])
   if ('error' in outcome || outcome.result === null)
-    throw new Fault('master/client-error', `the execution client has no block 0: ${reason}`)
+    throw new Fault('master/client-error', `the node has no block 0: ${reason}`)
   return genesisHeaderOf(client, outcome.result)
 }
 

@@ -1,6 +1,4 @@
-/**
- * Verifies that the execution client is on the chain of the genesis file, before any of its data is trusted.
- */
+/** Verifies that the node is on the chain of the genesis file, before any of its data is trusted. */
 import { toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { GenesisBlock } from '#chain/fork/genesis.ts'
@@ -12,7 +10,7 @@ import { fetchChainId, fetchGenesisHeader } from './fetch.ts'
 const EMPTY_ROOT = '0x56e81f171bcc55a6ff8345e692c0f86e5b48e01b996cadc001622fb5e363b421'
 
 /**
- * Checks the client's chain ID and genesis block against `genesis`, and returns the client's block 0.
+ * Checks the node's chain ID and genesis block against `genesis`, and returns the node's block 0.
  *
  * @throws Fault master/foreign-client, and the errors of ExecutionClient.call
  */
@@ -26,7 +24,7 @@ export async function identify(
   if (chainId !== genesis.config.chainId || !matchesGenesis(baseHeader, genesis.header, isDev))
     throw new Fault(
       'master/foreign-client',
-      `chain mismatch: the execution client is on chain ${chainId} with genesis ${baseHeader.hash}, but the genesis file is for chain ${genesis.config.chainId} with genesis ${genesis.header.hash}: pass the file that the client was started with`,
+      `chain mismatch: the node is on chain ${chainId} with genesis ${baseHeader.hash}, but the genesis file is for chain ${genesis.config.chainId} with genesis ${genesis.header.hash}: pass the file that the node was started with`,
       {
         clientChainId: String(chainId),
         clientGenesis: baseHeader.hash,
@@ -34,12 +32,12 @@ export async function identify(
         genesis: genesis.header.hash,
       },
     )
-  // The client's header may only claim that hash.
+  // The node's header may only claim that hash.
   return baseHeader.hash === genesis.header.hash ? genesis.header : baseHeader
 }
 
 /**
- * Returns whether the client's block 0 matches the genesis file. anvil 1.7.1 puts the empty state root and
+ * Returns whether the node's block 0 matches the genesis file. anvil 1.7.1 puts the empty state root and
  * its own gas limit in block 0, although its state is the file's and block 1 has the correct root. Its block
  * 0 is accepted if the timestamp and base fee match.
  */

@@ -20,7 +20,7 @@ const MASTER_METHODS: ReadonlySet<string> = new Set([
   'debug_setHead',
   'admin_nodeInfo',
   'debug_chainConfig',
-  // For a replica's state sync or the master's walk of the tries, and only if the client has no free peer slot.
+  // For a replica's state sync or the master's walk of the tries, and only if the node has no free peer slot.
   'admin_addTrustedPeer',
   // With --peer-clients only.
   'admin_peers',
@@ -28,7 +28,7 @@ const MASTER_METHODS: ReadonlySet<string> = new Set([
   'admin_removePeer',
 ])
 
-/** Drover answers these for callers, but replicas and gateways build their answers from the client's. */
+/** Drover answers these for callers, but replicas and gateways build their answers from the node's. */
 const FOR_THE_CLUSTER = ['eth_capabilities', 'net_version', 'rpc_modules', 'web3_clientVersion', 'web3_sha3']
 
 /** Returns true if a gateway or a replica may have the master call this method. */

@@ -1,7 +1,7 @@
 /**
- * Polls `eth_blockNumber` on an execution client that has no WebSocket. The interval is a fraction of the
+ * Polls `eth_blockNumber` on a node that has no WebSocket. The interval is a fraction of the
  * block time, which is estimated from the responses. A reorg to the same height leaves the number unchanged;
- * the follower's own poll of the head hash detects it. A client without that method is polled for its latest block.
+ * the follower's own poll of the head hash detects it. A node without that method is polled for its latest block.
  */
 import { Fault, faultCode } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
@@ -53,7 +53,7 @@ export async function pollHeads(
     try {
       number = await fetchNumber()
     } catch (error) {
-      // A rate limit must not count as a lost connection, because each new one makes the master probe the client.
+      // A rate limit must not count as a lost connection, because each new one makes the master probe the node.
       if (faultCode(error) !== 'master/client-busy' || last === undefined) throw error
       await clock.sleep(HEAD_POLL_MS_MAX, signal)
       continue
@@ -69,7 +69,7 @@ export async function pollHeads(
   }
 }
 
-/** Returns whether the client responded to a poll, but without a block number. */
+/** Returns whether the node responded to a poll, but without a block number. */
 export function isRefusedPoll(error: unknown): boolean {
   return faultCode(error) === 'master/client-error' || faultCode(error) === 'master/client-bad-response'
 }
@@ -82,8 +82,5 @@ function pauseMs(blockTimeMs: number | undefined): number {
 function blockNumber(result: unknown): number {
   const number = typeof result === 'string' ? Number(result) : Number.NaN
   if (Number.isSafeInteger(number)) return number
-  throw new Fault(
-    'master/client-bad-response',
-    `invalid block number from execution client: ${JSON.stringify(result)}`,
-  )
+  throw new Fault('master/client-bad-response', `invalid block number from node: ${JSON.stringify(result)}`)
 }

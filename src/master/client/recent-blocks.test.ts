@@ -11,9 +11,9 @@ for (const [what, chain, calls, length] of [
   ['a skipped block', chainAt(102), 1, 32],
   ['a reorg to a shorter branch', chainAt(99, { fork: 97 }), 2, 31],
   ['a deep reorg', chainAt(101, { fork: 50 }), 7, 9],
-  ['a client that syncs', chainAt(500), 0, 2],
+  ['a node that syncs', chainAt(500), 0, 2],
 ] as const)
-  test(`after ${what}, ${calls} calls give the newest ${length} blocks of the client's chain`, async () => {
+  test(`after ${what}, ${calls} calls give the newest ${length} blocks of the node's chain`, async () => {
     const { blocks } = chain
     const headAt = (i: number) => ({
       ...blocks[0],

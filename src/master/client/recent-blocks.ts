@@ -1,10 +1,10 @@
-/** Keeps the hashes of an execution client's newest canonical blocks, from polls of its head. */
+/** Keeps the hashes of a node's newest canonical blocks, from polls of its head. */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { type ClientChain, hasBlock, RECENT_BLOCKS } from '#chain/block/client-chain.ts'
 import type { ExecutionClient } from './client.ts'
 import { type ClientHead, fetchHead } from './fetch.ts'
 
-/** The most blocks that are read to connect a head to the known ones. A syncing client costs no reads. */
+/** The most blocks that are read to connect a head to the known ones. A syncing node costs no reads. */
 const ANCESTOR_READS = 8
 const HASH = /^0x[\da-f]{64}$/
 

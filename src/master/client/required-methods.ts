@@ -1,6 +1,6 @@
 /**
- * Distinguishes an execution client that lacks a method without which nothing works from one that is still
- * starting. Both may respond with any error or with `null`, so the evidence is what else the client serves.
+ * Distinguishes a node that lacks a method without which nothing works from one that is still
+ * starting. Both may respond with any error or with `null`, so the evidence is what else the node serves.
  */
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
@@ -16,8 +16,8 @@ const ZERO_ADDRESS = `0x${'00'.repeat(20)}`
 type Client = Pick<ExecutionClient, 'request'>
 
 /**
- * Checks whether a missing method explains why a client could not be identified or probed. Returns normally if the
- * client has the methods, is unreachable, or may still be starting.
+ * Checks whether a missing method explains why a node could not be identified or probed. Returns normally if the
+ * node has the methods, is unreachable, or may still be starting.
  *
  * @throws Fault master/missing-method
  */
@@ -33,7 +33,7 @@ export async function requireMethods(client: Client, clock: Clock): Promise<void
   const reason = 'error' in outcome ? String(outcome.error.message) : `it returned ${outcome.result}`
   throw new Fault(
     'master/missing-method',
-    `the execution client serves no ${method} (${JSON.stringify(reason.slice(0, REASON_CHARACTERS_MAX))}). To fix this, enable the client's eth API, and let any proxy in front of it pass ${method}`,
+    `the node serves no ${method} (${JSON.stringify(reason.slice(0, REASON_CHARACTERS_MAX))}). To fix this, enable the node's eth API, and let any proxy in front of it pass ${method}`,
     { method },
   )
 }
@@ -57,7 +57,7 @@ async function findMissing(client: Client): Promise<{ method: string; outcome: R
     return isMissing(block) ? { method: 'eth_getBlockByNumber', outcome: block } : undefined
   } catch (error) {
     if (!(error instanceof Fault)) throw error
-    return undefined // the caller reports a client that does not respond
+    return undefined // the caller reports a node that does not respond
   }
 }
 

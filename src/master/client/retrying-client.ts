@@ -1,5 +1,5 @@
 /**
- * Separates an execution client's refusals from failures that say nothing about the call. A master draws lasting
+ * Separates a node's refusals from failures that say nothing about the call. A master draws lasting
  * conclusions from a refusal: that a method is missing, that a fork is not active, or that a state is pruned.
  *
  * A call that hits a rate limit is repeated after a pause, and never returned as an error. An HTTP error status
@@ -11,15 +11,15 @@ import { CODE } from '#rpc/errors.ts'
 import { isOverloaded, rejectionFault, type RpcOutcome } from './calls.ts'
 import type { ExecutionClient } from './client.ts'
 
-/** The pause before each further attempt of a call that the client was too busy for. */
+/** The pause before each further attempt of a call that the node was too busy for. */
 const PAUSES_MS = [100, 400, 1_600]
 /** Attempts of a call that fails with HTTP 5xx. A load balancer may have a single broken backend. */
 const SERVER_ERROR_ATTEMPTS_MAX = 3
 const GATEWAY_TIMEOUT = 504
 
 /**
- * Wraps a client for a master's own calls. `call` and `request` throw Fault master/client-busy if the client stays
- * overloaded. Forwarded calls do not use it, because the gateway retries them on another client.
+ * Wraps the connection to a node for a master's own calls. `call` and `request` throw Fault master/client-busy
+ * if the node stays overloaded. Forwarded calls do not use it, because the gateway retries them on another node.
  */
 export function retryingClient(client: ExecutionClient, clock: Clock): ExecutionClient {
   const request: ExecutionClient['request'] = async (method, params) => {

@@ -33,7 +33,7 @@ export async function watchAgreement(session: Session, deps: Deps, signal: Abort
     await checkDispute()
     checkVotes()
     if (deps.readBack.redo() !== undefined || deps.readBack.isRebaseVoteNeeded()) {
-      session.processedHead = undefined // the walker has work even if the client has no new block
+      session.processedHead = undefined // the walker has work even if the node has no new block
       session.headChanged.notify()
     }
     await session.deps.clock.sleep(session.options.heartbeatMs, signal)

@@ -184,7 +184,7 @@ export class LocalProver {
     return { ancestor: number, layers }
   }
 
-  /** Reads a block that has left the store's chain, because the feed has followed another master's client. */
+  /** Reads a block that has left the store's chain, because the feed has followed another master's node. */
   #readSideBlock(hash: BlockHash, snapshot: Snapshot): Layer | undefined {
     const bytes = snapshot.side(fromHex(hash))
     const frame = bytes && decodeFrame(bytes.slice(), this.#compress)

@@ -4,7 +4,7 @@ import { assert } from '#lib/assert.ts'
 import { Fault } from '#lib/fault.ts'
 import { masterLimits } from '#master/limits.ts'
 
-/** As deep as the chain walker goes back. A client may lose even finalized blocks. */
+/** As deep as the chain walker goes back. A node may lose even finalized blocks. */
 const BLOCKS_MAX = masterLimits.reorgDepthMax.value
 
 export class RecentChain {

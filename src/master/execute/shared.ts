@@ -164,7 +164,7 @@ function withoutExecution(
 }
 
 /**
- * Creates a chain config parser that memoizes its last result. Each block comes with its client's config,
+ * Creates a chain config parser that memoizes its last result. Each block comes with its node's config,
  * which rarely changes.
  */
 export function createConfigParser(): (text: string) => ChainConfig {

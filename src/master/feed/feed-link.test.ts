@@ -164,7 +164,7 @@ test('a master writes one generation record, whichever request loses the feed wh
     }
 })
 
-test('a master adopts a generation record that was written while it waited for its client', async () => {
+test('a master adopts a generation record that was written while it waited for its node', async () => {
   const feed = createMemoryRecordLog()
   await join('a', feed, () => join('b', feed))
   assert.equal((await feed.bounds()).next, 1)

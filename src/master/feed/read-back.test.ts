@@ -15,7 +15,7 @@ function after(commands: readonly string[]): ReadBack {
   return readBack
 }
 
-test('ReadBack stops listing a master and its client once it is fenced', () => {
+test('ReadBack stops listing a master and its node once it is fenced', () => {
   const both = ['heartbeat m1 serving client=a', 'heartbeat m2 serving client=b']
   const listed = (readBack: ReadBack): string[][] => [
     readBack.leases.statuses().map(({ master }) => master),

@@ -44,7 +44,7 @@ export interface LeaseView {
   statuses(): ReturnType<Leases['clientStatuses']>
   /** Returns why a lease for `client` would be denied now, or undefined if it would be granted. */
   rejectionReason(client: string, others: number): string | undefined
-  /** Returns how many clients the head needs: the feed's `--master-quorum`. */
+  /** Returns how many nodes the head needs: the feed's `--master-quorum`. */
   requiredClients(): number
 }
 
@@ -354,7 +354,7 @@ export class ReadBack {
     return this.#frames.settledNumber()
   }
 
-  /** Returns each master's client and its enode, from that master's latest heartbeat. */
+  /** Returns each master's node and its enode, from that master's latest heartbeat. */
   clients(): ReadonlyMap<string, Heartbeat['client']> {
     return this.#clients
   }
@@ -410,7 +410,7 @@ export class ReadBack {
     this.#index.add(position, record, effects, this.#withoutVoid(heads), this.#frames.settledNumber())
   }
 
-  /** Updates the frames, leases and clients from a master's record, unless that master is fenced. */
+  /** Updates the frames, leases and nodes from a master's record, unless that master is fenced. */
   #applyMasterRecord(position: number, record: FeedRecord): void {
     if (this.#epoch !== undefined && this.#machine.isFenced(this.#id)) throw fenced(this.#id)
     if (this.#machine.isFenced(record.producer)) return
@@ -446,7 +446,7 @@ export class ReadBack {
     return epoch > this.#epoch || (epoch === this.#epoch && incarnation !== this.#incarnation)
   }
 
-  /** Records a master's client and rules, and drops the clients of forgotten masters. */
+  /** Records a master's node and rules, and drops the nodes of forgotten masters. */
   #trackClient(master: string, { client, rules }: Heartbeat): void {
     this.#clients.set(master, client)
     for (const id of this.#clients.keys()) if (!this.#leases.knows(id)) this.#clients.delete(id)
@@ -468,7 +468,7 @@ function duplicateId({ producer: id, epoch, incarnation }: FeedRecord): Fault {
 function fenced(id: string): Fault {
   return new Fault(
     'master/fenced',
-    `an operator has fenced the master ${id}: repair its execution client, then start it with a new --id and an empty --datadir`,
+    `an operator has fenced the master ${id}: repair its node, then start it with a new --id and an empty --datadir`,
     { id },
   )
 }

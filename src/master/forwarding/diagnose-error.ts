@@ -1,5 +1,5 @@
 /**
- * Finds out whether a call failed because the execution client lacks its block, if the error's message is not in
+ * Finds out whether a call failed because the node lacks its block, if the error's message is not in
  * the table. A gateway holds such a read until the served head has followed, and a replica asks another master.
  */
 import { hasUnknownMessage, isIndependentOfHead, withKind } from '#rpc/dialect/client-errors.ts'
@@ -19,10 +19,10 @@ const NO_STATE: RpcOutcome = {
 }
 
 /**
- * Replaces an unknown error of a call that names a block by its hash, if the client turns out to have left that
+ * Replaces an unknown error of a call that names a block by its hash, if the node turns out to have left that
  * block or pruned its state. An error of the call itself costs one trivial read, and is returned unchanged.
  *
- * @param call.hasProofs whether the client serves `eth_getProof` at all. Its proofs may end before its state does.
+ * @param call.hasProofs whether the node serves `eth_getProof` at all. Its proofs may end before its state does.
  * @throws the errors of ExecutionClient.request
  */
 export async function diagnoseError(
@@ -35,7 +35,7 @@ export async function diagnoseError(
   }: { readonly method: string; readonly params: readonly unknown[]; readonly hasProofs: boolean },
 ): Promise<RpcOutcome> {
   if (!('error' in outcome) || !hasUnknownMessage(outcome.error)) return outcome
-  // The client has rejected the parameters. Only the message counts, since the code alone is weak evidence.
+  // The node has rejected the parameters. Only the message counts, since the code alone is weak evidence.
   if (isIndependentOfHead({ ...outcome.error, code: CODE.server })) return outcome
   const { named, blocks } = needOf({ method, params })
   if (named?.by !== 'block') return outcome
@@ -47,10 +47,10 @@ export async function diagnoseError(
     return 'result' in found && found.result !== null
   }
   if (await hasState({ blockHash })) return outcome
-  // A client that fails at its own head too has another problem.
+  // A node that fails at its own head too has another problem.
   if (!(await hasState('latest'))) return outcome
   if ((await canonicalNumberOf(client.request, blockHash)) === undefined)
-    // No replica has such a method, so callers expect the client's words.
+    // No replica has such a method, so callers expect the node's words.
     return PASS_THROUGH.has(method) ? { error: withKind(outcome.error, 'unknownBlock') } : UNKNOWN_BLOCK
   // Only the methods that read state have their block after other parameters.
   return blocks[0]?.param.index === 0 ? outcome : NO_STATE

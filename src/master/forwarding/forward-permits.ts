@@ -1,5 +1,5 @@
 /**
- * The concurrency cap on the calls that a master forwards to its execution client, for all gateways and replicas
+ * The concurrency cap on the calls that a master forwards to its node, for all gateways and replicas
  * together. An eighth of it is reserved for transactions, and another for proofs, nonces and receipts, so that other
  * reads delay neither wallets nor replicas.
  * The rest is open to every call. Callers take turns, and one caller cannot hold all open permits with slow

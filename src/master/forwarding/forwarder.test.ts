@@ -82,7 +82,7 @@ for (const [name, heads, expected] of [
     assert.deepEqual([kind, reads], expected)
   })
 
-test('a client without eth_getHeaderBy* is asked for the block', async () => {
+test('a node without eth_getHeaderBy* is asked for the block', async () => {
   const send = forwarderTo(async (method) =>
     method.includes('Header')
       ? { error: { code: -32601, message: 'Method not found' } }
@@ -92,7 +92,7 @@ test('a client without eth_getHeaderBy* is asked for the block', async () => {
     assert.deepEqual((await send(one)).result, { number: '0x7' })
 })
 
-test('a large call fails for good if the client refuses its size', async () => {
+test('a large call fails for good if the node refuses its size', async () => {
   const large = call('eth_call', ['0'.repeat(4_200_000)])
   const cause = new Fault('net/lost', 'closed', { closeCode: 1009 })
   for (const fault of [
@@ -105,7 +105,7 @@ test('a large call fails for good if the client refuses its size', async () => {
   }
 })
 
-test("the forwarder returns a retryable error if the client is unreachable, and translates client errors to geth's", async () => {
+test("the forwarder returns a retryable error if the node is unreachable, and translates node errors to geth's", async () => {
   const unreachable = forwarderTo(async () => {
     throw new Fault('master/client-lost', 'unreachable')
   })
@@ -120,14 +120,14 @@ test("the forwarder returns a retryable error if the client is unreachable, and 
   })
 })
 
-test('the forwarder fails fast while the client is under maintenance, unresponsive or unreachable', async () => {
+test('the forwarder fails fast while the node is under maintenance, unresponsive or unreachable', async () => {
   for (const state of ['maintenance', 'silent', 'unreachable'] as const) {
     const { kind, error } = await forwarderTo(() => assert.fail('it was passed on'), state)(call('eth_call'))
     assert.deepEqual([kind, error?.code], ['retry', -32005])
   }
 })
 
-test("the forwarder passes on the client's reason for declining a call", async () => {
+test("the forwarder passes on the node's reason for declining a call", async () => {
   for (const message of ['node is syncing', 'too many requests']) {
     const declining = forwarderTo(async () => ({ error: { code: -32000, message } }))
     const { kind, error } = await declining(call('eth_call'))
@@ -193,10 +193,10 @@ test('nonces, transactions and receipts do not wait behind other reads', async (
   for (const { result } of await Promise.all(wallet)) assert.equal(result, startMs)
 })
 
-test('the forwarder serves a call by block number only while the client has the served head', async () => {
+test('the forwarder serves a call by block number only while the node has the served head', async () => {
   const at = { number: '0x5', hash: '0xaa' }
   const requested = { ...call('eth_getLogs', [{ fromBlock: '0x1' }]), at }
-  /** Creates a client that returns these hashes for block 5, one per call. */
+  /** Creates a node that returns these hashes for block 5, one per call. */
   const clientWith = (...hashes: (string | null)[]) =>
     forwarderTo(async (method) => {
       if (method === 'eth_getLogs') return { result: [] }
@@ -220,7 +220,7 @@ test('the forwarder fetches missing state for a replica at a block hash', async 
     assert.deepEqual((await forward(call(`eth_${method}`, [block]))).result, [`eth_${method}`, block])
 })
 
-test('a cancelled call leaves the queue, but keeps its permit while the client works on it', async () => {
+test('a cancelled call leaves the queue, but keeps its permit while the node works on it', async () => {
   const clock = createVirtualClock()
   let reached = 0
   const forward = forwarderTo(() => (reached++, clock.sleep(100).then(() => ({ result: 1 }))))
@@ -271,7 +271,7 @@ test('bulk calls use a quarter of the permits, and none that another call is wai
   assert.deepEqual(kinds, [...Array(4).fill('responded'), ...Array(4).fill('retry')])
 })
 
-test("only a light call uses the master's own connection if the client accepts no further one", async () => {
+test("only a light call uses the master's own connection if the node accepts no further one", async () => {
   const forward = forwarderTo(echo, 'connected', () =>
     Promise.reject(new Fault('master/call-unsent', 'full')),
   )
@@ -284,7 +284,7 @@ test('the forwarder writes the prefix of hex values in lower case', async () => 
   assert.deepEqual(result, ['eth_call', { to: '0xAb', data: '0x' }, '0Xyz'])
 })
 
-test('the forwarder explains an unknown error by what the client has of the block', async () => {
+test('the forwarder explains an unknown error by what the node has of the block', async () => {
   const blockHash = `0x${'ab'.repeat(32)}`
   for (const code of [-32000, -32601, -32005, 3, 4444])
     for (const [block, hasState, expected] of [
@@ -318,7 +318,7 @@ test('the forwarder explains an unknown error by what the client has of the bloc
     }
 })
 
-test('concurrent proofs reach a client without any only once, but all reach one that has begun to serve them', async () => {
+test('concurrent proofs reach a node without any only once, but all reach one that has begun to serve them', async () => {
   for (const [outcome, expectedCalls, text] of [
     [{ error: { code: -32601, message: 'Method not found' } }, 1, /does not exist/],
     [{ result: { accountProof: [] } }, 8, /accountProof/],
@@ -341,7 +341,7 @@ test('concurrent proofs reach a client without any only once, but all reach one 
   }
 })
 
-test('a refusal of a proof in unknown words counts although the client has also left the block', async () => {
+test('a refusal of a proof in unknown words counts although the node has also left the block', async () => {
   let proofs = 0
   const request: SendRequest = async (method, params) => {
     if (method === 'eth_getProof') proofs++

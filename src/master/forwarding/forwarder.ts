@@ -1,14 +1,14 @@
 /**
- * Forwards JSON-RPC calls from gateways and replicas to the execution client. The client has no protection of its own,
+ * Forwards JSON-RPC calls from gateways and replicas to the node. The node has no protection of its own,
  * so the forwarder rejects the methods that sign, control the node or write files, limits concurrency, and passes each
  * call through the gate (node-gate.ts). Errors and results are translated into geth's.
  *
- * A call has its caller's time. If the caller gives up, the call keeps its permit for as long as the client still
+ * A call has its caller's time. If the caller gives up, the call keeps its permit for as long as the node still
  * works on it, so the cap also holds for calls that have timed out.
  *
  * A call that cannot be pinned by a block hash carries a block of the served chain (`at`). That block must be canonical on
- * the client before and after the call, or the gateway retries on another master. A call that is not pinned at all
- * asks for the client's head (`reportHeadFrom`), which becomes the block of the response. A call about finalized
+ * the node before and after the call, or the gateway retries on another master. A call that is not pinned at all
+ * asks for the node's head (`reportHeadFrom`), which becomes the block of the response. A call about finalized
  * blocks needs neither, and may be served from the cache (history-cache.ts).
  */
 import { orAborted } from '#lib/abort.ts'
@@ -63,16 +63,17 @@ import { ResponseSpool } from './response-spool.ts'
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 
-/** A replica requests a proof for every cold read. A client that serves none gets one in this many. */
+/** A replica requests a proof for every cold read. A node that serves none gets one in this many. */
 const REFUSED_PROOFS_PER_RETRY = 256
 
 /**
  * How long a call may run once its caller has gone, counted from its start. geth has no timeout for searches and
- * estimates. Other clients may finish a cancelled call, so the delay keeps a caller who hangs up from piling them up.
+ * estimates. Other execution clients may finish a cancelled call, so the delay keeps a caller who hangs up from
+ * piling them up.
  */
 const CANCEL_AFTER_MS: Readonly<Partial<Record<Workload, number>>> = { search: 1_000, call: 5_000 }
 
-/** The pause between two reads for `CLIENT_HEAD`, which bounds what polls for the next block cost the client. */
+/** The pause between two reads for `CLIENT_HEAD`, which bounds what polls for the next block cost the node. */
 const HEAD_CHECK_PAUSE_MS = 20
 
 interface Body {
@@ -100,7 +101,7 @@ interface Call extends Omit<Body, keyof GatedCall>, GatedCall {
   isSent: boolean
   /** Set if the call sends a transaction. */
   readonly delivery?: Delivery
-  /** Set if the call is repeated because of a reorg: the client's head after the first attempt. */
+  /** Set if the call is repeated because of a reorg: the node's head after the first attempt. */
   readonly repeatedAt?: BlockRef
 }
 
@@ -109,17 +110,17 @@ export function createForwarder(
     readonly callsMax: number
     /** Paces the reads for `CLIENT_HEAD`. */
     readonly clock?: Clock
-    /** Without it, calls use `client`. So do light ones while the client accepts no further connection. */
+    /** Without it, calls use `client`. So do light ones while the node accepts no further connection. */
     readonly pool?: Pick<ConnectionPool, 'request'> | undefined
     readonly spools?: Spools | undefined
     readonly clientState: () => ClientState
     readonly profile?: () => ClientProfile | undefined
     readonly isProfileStale?: () => boolean
     readonly chain?: () => ChainView | undefined
-    /** Returns the client's head as of the last poll. */
+    /** Returns the node's head as of the last poll. */
     readonly polledHead?: () => BlockRef | undefined
     readonly history?: HistoryCache
-    /** Receives the client's own message. */
+    /** Receives the node's own message. */
     readonly onTransactionRejected?: (message: string) => void
     readonly metrics: MasterMetrics
   },
@@ -135,7 +136,7 @@ export function createForwarder(
   const gate = new NodeGate({ ...deps, client, responseBytesMax: deps.spools?.responseBytesMax })
   const memory = new ResponseMemory(masterLimits.forwardedBytesMax.value)
   const permits = new ForwardPermits(deps.callsMax)
-  /** The proofs requested since the client last refused one, while its profile has none. */
+  /** The proofs requested since the node last refused one, while its profile has none. */
   let sinceRefusedProof: number | undefined
   /** The proof that is in flight while the profile has none. */
   let proofProbe: Promise<Outcome> | undefined
@@ -158,7 +159,7 @@ export function createForwarder(
         return clientState() === 'connected' ? await client.request(method, params) : undefined
       } catch (error) {
         if (faultCode(error) === undefined) throw error
-        return undefined // the client is unreachable or slow
+        return undefined // the node is unreachable or slow
       } finally {
         release?.()
       }
@@ -184,7 +185,7 @@ export function createForwarder(
     })
     const outcome =
       call.traceFormat === 'geth' ? own : await diagnoseError(client, own, { method, params, hasProofs })
-    // The diagnosis shows only that the block is missing too, and not that the client has the method.
+    // The diagnosis shows only that the block is missing too, and not that the node has the method.
     if (!hasProofs) sinceRefusedProof = isRefusal(own) ? 0 : undefined
     if ('result' in outcome && outcome.result instanceof ResponseSpool) return outcome
     if ('result' in outcome) return { result: toGethResult(method, outcome.exact ?? outcome.result) ?? null }
@@ -202,7 +203,7 @@ export function createForwarder(
     return sinceRefusedProof === undefined ? execute(call, signal) : { error: methodNotFound(call.method) }
   }
 
-  /** Makes a call with the checks of the client's chain that it needs. */
+  /** Makes a call with the checks of the node's chain that it needs. */
   const respond = async (call: Call, signal: AbortSignal, read: Read | undefined): Promise<RpcResponse> => {
     const { method, params, at, reportHeadFrom: from } = call
     const isUnchecked = read !== undefined && history?.mayBeFinal(read) === true
@@ -238,8 +239,8 @@ export function createForwarder(
   }
 
   /**
-   * Adds the client's head to a response. During a reorg, geth's head passes through each block of the new branch, so a
-   * read at that head may be of a lower block than the client had before and has afterwards. It is repeated once.
+   * Adds the node's head to a response. During a reorg, geth's head passes through each block of the new branch, so a
+   * read at that head may be of a lower block than the node had before and has afterwards. It is repeated once.
    */
   const withHead = async (
     call: Call,
@@ -265,7 +266,7 @@ export function createForwarder(
     if (release === undefined)
       return retryLater('refused', signal.aborted ? 'the call was cancelled' : 'too many calls are queued')
     try {
-      // The client may have stalled while the call was queued. Another master can still take it.
+      // The node may have stalled while the call was queued. Another master can still take it.
       const state = clientState()
       if (state !== 'connected') return retryLater(state === 'silent' ? 'stalled' : 'deferred', state)
       metrics.forwardedCalls.add(1)
@@ -277,7 +278,7 @@ export function createForwarder(
     }
   }
 
-  /** Like `send`, but a client that has had a transaction gets it again only from a caller. */
+  /** Like `send`, but a node that has had a transaction gets it again only from a caller. */
   const sendOrDeliver = (call: Call, caller: Caller): Promise<RpcResponse> => {
     const { transaction } = call
     if (transaction === undefined) return send(call, caller)
@@ -299,7 +300,7 @@ export function createForwarder(
     if (typeof method !== 'string') return failure({ code: -32600, message: 'invalid request' })
     if (!isForwardable(method)) return failure(methodNotFound(method))
     const list = given.params ?? []
-    // Use geth's message, because other clients word this error differently.
+    // Use geth's message, because other execution clients word this error differently.
     if (!Array.isArray(list)) return failure({ code: -32602, message: 'non-array args' })
     if (hasForbiddenParams(method, list)) return failure({ code: -32602, message: 'too many arguments' })
     const checkSent = given.transaction && sent.record(given.transaction, work.client)
@@ -346,7 +347,7 @@ export function createForwarder(
   }
 }
 
-/** Converts a fault of the connection to the client, and rethrows any other error. */
+/** Converts a fault of the connection to the node, and rethrows any other error. */
 function responseToFailure(error: unknown, { weight, isSent }: Pick<Call, 'weight' | 'isSent'>): RpcResponse {
   const code = faultCode(error)
   if (code === undefined) throw error
@@ -362,7 +363,7 @@ function isUnsent(error: unknown): boolean {
   return faultCode(error) === 'master/call-unsent'
 }
 
-/** Returns a function that sends each distinct call to the client only once. */
+/** Returns a function that sends each distinct call to the node only once. */
 function onceEach(client: Pick<ExecutionClient, 'request'>): ExecutionClient['request'] {
   const sent = new Map<string, Promise<RpcOutcome>>()
   return (method, params) => {
@@ -373,7 +374,7 @@ function onceEach(client: Pick<ExecutionClient, 'request'>): ExecutionClient['re
   }
 }
 
-/** A client that only lacks the block or its state does offer the method. */
+/** A node that only lacks the block or its state does offer the method. */
 function isRefusal(outcome: RpcOutcome): boolean {
   return 'error' in outcome ? !isMissingData(classifyError(outcome.error)) : outcome.result === null
 }
@@ -386,10 +387,10 @@ function isRefusedAsTooLarge(error: unknown): boolean {
 
 const REQUEST_TOO_LARGE: RpcError = {
   code: CODE.invalidRequest,
-  message: 'request too large for the execution client',
+  message: 'request too large for the node',
 }
 
-/** Passes on only the messages of rpc/large-responses.ts, because others may name the client's address. */
+/** Passes on only the messages of rpc/large-responses.ts, because others may name the node's address. */
 function tooLarge(reason: string): RpcError {
   const message = reason.startsWith('response too large') ? reason : 'response too large'
   return withKind({ code: CODE.tooLarge, message }, 'tooLarge')

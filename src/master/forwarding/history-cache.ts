@@ -1,11 +1,11 @@
 /**
- * The history cache: the execution client's results about finalized blocks, for all gateways and replicas. Identical
+ * The history cache: the node's results about finalized blocks, for all gateways and replicas. Identical
  * calls in flight are coalesced.
  *
- * A block counts as finalized if it is so for the caller, on the feed and at the client (session/shared-finality.ts).
+ * A block counts as finalized if it is so for the caller, on the feed and at the node (session/shared-finality.ts).
  * If a call names a hash, its block is known from the replica, from an earlier result, or from its own result.
  *
- * Invariant: an entry is served only in the epoch in which its call was sent, and only while the client's profile says
+ * Invariant: an entry is served only in the epoch in which its call was sent, and only while the node's profile says
  * that it has the data. history-rules.ts decides what is stored at all.
  */
 import type { Clock } from '#io/clock.ts'
@@ -58,7 +58,7 @@ interface Location {
 
 interface Entry extends Location {
   readonly response: MasterResponse
-  /** What the client must still have. */
+  /** What the node must still have. */
   readonly resources: readonly Need['resource'][]
 }
 
@@ -143,7 +143,7 @@ export class HistoryCache {
   /**
    * Finds the block of a call that names an unknown hash.
    *
-   * @param lookUp asks the client, if the caller needs the block's number anyway
+   * @param lookUp asks the node, if the caller needs the block's number anyway
    * @throws the errors of `lookUp`
    */
   async locate(
@@ -157,17 +157,17 @@ export class HistoryCache {
       return
     const number = numberNamedBy(method, result) ?? (await lookUp?.(named))
     if (number === undefined) return
-    // Clients index only the transactions of canonical blocks.
+    // Nodes index only the transactions of canonical blocks.
     const expiresAtMs = named.by === 'transaction' ? Infinity : this.#deps.clock.nowMs() + PROVISIONAL_MS
     read.location = { range: { from: number, to: number }, expiresAtMs }
     if (this.#isFinal(read)) this.#locations.set(hashKey(named), read.location)
   }
 
   /**
-   * Takes the client's response to a call, and caches it if it is permanent.
+   * Takes the node's response to a call, and caches it if it is permanent.
    *
    * @param response undefined if it is spooled, and so can be neither cached nor shared
-   * @returns `isFinal` if the response holds at every head, so that the client's head needs no check
+   * @returns `isFinal` if the response holds at every head, so that the node's head needs no check
    */
   settle(
     read: Read,
@@ -180,7 +180,7 @@ export class HistoryCache {
     if (location === undefined || client?.profile === undefined) return { isFinal: false, mark: undefined }
     const { from } = location.range
     const has = (resource: Need['resource']): boolean => retains(client, resource, from)
-    // A block above the finalized one may be absent because the client has not reached it.
+    // A block above the finalized one may be absent because the node has not reached it.
     const isOld = from <= read.finalized || !isAbsent(method, result)
     const isIncomplete =
       error === undefined && isOld && mayBeIncomplete(read, response ? result : [result], { client, from })

@@ -2,8 +2,8 @@
  * The rules of the history cache: which results about finalized blocks are permanent, which may be incomplete, and
  * which requests are the same.
  *
- * Clients report pruned blocks and state with an error, but reth leaves out the logs and receipts that it has pruned.
- * So a result from receipts, and any empty one, counts only if the client's profile says that it has the data.
+ * Nodes report pruned blocks and state with an error, but reth leaves out the logs and receipts that it has pruned.
+ * So a result from receipts, and any empty one, counts only if the node's profile says that it has the data.
  */
 import { toHex, utf8 } from '#lib/bytes.ts'
 import { isPlainObject } from '#rpc/decode/go-struct.ts'
@@ -26,7 +26,7 @@ type ClientData = Pick<MasterStatusSnapshot, 'profile' | 'clientNumber'>
 
 const EMPTY = /^0x0*$/
 const INTERRUPTED = /timeout|timed out|abort|cancel|interrupt/i
-/** The client may prune for a new head before the master has seen it. */
+/** The node may prune for a new head before the master has seen it. */
 const HEAD_LEAD_BLOCKS = 2
 /** V8 hashes only the length of a string of 16,384 characters or more. */
 const KEY_CHARACTERS_MAX = 4_096
@@ -36,14 +36,14 @@ export function isAbsent(method: string, result: unknown): boolean {
   return result === null || (result === '0x' && hasTrait(method, 'raw'))
 }
 
-/** Returns true if a client that has just lost its finalized blocks might respond like this. */
+/** Returns true if a node that has just lost its finalized blocks might respond like this. */
 export function suggestsRewind(method: string, { result, error }: Outcome): boolean {
   return error === undefined
     ? isAbsent(method, result)
     : ['unknownBlock', 'other'].includes(classifyError(error))
 }
 
-/** Returns true if another client may have more than this result shows, for blocks from number `from` on. */
+/** Returns true if another node may have more than this result shows, for blocks from number `from` on. */
 export function mayBeIncomplete(
   { method, resource }: HistoryCall & Pick<Need, 'resource'>,
   result: unknown,
@@ -51,12 +51,12 @@ export function mayBeIncomplete(
 ): boolean {
   if (isAbsent(method, result) && hasTrait(method, 'everyBlock')) return true
   if (isAbsent(method, result) && !retains(client, 'blocks', from)) return true
-  // Nothing is known of a client that does not serve a block's receipts.
+  // Nothing is known of a node that does not serve a block's receipts.
   const isMeasured = resource === 'receipts' && client.profile?.storedReceipts.kind === 'offered'
   return isMeasured && (result === null || Array.isArray(result)) && !retains(client, 'receipts', from)
 }
 
-/** Returns the resources that the client must have for a result to be cached, or undefined if it never is. */
+/** Returns the resources that the node must have for a result to be cached, or undefined if it never is. */
 export function resourcesBehind(
   call: HistoryCall & Pick<Need, 'resource'>,
   result: unknown,
@@ -74,7 +74,7 @@ export function resourcesBehind(
   return isEmpty || resource === 'receipts' ? ['blocks', resource] : ['blocks']
 }
 
-/** Returns whether a client whose head is at `clientNumber` has a resource for the blocks from number `from` on. */
+/** Returns whether a node whose head is at `clientNumber` has a resource for the blocks from number `from` on. */
 export function retains(
   { profile, clientNumber }: ClientData,
   resource: Need['resource'],
@@ -82,7 +82,7 @@ export function retains(
 ): boolean {
   if (profile === undefined) return false
   const retention = profile[resource === 'receipts' ? 'storedReceipts' : resource]
-  // A probe reports block 1 if the client does not serve the genesis, which has no transactions.
+  // A probe reports block 1 if the node does not serve the genesis, which has no transactions.
   return oldestAt(retention, clientNumber + HEAD_LEAD_BLOCKS) <= Math.max(1, from)
 }
 

@@ -1,6 +1,6 @@
 /**
- * The master's end of the link to gateways. It reports the status of the master and its execution client, and
- * forwards calls to the client. It starts listening only after the master has joined its feed or read its checkpoint,
+ * The master's end of the link to gateways. It reports the status of the master and its node, and
+ * forwards calls to the node. It starts listening only after the master has joined its feed or read its checkpoint,
  * because the handshake includes the cluster id.
  */
 import { toJsonInteger } from '#lib/json-integer.ts'
@@ -48,7 +48,7 @@ export interface MasterLinkDeps {
   readonly random: Random
   readonly log: Logger
   readonly metrics: MasterMetrics
-  /** Undefined if the client reports no pending transactions. */
+  /** Undefined if the node reports no pending transactions. */
   readonly pending?: PendingSource | undefined
   readonly subscribe?: Subscribe | undefined
 }
@@ -135,7 +135,7 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
 }
 
 /**
- * Serves the enode of this master's execution client to a replica that runs state sync, and adds that replica
+ * Serves the enode of this master's node to a replica that runs state sync, and adds that replica
  * as a trusted peer on request.
  */
 function serveClientEnode(client: Pick<ExecutionClient, 'request'>, log: Logger): Exchange {
@@ -144,7 +144,7 @@ function serveClientEnode(client: Pick<ExecutionClient, 'request'>, log: Logger)
     if ('result' in outcome) return outcome.result
     throw new Fault(
       'master/client-error',
-      `the execution client rejected ${method} (${outcome.error.message}): free a peer slot on it, or start the replica with the --state-sync-enode of another node`,
+      `the node rejected ${method} (${outcome.error.message}): free a peer slot on it, or start the replica with the --state-sync-enode of another node`,
     )
   }
   return createStateResponder({
@@ -158,7 +158,7 @@ function serveClientEnode(client: Pick<ExecutionClient, 'request'>, log: Logger)
       const enode = `enode://${toHex(id).slice(2)}`
       await call('admin_addTrustedPeer', enode)
       log.info(
-        'execution client has no free peer slot; added the syncing replica as a trusted peer until the client restarts',
+        'node has no free peer slot; added the syncing replica as a trusted peer until the node restarts',
         {
           enode,
         },

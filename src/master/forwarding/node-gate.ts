@@ -1,7 +1,7 @@
 /**
- * The gate through which every call of a gateway or a replica reaches the execution client (P11 in
+ * The gate through which every call of a gateway or a replica reaches the node (P11 in
  * docs/internals/promises.md). It judges the parameters that will be sent, gives each trace a timeout and each struct
- * logger a size limit, and refuses what the client cannot bound (rpc/node-load/bounds.ts).
+ * logger a size limit, and refuses what the node cannot bound (rpc/node-load/bounds.ts).
  *
  * A result that the limit has cut short is never returned, because it looks like a complete one.
  */
@@ -22,9 +22,9 @@ import { CALL_PATHS } from '#rpc/pass-through/table.ts'
 import type { TraceFormat } from '#chain/trace-format.ts'
 import { ResponseSpool } from './response-spool.ts'
 
-/** Struct logs take the most memory, so by default a client builds two at a time. */
+/** Struct logs take the most memory, so by default a node builds two at a time. */
 const STRUCT_LOGS_WEIGHT = 8
-/** The blocks that a client with the option `reexec` may execute to rebuild a state. It is their default. */
+/** The blocks that a node with the option `reexec` may execute to rebuild a state. It is their default. */
 const REEXEC_BLOCKS_MAX = 128
 /** Go escapes some characters that JSON.stringify does not, so logs that are this near the limit may be cut too. */
 const CUT_SHARE = 7 / 8
@@ -44,7 +44,7 @@ export interface GatedCall {
   readonly bound: Bound
   /** True if the operator has allowed the caller unbounded work. */
   readonly isTrusted: boolean
-  /** Set for trace_*: the client's format. */
+  /** Set for trace_*: the node's format. */
   readonly traceFormat?: TraceFormat | undefined
   /** See `WEIGHTS`. */
   readonly weight: number
@@ -52,16 +52,16 @@ export interface GatedCall {
 
 export interface GateDeps {
   readonly client: Pick<ExecutionClient, 'request'>
-  /** The client's own gas cap, if it is known. 0 means none. */
+  /** The node's own gas cap, if it is known. 0 means none. */
   readonly gasCap?: () => number | undefined
   readonly responseBytesMax?: number | undefined
-  /** Changes when the client may have been replaced. */
+  /** Changes when the node may have been replaced. */
   readonly connectionId?: () => number | undefined
 }
 
 export class NodeGate {
   readonly #deps: GateDeps
-  /** What the client has responded to the probe of each method. */
+  /** What the node has responded to the probe of each method. */
   readonly #probes = new Map<string, { readonly connection: unknown; readonly outcome: RpcOutcome }>()
 
   constructor(deps: GateDeps) {
@@ -111,7 +111,7 @@ export class NodeGate {
   /**
    * Makes a call within its limits. The caller must hold a permit.
    *
-   * @throws RpcFailure if the call is refused, or its output is over the limit; and the errors of the client
+   * @throws RpcFailure if the call is refused, or its output is over the limit; and the errors of the node
    */
   async pass(
     call: GatedCall,
@@ -133,13 +133,13 @@ export class NodeGate {
     const isSpooled = 'result' in outcome && outcome.result instanceof ResponseSpool
     const isCut = (logs: unknown): boolean => JSON.stringify(logs).length > CUT_SHARE * bytesMax
     if (limited && (isSpooled || structLogsIn(outcome).some(isCut))) {
-      const message = `response too large: the execution client may return ${bytesMax} bytes of struct logs for each transaction of this call. Trace less at once, or set --forward-methods ${UNBOUNDED_CALLS} for the gateway or an API key`
+      const message = `response too large: the node may return ${bytesMax} bytes of struct logs for each transaction of this call. Trace less at once, or set --forward-methods ${UNBOUNDED_CALLS} for the gateway or an API key`
       throw new RpcFailure(withKind({ code: CODE.tooLarge, message }, 'tooLarge'))
     }
     return outcome
   }
 
-  /** Returns the client's response to the replay of a transaction that it cannot find, which takes no work. */
+  /** Returns the node's response to the replay of a transaction that it cannot find, which takes no work. */
   async #ifUnknownTransaction({
     method,
     params: [hash],
@@ -153,7 +153,7 @@ export class NodeGate {
     return 'error' in outcome || outcome.result === null ? outcome : undefined
   }
 
-  /** Returns the client's own error if it lacks the method, because no setting would help then. */
+  /** Returns the node's own error if it lacks the method, because no setting would help then. */
   async #refuse(method: string, what: string): Promise<RpcOutcome> {
     const isStandard = method.startsWith('debug_') && Object.hasOwn(METHODS, method)
     const probe = await (isStandard ? this.#probe('debug_traceCall', LIMIT_PROBE) : this.#probe(method, []))

@@ -2,7 +2,7 @@
  * A master's budget in bytes for forwarded responses, from their first byte until a link has sent them.
  *
  * Over the budget, the master stops reading all long responses but the oldest, which guarantees progress. The rest
- * stay in the execution client's socket. So the master holds at most the budget and one more response.
+ * stay in the node's socket. So the master holds at most the budget and one more response.
  */
 import { Semaphore } from '#lib/semaphore.ts'
 import type { Throttle } from '#io/net/http.ts'
@@ -14,7 +14,7 @@ const LONG_BYTES = 512 * 1024
 
 /** The memory of one call's response. */
 export interface Reservation {
-  /** Counts the bytes that arrive from the execution client. */
+  /** Counts the bytes that arrive from the node. */
   readonly throttle: Throttle
   /** Waits until a link has room for a response of this length, which may be from the cache. */
   beforeSending(bytes: number, signal: AbortSignal): Promise<void>

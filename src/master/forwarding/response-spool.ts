@@ -1,6 +1,6 @@
 /**
- * Spools a large forwarded result, and streams it to the link as the execution client wrote it. It is not relayed as it
- * arrives, because geth gives a reader ten seconds, and because the client's chain must be checked before the first byte.
+ * Spools a large forwarded result, and streams it to the link as the node wrote it. It is not relayed as it
+ * arrives, because geth gives a reader ten seconds, and because the node's chain must be checked before the first byte.
  */
 import type { MessageSink } from '#io/net/http.ts'
 import type { Spools } from '#io/storage/spools.ts'

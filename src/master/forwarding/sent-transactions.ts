@@ -1,17 +1,17 @@
 /**
- * Records the transactions that gateways have sent, so that polls for their receipts need not reach the execution
- * client (docs/develop/transactions.md#receipt-polls). A replica searches its own blocks, and this module rules out the
+ * Records the transactions that gateways have sent, so that polls for their receipts need not reach the node
+ * (docs/develop/transactions.md#receipt-polls). A replica searches its own blocks, and this module rules out the
  * older ones.
  *
  * If a transaction's nonce is unused at a block, neither that block nor an ancestor includes it. Among the ancestors
  * of the feed's head is its floor, which no reorg undoes. So one read of the nonce at that head rules out the blocks
  * up to the floor for good, even if the transaction is replaced later, and also for the sender's later transactions.
  *
- * That the client accepts a transaction proves nothing: it may have passed it on to a sequencer unchecked, and some
- * clients report a mined one as already known.
+ * That the node accepts a transaction proves nothing: it may have passed it on to a sequencer unchecked, and some
+ * execution clients report a mined one as already known.
  *
- * The record also says whether the client has had a transaction, which tells a caller's duplicate from one that came
- * by gossip, and keeps a rebroadcast from reviving what the client has dropped.
+ * The record also says whether the node has had a transaction, which tells a caller's duplicate from one that came
+ * by gossip, and keeps a rebroadcast from reviving what the node has dropped.
  */
 import { LRUCache } from 'lru-cache'
 import type { BlockRef } from '#chain/block/block-ref.ts'
@@ -24,7 +24,7 @@ const TRANSACTIONS_MAX = masterLimits.sentTransactionsMax.value
 const PER_CALLER_MAX = masterLimits.sentTransactionsPerCallerMax.value
 /** Senders whose last nonce read is kept. Forgetting one costs another read. */
 const SENDERS_MAX = 16_384
-/** Reads that may wait for the client. They outlive their requests, so the links do not bound them. */
+/** Reads that may wait for the node. They outlive their requests, so the links do not bound them. */
 const READS_MAX = 1_024
 const NO_BLOCK = -1
 const FIRST_CONNECTION = 1
@@ -42,9 +42,9 @@ export interface ChainView {
 
 interface Deps {
   readonly chain: () => ChainView | undefined
-  /** Changes with each reconnect, and so with each restart of the client. */
+  /** Changes with each reconnect, and so with each restart of the node. */
   readonly connectionId?: (() => number | undefined) | undefined
-  /** Resolves to undefined if the client is unavailable. */
+  /** Resolves to undefined if the node is unavailable. */
   readonly request: (method: string, params: unknown[], caller: CallerKey) => Promise<RpcOutcome | undefined>
 }
 
@@ -54,17 +54,17 @@ interface Entry extends SentTransaction {
   absentUpTo: number
   /** The check that began when the transaction was sent, while it is in flight. */
   checking?: Promise<unknown> | undefined
-  /** The connection over which the client last accepted it. */
+  /** The connection over which the node last accepted it. */
   deliveredOn?: number
   /** Resolves when all deliveries that have begun are over. */
   delivering?: Promise<unknown>
 }
 
-/** One attempt to send a transaction to the client. */
+/** One attempt to send a transaction to the node. */
 export interface Delivery {
-  /** True if the client has had the transaction since it connected. */
+  /** True if the node has had the transaction since it connected. */
   readonly isDuplicate: boolean
-  /** Call this if the client has the transaction now. */
+  /** Call this if the node has the transaction now. */
   readonly onAccepted: () => void
 }
 
@@ -95,7 +95,7 @@ export class SentTransactions {
   }
 
   /**
-   * Records a transaction. Call it before the client gets the transaction, so that the feed's head predates its block.
+   * Records a transaction. Call it before the node gets the transaction, so that the feed's head predates its block.
    *
    * @returns the function that checks the transaction ahead of the first poll. A rejected one is not worth that.
    */
@@ -167,7 +167,7 @@ export class SentTransactions {
     return true
   }
 
-  /** Reads a sender's nonce, once for each block. Returns undefined if the client lacks the block so far. */
+  /** Reads a sender's nonce, once for each block. Returns undefined if the node lacks the block so far. */
   #readNonce(from: string, anchor: Anchor, caller: CallerKey): NonceRead | undefined {
     const last = this.#nonces.get(from)
     const isSame = last?.block.hash === anchor.block.hash
@@ -185,7 +185,9 @@ export class SentTransactions {
     return read
   }
 
-  /** A transaction of an unknown type may have no such nonce, but the client can report that it is not in an old block. */
+  /**
+   * A transaction of an unknown type may have no such nonce, but the node can report that it is not in an old block.
+   */
   async #checkPool(entry: Entry, { block, floor }: Anchor): Promise<void> {
     if (!this.#clientHas(block)) return
     const outcome = await this.#request('eth_getTransactionByHash', [entry.hash], entry.caller)

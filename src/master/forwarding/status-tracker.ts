@@ -1,6 +1,6 @@
 /**
- * Tracks the status that a master reports over its link: the heads that fork choice decided, its execution
- * client's head, and whether that client is under maintenance.
+ * Tracks the status that a master reports over its link: the heads that fork choice decided, its node's
+ * head, and whether that node is under maintenance.
  */
 import type { ConditionCode } from '#telemetry/condition-table.ts'
 import type { StoreIdentity } from '#store/identity.ts'
@@ -33,11 +33,11 @@ export interface MasterStatusSnapshot {
   readonly decided: readonly LinkHead[]
   readonly clientNumber: number
   readonly chain?: ChainView | undefined
-  /** How many blocks the client is behind the highest decided head. */
+  /** How many blocks the node is behind the highest decided head. */
   readonly behind: number
-  /** True if the client may stall, because one of its masters holds or has requested a maintenance lease. */
+  /** True if the node may stall, because one of its masters holds or has requested a maintenance lease. */
   readonly isMaintained: boolean
-  /** True if the client is a dev node, which can change its state without a block. */
+  /** True for a dev node, which can change its state without a block. */
   readonly isDevNode: boolean
   /** The master that publishes first. */
   readonly leader: string | undefined
@@ -51,7 +51,7 @@ export interface MasterStatusSnapshot {
   readonly profile?: ClientProfile | undefined
   /** True from a reconnect until the next probe. */
   readonly isProfileStale?: boolean
-  /** Undefined while the client's finalized blocks cannot be relied on. */
+  /** Undefined while the node's finalized blocks cannot be relied on. */
   readonly finality?: Finality | undefined
   readonly settings?: Session['settings'] | undefined
   readonly summary?: ClientSummary | undefined

@@ -4,7 +4,7 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { watchClient } from './watched-client.ts'
 
-test('watchClient reports a client as silent after a second without any response, until it responds again', async () => {
+test('watchClient reports a node as silent after a second without any response, until it responds again', async () => {
   const clock = createVirtualClock()
   const waiting: PromiseWithResolvers<{ result: unknown }>[] = []
   const execution: ExecutionClient = {

@@ -1,5 +1,5 @@
 /**
- * Detects an unresponsive execution client. The connection to a hung client can stay open for a long time, so
+ * Detects an unresponsive node. The connection to a hung node can stay open for a long time, so
  * its state alone is not enough.
  */
 import { faultCode } from '#lib/fault.ts'
@@ -14,7 +14,7 @@ export interface WatchedClient extends ExecutionClient {
   isSilent(): boolean
 }
 
-/** Wraps an execution client and adds `isSilent`, which reports that it has stopped responding to calls. */
+/** Wraps the connection to a node and adds `isSilent`, which reports that it has stopped responding to calls. */
 export function watchClient(client: ExecutionClient, clock: Clock): WatchedClient {
   let waiting = 0
   /** Since when a response has been outstanding. Only a response resets this; a timeout does not. */

@@ -1,5 +1,5 @@
 /**
- * Streaming reader for chain files: concatenated RLP-encoded blocks, as execution clients export them,
+ * Streaming reader for chain files: concatenated RLP-encoded blocks, as nodes export them,
  * optionally including the genesis block. Memory use does not depend on the file size.
  */
 import { blockFromRlp, type SenderlessBlock } from '#chain/block/block-rlp.ts'

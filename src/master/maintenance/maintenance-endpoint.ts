@@ -1,6 +1,6 @@
 /**
  * The master's `/maintenance` and `/ready` endpoints. `POST /maintenance` begins, ends or releases a lease,
- * and `GET /maintenance` lists the open leases and the clients that are serving.
+ * and `GET /maintenance` lists the open leases and the nodes that are serving.
  */
 import * as v from 'valibot'
 import { fromUtf8 } from '#lib/bytes.ts'
@@ -51,7 +51,7 @@ export function handleMaintenanceRequest(
   return runCommand(command, maintenance, request.signal)
 }
 
-/** Handles `GET /ready`. Responds with 503 while this master's client should not receive calls. */
+/** Handles `GET /ready`. Responds with 503 while this master's node should not receive calls. */
 export function handleReadyRequest(maintenance: Maintenance | undefined): HttpResponse {
   const reason = maintenance === undefined ? 'this master is starting' : maintenance.notReadyReason()
   const headers = { 'content-type': 'text/plain' }

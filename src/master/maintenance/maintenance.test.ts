@@ -54,7 +54,7 @@ function master() {
   return { session, post, release, open }
 }
 
-test('a lease requires as many other clients as the head needs', async () => {
+test('a lease requires as many other nodes as the head needs', async () => {
   const { post, open } = master()
   await post({ action: 'begin', reason: 'a test', alarmAfterMs: 1_000 })
   assert.equal(open[0]?.others, 2)

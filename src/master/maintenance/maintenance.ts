@@ -1,10 +1,10 @@
 /**
- * A master's side of maintenance leases, which allow its execution client to stall. The master appends a
+ * A master's side of maintenance leases, which allow its node to stall. The master appends a
  * lease request to the feed and reads the decision back. Its heartbeats report `maintaining` from the request
- * onwards, so that an earlier heartbeat cannot end the new lease. It serves again only after its client has
+ * onwards, so that an earlier heartbeat cannot end the new lease. It serves again only after its node has
  * responded.
  *
- * It also reports the leases of all masters to the operator: which clients may stall, whether enough others
+ * It also reports the leases of all masters to the operator: which nodes may stall, whether enough others
  * are serving, and which leases have been open for too long.
  */
 import type { Source } from '#chain/block/frame.ts'
@@ -41,16 +41,16 @@ export interface MaintenanceStatus {
     readonly holder: string
     readonly client: string
     readonly reason: string
-    /** True if fewer other clients are serving than the lease required. */
+    /** True if fewer other nodes are serving than the lease required. */
     readonly tooFewClients: boolean
   }[]
   readonly masters: readonly {
     readonly master: string
     readonly client: string
-    /** Why its client is not serving; null if it is. */
+    /** Why its node is not serving; null if it is. */
     readonly reason: string | null
   }[]
-  /** The state of each client care task that is enabled on this master. */
+  /** The state of each node care task that is enabled on this master. */
   readonly clientCare: readonly ClientCareStatus[]
   /** The conditions of this master only (telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
@@ -90,7 +90,7 @@ export class Maintenance {
     this.#alarms = new LeaseAlarms(session)
   }
 
-  /** Returns why this master's client should not receive calls, or undefined if it is ready. */
+  /** Returns why this master's node should not receive calls, or undefined if it is ready. */
   notReadyReason(): string | undefined {
     return masterNotReadyReason(this.#session)
   }
@@ -126,7 +126,7 @@ export class Maintenance {
   }
 
   /**
-   * Marks the work as done. The lease ends once the client is seen to work again. Returns false if no lease
+   * Marks the work as done. The lease ends once the node is seen to work again. Returns false if no lease
    * is held.
    *
    * @param lease end only this lease. It may have ended already, and another caller may hold a new one.
@@ -246,7 +246,7 @@ export class Maintenance {
   /**
    * Holds a lease until it ends or is not confirmed in time. The operator's tool must confirm a new lease
    * once, because the response that granted it may be lost. After a master restart it must confirm the lease
-   * periodically. Without a confirmation, the lease ends as soon as the client serves.
+   * periodically. Without a confirmation, the lease ends as soon as the node serves.
    */
   #hold(lease: bigint, until: 'confirmed' | 'ended'): void {
     const { clock } = this.#session.deps
@@ -266,7 +266,7 @@ export class Maintenance {
     this.#session.maintaining = false
     this.#held = undefined
     this.#confirmTimer?.cancel()
-    // The client may have stalled, so it must respond before heartbeats report `serving`.
+    // The node may have stalled, so it must respond before heartbeats report `serving`.
     delete this.#session.processedHead
     setPhase(this.#session, 'syncing')
     this.#session.heartbeatNow()
@@ -274,7 +274,7 @@ export class Maintenance {
   }
 }
 
-/** Alerts the operator to any master's lease that is overdue, or that leaves too few clients serving. */
+/** Alerts the operator to any master's lease that is overdue, or that leaves too few nodes serving. */
 class LeaseAlarms {
   readonly #session: Session
   readonly #timers = new Map<bigint, Timer>()
@@ -297,11 +297,11 @@ class LeaseAlarms {
     this.#timers.set(id, clock.after(alarmAfterMs, alarm))
   }
 
-  /** Reports that only `serving` other clients are left, fewer than the lease requires. */
+  /** Reports that only `serving` other nodes are left, fewer than the lease requires. */
   raiseTooFewClients({ id, holder, others }: OpenLease, serving: number): void {
     const { log, metrics } = this.#session.deps
     this.#tooFewClients.add(id)
-    log.error('too few execution clients are serving while one is under maintenance', {
+    log.error('too few nodes are serving while one is under maintenance', {
       lease: formatLeaseId(id),
       holder,
       serving,

@@ -1,5 +1,5 @@
 /**
- * Opens the subscriptions that only the execution client has, for gateways (link/shared-subscriptions.ts). They use
+ * Opens the subscriptions that only the node has, for gateways (link/shared-subscriptions.ts). They use
  * a dedicated connection, which is open while there are any, so that they delay neither heads nor calls.
  */
 import { utf8 } from '#lib/bytes.ts'
@@ -16,12 +16,12 @@ import { masterLimits } from '#master/limits.ts'
 const SUBSCRIPTIONS_MAX = masterLimits.clientSubscriptionsMax.value
 const NO_SOCKET: RpcError = {
   code: CODE.methodNotFound,
-  message: 'notifications not supported: a master has no WebSocket or IPC connection to its execution client',
+  message: 'notifications not supported: a master has no WebSocket or IPC connection to its node',
 }
 
 type Deps = Pick<ExecutionClientDeps, 'clock' | 'webSocket'>
 
-/** Creates the source of a master's client subscriptions. It connects on demand. */
+/** Creates the source of a master's node subscriptions. It connects on demand. */
 export function createClientSubscriptions(options: ClientOptions, deps: Deps): Subscribe {
   let session: Session | undefined
   return shareSubscriptions<SubscriptionReader>(
@@ -38,9 +38,9 @@ export function createClientSubscriptions(options: ClientOptions, deps: Deps): S
 interface Subscription {
   readonly params: string
   readonly reader: SubscriptionReader
-  /** Ends the wait for the client's response. */
+  /** Ends the wait for the node's response. */
   readonly timer: Timer
-  /** The client's id, once it has responded. */
+  /** The node's id, once it has responded. */
   id?: unknown
 }
 

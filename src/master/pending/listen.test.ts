@@ -8,7 +8,7 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createExecutionClient } from '#master/client/client.ts'
 import { createPendingListener } from './listen.ts'
 
-test('the pending listener backs off from a client that rejects subscriptions, without leaking connections', async () => {
+test('the pending listener backs off from a node that rejects subscriptions, without leaking connections', async () => {
   let dialled = 0
   const webSocket: WebSocketClient = {
     async connect() {
@@ -40,7 +40,7 @@ test('the pending listener backs off from a client that rejects subscriptions, w
   assert.equal(getEventListeners(signal, 'abort').length, 1, 'only the open connection listens')
 })
 
-test('the pending listener asks for full transactions, and accepts hashes from a client without them', async () => {
+test('the pending listener asks for full transactions, and accepts hashes from a node without them', async () => {
   const hash = `0x${'1'.repeat(64)}`
   for (const client of ['supports', 'ignores', 'rejects']) {
     let deliver = (_text: string): void => {}

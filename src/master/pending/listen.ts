@@ -1,7 +1,7 @@
 /**
- * Subscribes to an execution client's pending transactions. It uses a dedicated connection, so that a flood
+ * Subscribes to a node's pending transactions. It uses a dedicated connection, so that a flood
  * of transactions delays neither heads nor calls. For an HTTP client without WebSocket subscriptions it polls
- * a filter instead. A client that cannot report full transactions is asked for hashes.
+ * a filter instead. A node that cannot report full transactions is asked for hashes.
  */
 import { Backoff } from '#lib/backoff.ts'
 import type { Hex } from '#lib/bytes.ts'
@@ -15,9 +15,9 @@ import { type ExecutionClientDeps, type ClientOptions, type ExecutionClient } fr
 import { redial } from '#net/redial.ts'
 import * as limits from '#master/client-limits.ts'
 
-/** Polling interval for pending transactions if the client has no WebSocket. */
+/** Polling interval for pending transactions if the node has no WebSocket. */
 const POLL_MS = 250
-/** Further delays between attempts while the client refuses to report pending transactions. */
+/** Further delays between attempts while the node refuses to report pending transactions. */
 const REFUSED = { minMs: 1_000, maxMs: 60_000 }
 const HASH = /^0x[0-9a-f]{64}$/
 
@@ -25,7 +25,7 @@ export interface PendingEvents {
   readonly form: PendingForm
   /** Called when the subscription starts, and again after each reconnect. */
   readonly onSubscribed: () => void
-  /** @param json the full transaction, if the client has sent it */
+  /** @param json the full transaction, if the node has sent it */
   readonly onTransaction: (hash: Hex, json?: string) => void
 }
 
@@ -33,7 +33,7 @@ export interface PendingEvents {
 export type ListenPending = (events: PendingEvents, signal: AbortSignal) => Promise<void>
 
 export interface ListenDeps extends Pick<ExecutionClientDeps, 'clock' | 'random' | 'webSocket' | 'log'> {
-  /** Used to poll the filter if the client's URL is http://. */
+  /** Used to poll the filter if the node's URL is http://. */
   readonly client: Pick<ExecutionClient, 'call'>
 }
 
@@ -47,7 +47,7 @@ export function createPendingListener(options: ClientOptions, deps: ListenDeps):
   let lastReason = ''
   const onLost = (reason: string): void => {
     if (reason !== lastReason)
-      deps.log.warn('cannot subscribe to pending transactions of execution client; retrying', { reason })
+      deps.log.warn('cannot subscribe to pending transactions of node; retrying', { reason })
     lastReason = reason
   }
   return (events, signal) => {

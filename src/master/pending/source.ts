@@ -1,5 +1,5 @@
 /**
- * Relays the execution client's pending transactions to subscribed gateways, each at its own pace.
+ * Relays the node's pending transactions to subscribed gateways, each at its own pace.
  *
  * The master listens while any gateway is subscribed and for a few minutes afterwards, and buffers the newest
  * transactions so that a slow or restarted gateway misses none. It asks for full transactions only while a
@@ -117,7 +117,7 @@ class Relay implements PendingSource {
     this.#resubscribe()
   }
 
-  /** Makes the subscription at the execution client match the demand. */
+  /** Makes the subscription at the node match the demand. */
   #resubscribe(): void {
     const form = this.#demand.has('full') ? 'full' : this.#demand.has('hash') ? 'hash' : undefined
     const old = this.#subscription

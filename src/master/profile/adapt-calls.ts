@@ -1,4 +1,4 @@
-/** Rewrites forwarded calls into the form that the execution client accepts, according to its profile. */
+/** Rewrites forwarded calls into the form that the node accepts, according to its profile. */
 import type { RpcOutcome } from '#master/client/calls.ts'
 import { composeAccountInfo } from '#rpc/dialect/account-info.ts'
 import { classifyError } from '#rpc/dialect/client-errors.ts'
@@ -10,7 +10,7 @@ const HASH = /^0x[0-9a-f]{64}$/i
 const BODY_FIELDS = ['size', 'transactions', 'uncles', 'withdrawals']
 const NOT_FOUND: RpcOutcome = { error: { code: -32000, message: 'header not found' } }
 
-/** The methods that some clients lack, and that can be derived from others. */
+/** The methods that some execution clients lack, and that can be derived from others. */
 const DERIVED = new Map<string, (request: Request, params: readonly unknown[]) => Promise<RpcOutcome>>([
   ['eth_getAccountInfo', accountInfo],
   [
@@ -24,8 +24,8 @@ const DERIVED = new Map<string, (request: Request, params: readonly unknown[]) =
 ])
 
 /**
- * Creates a function that sends a call through `request`, under the client's name for the method and with its kind of
- * block selector. Once the client has refused a method that can be derived, it is not asked for it again.
+ * Creates a function that sends a call through `request`, under the node's name for the method and with its kind of
+ * block selector. Once the node has refused a method that can be derived, it is not asked for it again.
  */
 export function createCallAdapter(): typeof requestAdapted {
   const refused = new Set<string>()
@@ -82,7 +82,7 @@ async function requestByNumber(request: Request, method: string, hash: string): 
   return (await blockOf(request, 'eth_getBlockByNumber', number))?.hash === hash ? outcome : NOT_FOUND
 }
 
-/** Returns the number of a block as the client writes it, or undefined if the block is not on its chain. */
+/** Returns the number of a block as the node writes it, or undefined if the block is not on its chain. */
 export async function canonicalNumberOf(request: Request, hash: string): Promise<unknown> {
   const number = (await blockOf(request, 'eth_getBlockByHash', hash))?.number
   if (number === undefined) return undefined

@@ -1,13 +1,13 @@
 /**
- * Reads what an execution client claims to retain (`eth_capabilities`). The method is optional, and a claim is
- * not a measurement: a client reports its configuration, also for blocks from before it was synced.
+ * Reads what a node claims to retain (`eth_capabilities`). The method is optional, and a claim is
+ * not a measurement: a node reports its configuration, also for blocks from before it was synced.
  */
 import { jsonNumber, jsonObject, type JsonObject } from '#chain/codec/json-fields.ts'
 import { Fault } from '#lib/fault.ts'
 import { RESOURCES, type Resource } from '#link/codec/master-status.ts'
 import type { Retention } from './profile.ts'
 
-/** A resource is absent if the client reports it as disabled, or in a form that cannot be read. */
+/** A resource is absent if the node reports it as disabled, or in a form that cannot be read. */
 export type Claims = Readonly<Partial<Record<Resource, Retention>>>
 
 /** Decodes the result of `eth_capabilities`. Any other value yields no claims. */
@@ -29,7 +29,7 @@ function claimFromJson({ oldestBlock, deleteStrategy }: JsonObject, head: unknow
   const blocks = jsonObject(deleteStrategy ?? {}, 'deleteStrategy')['retentionBlocks']
   if (blocks === undefined) return { kind: 'offered', oldest }
   const retained = jsonNumber(blocks, 'retentionBlocks')
-  // Clients disagree on whether the head counts as one of the retained blocks.
+  // Execution clients disagree on whether the head counts as one of the retained blocks.
   const depth = jsonNumber(jsonObject(head, 'head')['number'], 'number') - oldest
   return { kind: 'offered', oldest, window: oldest > 0 && depth === retained - 1 ? depth : retained }
 }

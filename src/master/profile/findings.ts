@@ -1,4 +1,4 @@
-/** Turns a client profile into findings for an operator: what works, what is limited, and what cannot work. */
+/** Turns a node profile into findings for an operator: what works, what is limited, and what cannot work. */
 import {
   canStart,
   type ClientProfile,
@@ -14,7 +14,7 @@ import type { ClientSettings } from '#chain/client-settings.ts'
 export interface Finding {
   readonly topic: string
   /**
-   * With `limited`, Drover works but is slower or does less. With `waiting`, a master waits for the client. With
+   * With `limited`, Drover works but is slower or does less. With `waiting`, a master waits for the node. With
    * `unknown`, the check could not run.
    */
   readonly status: 'ok' | 'limited' | 'unknown' | 'waiting' | 'failed'
@@ -28,7 +28,7 @@ const FINALITY_DEPTH_BLOCKS = 96
 /**
  * Lists the findings that follow from a profile.
  *
- * @param master.hasStore true for a master with `--genesis`, which needs only blocks from its client
+ * @param master.hasStore true for a master with `--genesis`, which needs only blocks from its node
  */
 export function findingsOf(
   profile: ClientProfile,
@@ -82,7 +82,7 @@ export function changeSourcesFinding(
   return { topic, status: 'limited', text, remedy: explainStop(found.failures, profile) }
 }
 
-/** Describes the settings that replicas and gateways adopt from the client, if it has revealed any. */
+/** Describes the settings that replicas and gateways adopt from the node, if it has revealed any. */
 export function settingsFindings(settings: ClientSettings): Finding[] {
   const limits = [
     ['gas cap', settings.gasCap],
@@ -109,14 +109,14 @@ function verification(profile: ClientProfile, hasChangeSource: boolean): Finding
   const topic = 'verification'
   const { witness, notReadyReason } = profile
   if (notReadyReason !== undefined)
-    return { topic, status: 'waiting', text: `a master waits for the client, because ${notReadyReason}` }
+    return { topic, status: 'waiting', text: `a master waits for the node, because ${notReadyReason}` }
   if (!canStart(profile)) {
     const { problem, remedy } = explainNoState(profile)
     if (hasChangeSource && lacksOnlyExecutionState(profile))
       return {
         topic,
         status: 'limited',
-        text: `${problem}, so blocks are not executed and the client serves all calls`,
+        text: `${problem}, so blocks are not executed and the node serves all calls`,
         remedy,
       }
     return { topic, status: 'failed', text: problem, remedy }
@@ -128,7 +128,7 @@ function verification(profile: ClientProfile, hasChangeSource: boolean): Finding
       status: 'unknown',
       text: `probably with witnesses, but none could be fetched: ${witness.reason}`,
     }
-  const text = `with eth_getProof, which is slower and loads the client more than witnesses (${witness.reason})`
+  const text = `with eth_getProof, which is slower and loads the node more than witnesses (${witness.reason})`
   return { topic, status: 'limited', text, remedy: remedyFor('witness', profile) }
 }
 
@@ -168,7 +168,7 @@ function fromGenesis({ blocks, head }: ClientProfile): Finding {
   return {
     topic,
     status: 'limited',
-    text: `${text}, but the client lacks the first blocks, so a new cluster cannot execute the chain`,
+    text: `${text}, but the node lacks the first blocks, so a new cluster cannot execute the chain`,
     remedy: 'leave out --genesis to start at a recent block; or use a node that has all blocks',
   }
 }
@@ -183,7 +183,7 @@ function history({ blocks, receipts, storedReceipts, tx, logs, head }: ClientPro
     part('blocks', blocks),
     part('receipts', storedReceipts),
     ...index('transaction index', tx),
-    // The probe substitutes `receipts` if the client makes no claim for its logs.
+    // The probe substitutes `receipts` if the node makes no claim for its logs.
     ...(logs === receipts ? [] : index('log index', logs)),
   ].join('; ')
   if (receipts.kind === 'offered') return { topic: 'history', status: 'ok', text }

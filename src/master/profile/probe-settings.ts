@@ -1,5 +1,5 @@
 /**
- * Learns an execution client's JSON-RPC settings from how it responds. No probe changes anything, searches a block
+ * Learns a node's JSON-RPC settings from how it responds. No probe changes anything, searches a block
  * or runs more than a few EVM instructions. On geth's default flags they take a few requests, and a raised limit takes
  * about 15 more. Over HTTP and WebSocket, some of them are batches of 1,000 to 5,001 calls of `eth_chainId`.
  */
@@ -9,7 +9,7 @@ import type { ExecutionClient } from '#master/client/client.ts'
 
 /** geth's default for the addresses of a filter and the calls of a batch. */
 const DEFAULT_COUNT = 1_000
-/** A client that accepts more than this many counts as unlimited. The request then has less than 1 MB. */
+/** A node that accepts more than this many counts as unlimited. The request then has less than 1 MB. */
 const COUNT_MAX = 20_000
 /** A proxy may send each call of a batch to the node, so no larger batch is tried. */
 const BATCH_MAX = 5_000
@@ -21,7 +21,7 @@ const RETURN_GAS = { code: '0x5a60005260206000f3', spent: 21_002n }
 
 /**
  * Probes the settings one after the other, and passes each result to `onFound`, so that a failure keeps the earlier
- * ones. A setting that the client does not reveal is reported as undefined.
+ * ones. A setting that the node does not reveal is reported as undefined.
  *
  * @throws the errors of ExecutionClient.request
  */
@@ -36,19 +36,19 @@ export async function probeSettings(
     const message = messageOf(await queryAddresses(client, count))
     return /topics per search position/.test(message) ? false : message === unknownBlock || undefined
   }
-  // Without an error that names the block, the client may be refusing the method itself.
+  // Without an error that names the block, the node may be refusing the method itself.
   const isSearching = /^unknown block|block not found|header.* not found/i.test(unknownBlock)
   onFound('logQueryLimit', isSearching ? await findLimit(acceptsAddresses, COUNT_MAX) : undefined)
-  // Other clients reject a batch without naming a call, which a socket cannot match to its request.
+  // Other execution clients reject a batch without naming a call, which a socket cannot match to its request.
   const isLikeGeth = unknownBlock === 'unknown block'
   const batchLimit = isLikeGeth ? await findLimit((n) => acceptsBatch(client, n), BATCH_MAX) : undefined
   onFound('batchRequestLimit', batchLimit === 0 ? undefined : batchLimit)
 }
 
 /**
- * Fetches the priority fee that the client suggests at its head, in wei per gas.
+ * Fetches the priority fee that the node suggests at its head, in wei per gas.
  *
- * @returns undefined if the client suggests none
+ * @returns undefined if the node suggests none
  * @throws the errors of ExecutionClient.request
  */
 export async function fetchSuggestedTip(client: ExecutionClient): Promise<number | undefined> {
@@ -56,7 +56,7 @@ export async function fetchSuggestedTip(client: ExecutionClient): Promise<number
   return tip !== undefined && tip <= Number.MAX_SAFE_INTEGER ? Number(tip) : undefined
 }
 
-/** geth states the cap when it rejects a call. Other clients run a call that returns its gas. */
+/** geth states the cap when it rejects a call. Other execution clients run a call that returns its gas. */
 async function probeGasCap(client: ExecutionClient): Promise<number | undefined> {
   const unfunded = { from: NOBODY, to: NOBODY, value: `0x${'f'.repeat(32)}` }
   const rejection = messageOf(await client.request('eth_call', [unfunded, 'latest']))
@@ -82,7 +82,7 @@ async function probeRangeLimit(client: ExecutionClient): Promise<number | undefi
   return stated === undefined ? undefined : Number(stated)
 }
 
-/** Clients count the addresses of a filter before they look for its block. */
+/** Execution clients count the addresses of a filter before they look for its block. */
 function queryAddresses(client: ExecutionClient, count: number): Promise<RpcOutcome> {
   return client.request('eth_getLogs', [{ blockHash: NO_BLOCK, address: Array(count).fill(NOBODY) }])
 }
@@ -94,7 +94,7 @@ async function acceptsBatch(client: ExecutionClient, count: number): Promise<boo
 }
 
 /**
- * Finds the highest count that the client accepts, trying geth's default first.
+ * Finds the highest count that the node accepts, trying geth's default first.
  *
  * @param accepts resolves to undefined if the response says nothing about the limit
  * @returns 0 if it accepts more than `max`, and undefined if a response was inconclusive

@@ -23,7 +23,7 @@ const hex = (number: number): string => `0x${number.toString(16)}`
 /** A stand-in for a header's RLP. Blocks are generated on demand, so a chain can be of any length. */
 const rlpOf = (number: number): string => `0x${(number + 1).toString(16).padStart(8, '0')}`
 
-/** What a client serves. Windows are in blocks below the head, and -1 means not even the head. */
+/** What a node serves. Windows are in blocks below the head, and -1 means not even the head. */
 interface Behaviour {
   head: number
   witness: string | undefined
@@ -31,7 +31,7 @@ interface Behaviour {
   proofWindow: number
   oldestBlock: number
   rawReceipts: 'hash' | 'number' | 'none'
-  /** `geth` stands for a proxy that restricts a client, but passes its claims on. */
+  /** `geth` stands for a proxy that restricts a node, but passes its claims on. */
   claims: 'true' | 'geth' | 'none'
   version: string | undefined
   refusal: RpcOutcome | 'HTTP 403'
@@ -153,7 +153,7 @@ const behaviours = fc.record({
   ),
 })
 
-test('probeClient finds what a drawn client serves, in whatever way it refuses the rest', async () => {
+test('probeClient finds what a drawn node serves, in whatever way it refuses the rest', async () => {
   const check = fc.asyncProperty(behaviours, async (drawn) => {
     const { is, probe, calls } = fakeClient(drawn)
     const profile = await probe()
@@ -175,14 +175,14 @@ test('probeClient finds what a drawn client serves, in whatever way it refuses t
   await fc.assert(check, { numRuns: 150 })
 })
 
-test('probeClient costs a client that states its ranges one witness and few other calls', async () => {
+test('probeClient costs a node that states its ranges one witness and few other calls', async () => {
   const { probe, calls } = fakeClient({ head: MAINNET_BLOCKS, proofWindow: 256 })
   await probe()
   assert.equal(calls.filter((method) => method.startsWith('debug_executionWitness')).length, 1)
   assert(calls.length <= 25, `${calls.length} calls`)
 })
 
-test('probeClient measures a range that the client overstates', async () => {
+test('probeClient measures a range that the node overstates', async () => {
   const given = { witness: undefined, claims: 'geth', stateWindow: 127, oldestBlock: 800 } as const
   const narrow = await fakeClient({ ...given, proofWindow: 4 }).probe()
   assert.deepEqual([oldestAt(narrow.stateproofs, 1_010), oldestAt(narrow.blocks, 1_010)], [1_006, 800])
@@ -222,7 +222,7 @@ test('probeClient notices pruning that has only begun to approach its claimed wi
   assert.equal(oldestAt(storedReceipts, 1_000), 900)
 })
 
-test('probeClient finds pruned receipts behind empty first blocks, if the client has no claims', async () => {
+test('probeClient finds pruned receipts behind empty first blocks, if the node has no claims', async () => {
   const { client } = fakeClient({ claims: 'none' })
   const request: ExecutionClient['request'] = async (method, params) => {
     const isReceipts = method === 'eth_getBlockReceipts'
@@ -251,14 +251,14 @@ test('probeClient leaves open at block 0 only what a later block can change', as
   assert.equal(canStart(await fakeClient({ head: 1, witness: undefined, claims: 'none' }).probe()), false)
 })
 
-test('probeClient tells a syncing client from one that only reports progress', async () => {
+test('probeClient tells a syncing node from one that only reports progress', async () => {
   const reasonOf = async (syncing: object) => (await fakeClient({ head: 0, syncing }).probe()).notReadyReason
   assert.match((await reasonOf({ highestBlock: '0x400' })) ?? '', /syncing, at block 0 of 1024/)
   assert.match((await reasonOf({ highestBlock: '0x0', stages: [{ block: '0x400' }] })) ?? '', /of 1024/)
   assert.equal(await reasonOf({ highestBlock: '0x0', stages: [null, { block: '0x0' }] }), undefined)
 })
 
-test('probeClient waits for a client that has its head block, but no state yet', async () => {
+test('probeClient waits for a node that has its head block, but no state yet', async () => {
   const reasonOf = async (message: string) => {
     const refusal = { error: { code: -32000, message } }
     return (await fakeClient({ stateWindow: -1, claims: 'none', refusal }).probe()).notReadyReason
@@ -287,7 +287,7 @@ test('probeClient repeats a call at the head if the head has moved meanwhile', a
   assert.equal((await probe()).stateproofs.kind, 'offered')
 })
 
-test('explainNoState names the flag of each client, and both likely flags for one without a name', async () => {
+test('explainNoState names the flag of each execution client, and both likely flags for one without a name', async () => {
   const flags = [
     ['reth/v2.5.1', /--http\.api eth,net,web3,debug.*--rpc\.eth-proof-window 256$/],
     ['op-reth/v1', /--rpc\.eth-proof-window 256$/],
@@ -321,7 +321,7 @@ test('ProfileTracker does not take a single refusal for a permanent one', async 
   assert.equal(stateSourceOf((await opening).now()), 'witness')
 })
 
-test('ProfileTracker returns to witnesses by itself, and follows a client that reconnects with other flags', async () => {
+test('ProfileTracker returns to witnesses by itself, and follows a node that reconnects with other flags', async () => {
   const { is, clock, connection, tracker } = await tracked({ witness: undefined, proofWindow: 256 })
   assert.equal(stateSourceOf(tracker.now()), 'proofs')
   is.witness = RETH.witness
@@ -333,7 +333,7 @@ test('ProfileTracker returns to witnesses by itself, and follows a client that r
   assert.equal(stateSourceOf(tracker.now()), 'proofs')
 })
 
-test('ProfileTracker backs off while the client refuses, and notices when it stops', async () => {
+test('ProfileTracker backs off while the node refuses, and notices when it stops', async () => {
   const { is, clock, tracker, probes } = await tracked({})
   is.witness = undefined
   tracker.doubt()
@@ -345,7 +345,7 @@ test('ProfileTracker backs off while the client refuses, and notices when it sto
   assert.equal(tracker.isSufficient(), true)
 })
 
-test("createCallAdapter uses the client's name for a witness, and a number where it takes no hash", async () => {
+test("createCallAdapter uses the node's name for a witness, and a number where it takes no hash", async () => {
   const requestAdapted = createCallAdapter()
   const { client, probe, hashOf } = fakeClient({ witness: WITNESS_METHODS[1], rawReceipts: 'number' })
   const profile = await probe()

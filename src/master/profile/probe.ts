@@ -1,10 +1,10 @@
 /**
- * Probes an execution client: makes the calls that Drover depends on, at the depth at which it needs them, and
- * builds the client's profile from the results.
+ * Probes a node: makes the calls that Drover depends on, at the depth at which it needs them, and
+ * builds the node's profile from the results.
  *
  * A call counts as offered only if its result has the right content. An error with any code, a `null` and a
  * malformed result all count as a refusal, but a rate limit fails the whole probe (retrying-client.ts). A probe
- * costs the client one witness and about 25 small calls, and up to 16 more for each resource whose range
+ * costs the node one witness and about 25 small calls, and up to 16 more for each resource whose range
  * `eth_capabilities` does not state correctly. Receipts may take twice as many, or more if most blocks are empty.
  */
 import { anyBlockFromRlp } from '#chain/block/block-rlp.ts'
@@ -44,13 +44,13 @@ import { type TraceFormat, traceFormatField } from '#chain/trace-format.ts'
 import { probeTraceFormat } from '#rpc/dialect/trace-format.ts'
 
 const ZERO_ADDRESS = `0x${'00'.repeat(20)}`
-/** Some clients build an old proof by reverting every newer block, so deeper proofs are not requested. */
+/** Some execution clients build an old proof by reverting every newer block, so deeper proofs are not requested. */
 const PROOF_DEPTH_MAX = 256
 /** A claimed range is tested this far inside its edge, which moves with the head. */
 const EDGE_BLOCKS = 16
 /** Attempts of a call at the head, if the head has moved each time that it was refused. */
 const HEAD_ATTEMPTS_MAX = 3
-/** A client that is this close to the block that it syncs to counts as synced. */
+/** A node that is this close to the block that it syncs to counts as synced. */
 const SYNCED_WITHIN_BLOCKS = 32
 /** Blocks that are sampled below the claimed receipts, and how many of those must have transactions. */
 const RECEIPT_SAMPLES = 6
@@ -67,16 +67,16 @@ type ProbedBlock = Pick<Header, 'number' | 'stateRoot'> & {
   readonly transactionCount: number
 }
 
-/** A refusal, with the code and kind of the client's error, or with the error of the transport. */
+/** A refusal, with the code and kind of the node's error, or with the error of the transport. */
 type Refused = Refusal & { readonly code?: number; readonly error?: ErrorKind; readonly cause?: unknown }
 type Attempt<T> = { readonly kind: 'offered'; readonly value: T } | Refused
 type BlockProbe = (block: ProbedBlock) => Promise<Attempt<unknown>>
 
 /**
- * Probes an execution client and returns its profile.
+ * Probes a node and returns its profile.
  *
  * @param heavy the connection for witnesses
- * @throws Fault master/client-error if the client has no latest block, and the errors of
+ * @throws Fault master/client-error if the node has no latest block, and the errors of
  *   ExecutionClient.request if it stops responding
  */
 export async function probeClient(client: ExecutionClient, heavy: ExecutionClient): Promise<ClientProfile> {
@@ -100,7 +100,7 @@ export async function probeClient(client: ExecutionClient, heavy: ExecutionClien
 }
 
 /**
- * Fetches what the client says that it retains.
+ * Fetches what the node says that it retains.
  *
  * @throws the errors of ExecutionClient.request if it stops responding
  */
@@ -196,7 +196,7 @@ async function probeData(client: ExecutionClient, { heavy, head, claims }: Conte
 }
 
 /**
- * Finds out whether the receipts end where the client says, or only its indexes do. In the second case, the older
+ * Finds out whether the receipts end where the node says, or only its indexes do. In the second case, the older
  * blocks have a receipt for each transaction.
  */
 async function probeStoredReceipts(
@@ -211,7 +211,7 @@ async function probeStoredReceipts(
   // reth moves the end of a receipt filter with its head, and claims no window for that.
   const pruned = { ...claimed, window: claimed.window ?? Math.max(0, head - end) }
   let complete = 0
-  // A client that has just begun to prune has not reached its window yet.
+  // A node that has just begun to prune has not reached its window yet.
   const prunedTo = logs.kind === 'offered' && logs.oldest > first ? logs.oldest : claimed.oldest
   const samples = [...samplesOf(first, prunedTo)]
   // An empty block shows nothing, so the blocks after the samples are tried until enough have had transactions.
@@ -228,7 +228,7 @@ async function probeStoredReceipts(
 }
 
 /**
- * Finds where the receipts of a client without claims end. `measured` may be too wide, because an empty block passes
+ * Finds where the receipts of a node without claims end. `measured` may be too wide, because an empty block passes
  * that probe, and a chain's first blocks are usually empty.
  */
 async function findStoredReceipts(
@@ -262,8 +262,8 @@ async function hasAllReceipts(client: ExecutionClient, number: number): Promise<
 }
 
 /**
- * Describes the progress of the client's sync, or returns undefined if it is near its target or does not say.
- * Clients also report progress while they build an index or await their first block, and those that sync in stages
+ * Describes the progress of the node's sync, or returns undefined if it is near its target or does not say.
+ * Nodes also report progress while they build an index or await their first block, and those that sync in stages
  * show their target only in a stage.
  *
  * @throws the errors of ExecutionClient.request if it stops responding
@@ -283,7 +283,7 @@ export async function describeSync(client: ExecutionClient, head: number): Promi
   return valueOf(found)
 }
 
-/** Returns whether the client offers reads of state, but says that it has none yet, as during a snap sync. */
+/** Returns whether the node offers reads of state, but says that it has none yet, as during a snap sync. */
 async function lacksHeadState(client: ExecutionClient, head: ProbedBlock): Promise<boolean> {
   const found = await probeState(client, head)
   return found.kind === 'refused' && (found.error === 'prunedState' || found.error === 'unavailable')
@@ -314,7 +314,7 @@ async function measureRetention(
     return block !== undefined && (await probe(block)).kind === 'offered'
   }
   const oldestClaimed = oldestAt(claim ?? EVERYTHING, head.number)
-  // Block 0 says nothing about later ones: a client that prunes may still keep it.
+  // Block 0 says nothing about later ones: a node that prunes may still keep it.
   const claimed = Math.max(1, oldestClaimed)
   const margin = claimed === 1 ? 0 : Math.min(EDGE_BLOCKS, Math.ceil((head.number - claimed) / 8))
   const deepest = Math.max(claimed + margin, head.number - depthMax)
@@ -333,7 +333,7 @@ function probeBlock(client: ExecutionClient, { hash }: ProbedBlock): Promise<Att
   return attempt(client, ['eth_getBlockByHash', [hash, false]], (block) => probedBlock(block).hash === hash)
 }
 
-/** Returns a refusal if the client serves no code. A proof has only its hash, and is then of no use to a master. */
+/** Returns a refusal if the node serves no code. A proof has only its hash, and is then of no use to a master. */
 async function probeCode(client: ExecutionClient): Promise<Refusal | undefined> {
   const found = await attempt(client, ['eth_getCode', [ZERO_ADDRESS, 'latest']], (code) =>
     jsonBytes(code, 'code'),
@@ -408,7 +408,7 @@ function isRlpOf(raw: unknown, { hash }: ProbedBlock): boolean {
 }
 
 /**
- * Runs a probe at the head. A refusal counts only if that block is still the head afterwards, and the client knew
+ * Runs a probe at the head. A refusal counts only if that block is still the head afterwards, and the node knew
  * it. Behind a load balancer, the call may have reached a node that is a block behind.
  */
 async function atHead(
@@ -428,7 +428,7 @@ async function atHead(
 /**
  * Makes a call and decodes its result. `decode` refuses a result by returning false or throwing a Fault.
  *
- * @throws the errors of ExecutionClient.request, if the client then responds to no other call either
+ * @throws the errors of ExecutionClient.request, if the node then responds to no other call either
  */
 async function attempt<T>(
   client: ExecutionClient,
@@ -467,7 +467,7 @@ function valueOf<T>(found: Attempt<T>): T | undefined {
 async function latestBlock(client: ExecutionClient): Promise<ProbedBlock> {
   const found = await attempt(client, ['eth_getBlockByNumber', ['latest', false]], probedBlock)
   if (found.kind === 'offered') return found.value
-  throw new Fault('master/client-error', `the execution client returned no latest block: ${found.reason}`)
+  throw new Fault('master/client-error', `the node returned no latest block: ${found.reason}`)
 }
 
 async function blockAt(client: ExecutionClient, number: number): Promise<ProbedBlock | undefined> {
@@ -493,7 +493,7 @@ function refusal(reason: string): Refusal {
   return { kind: 'refused', reason: printable(reason) }
 }
 
-/** Makes a text from the client safe to print in a terminal. */
+/** Makes a text from the node safe to print in a terminal. */
 function printable(text: string): string {
   return text.slice(0, TEXT_CHARACTERS_MAX).replace(/[\p{Cc}\p{Cs}]/gu, ' ')
 }

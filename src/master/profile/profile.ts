@@ -1,49 +1,49 @@
 /**
- * The client profile: what an execution client was found to serve (probe.ts). A master decides by the profile
- * alone, never by the client's name or by what another client would do.
+ * The node profile: what a node was found to serve (probe.ts). A master decides by the profile
+ * alone, never by the software's name or by what another node would do.
  */
 import type { WitnessMethod } from '#master/client/fetch-witness.ts'
 import type { Resource } from '#link/codec/master-status.ts'
 import type { TraceFormat } from '#chain/trace-format.ts'
 
 export interface ClientProfile extends Readonly<Record<Resource, Retention | Refusal>> {
-  /** `web3_clientVersion`, if the client serves it. It is only displayed, and selects the texts of remedies. */
+  /** `web3_clientVersion`, if the node serves it. It is only displayed, and selects the texts of remedies. */
   readonly version: string | undefined
-  /** The number of the client's head when it was probed. */
+  /** The number of the node's head when it was probed. */
   readonly head: number
-  /** True if the client is a dev node, which can change its state without a block. */
+  /** True for a dev node, which can change its state without a block. */
   readonly isDev: boolean
-  /** Set if the client is expected to serve more later, for example because it is syncing. */
+  /** Set if the node is expected to serve more later, for example because it is syncing. */
   readonly notReadyReason: string | undefined
   readonly heads: 'subscription' | 'polling'
   readonly witness: WitnessSupport
-  /** Absent if the client has no trace_*. */
+  /** Absent if the node has no trace_*. */
   readonly traceFormat?: TraceFormat
   /** How `debug_getRawBlock` accepts a block. */
   readonly rawBlocks: Selector
   /** How `debug_getRawReceipts` accepts a block. */
   readonly rawReceipts: Selector
   /**
-   * The blocks whose receipts and logs are complete. A client may leave out older ones without an error. Its claims
+   * The blocks whose receipts and logs are complete. A node may leave out older ones without an error. Its claims
    * for `receipts` and `logs` can be narrower, because they also depend on its indexes.
    */
   readonly storedReceipts: Retention | Refusal
 }
 
-/** The blocks for which a client has some data. */
+/** The blocks for which a node has some data. */
 export interface Retention {
   readonly kind: 'offered'
   /** The oldest such block at the time of the probe. */
   readonly oldest: number
-  /** How many blocks below its head the client keeps. Undefined if it is not known to delete any. */
+  /** How many blocks below its head the node keeps. Undefined if it is not known to delete any. */
   readonly window?: number | undefined
-  /** Set if the probe could not tell whether the client has older blocks too. */
+  /** Set if the probe could not tell whether the node has older blocks too. */
   readonly isLowerBound?: true
 }
 
 export interface Refusal {
   readonly kind: 'refused'
-  /** The client's error message, or what was wrong with its result. */
+  /** The node's error message, or what was wrong with its result. */
   readonly reason: string
 }
 
@@ -61,14 +61,14 @@ export type Selector = 'hash' | 'number' | 'none'
  */
 export const PROOF_WINDOW_BLOCKS_MIN = 16
 
-/** Returns the oldest block that the client has when its head is at `head`, or Infinity if it has none. */
+/** Returns the oldest block that the node has when its head is at `head`, or Infinity if it has none. */
 export function oldestAt(retention: Retention | Refusal, head: number): number {
   if (retention.kind === 'refused') return Number.POSITIVE_INFINITY
   return Math.max(retention.oldest, head - (retention.window ?? head))
 }
 
 /**
- * Returns how a master without a store gets the state that a block reads, or undefined if the client offers no
+ * Returns how a master without a store gets the state that a block reads, or undefined if the node offers no
  * way. Proofs are of use only if they reach the block's parent.
  */
 export function stateSourceOf(profile: ClientProfile): 'unproven' | 'witness' | 'proofs' | undefined {
@@ -79,8 +79,8 @@ export function stateSourceOf(profile: ClientProfile): 'unproven' | 'witness' | 
 }
 
 /**
- * Returns whether a master without a store can start beside this client. A short proof window counts against it
- * only if the client has older state, because a client that has just restarted may lack both.
+ * Returns whether a master without a store can start beside this node. A short proof window counts against it
+ * only if the node has older state, because a node that has just restarted may lack both.
  */
 export function canStart(profile: ClientProfile): boolean {
   if (lacksRecentBlocks(profile) || lacksRecentState(profile)) return false
@@ -91,21 +91,21 @@ export function canStart(profile: ClientProfile): boolean {
   return oldestProof <= profile.head || oldestProof <= oldestAt(profile.state, later)
 }
 
-/** Returns whether the client has all that a master needs, except for the state to execute blocks on. */
+/** Returns whether the node has all that a master needs, except for the state to execute blocks on. */
 export function lacksOnlyExecutionState(profile: ClientProfile): boolean {
   if (profile.notReadyReason !== undefined || stateSourceOf(profile) !== undefined) return false
   return !lacksRecentBlocks(profile) && !lacksRecentState(profile)
 }
 
-/** Returns whether the client serves too few blocks below its head for a master to follow a reorg. */
+/** Returns whether the node serves too few blocks below its head for a master to follow a reorg. */
 export function lacksRecentBlocks({ blocks, head }: ClientProfile): boolean {
   if (blocks.kind === 'refused') return true
   const isShort = (blocks.window ?? Number.POSITIVE_INFINITY) < PROOF_WINDOW_BLOCKS_MIN
-  // A client that has not started to sync may already report a cutoff above its head.
+  // A node that has not started to sync may already report a cutoff above its head.
   return isShort || (blocks.oldest <= head && blocks.oldest > Math.max(1, head - PROOF_WINDOW_BLOCKS_MIN))
 }
 
-/** Returns whether the client deletes state so soon that a reorg would go below it. */
+/** Returns whether the node deletes state so soon that a reorg would go below it. */
 export function lacksRecentState({ state, notReadyReason }: ClientProfile): boolean {
   if (notReadyReason !== undefined) return false
   return state.kind === 'refused' || (state.window ?? Number.POSITIVE_INFINITY) < PROOF_WINDOW_BLOCKS_MIN

@@ -1,6 +1,6 @@
 /**
  * Remedies: how to make each execution client offer what it lacks. This is the only place where anything depends
- * on a client's name, and it affects only what operators are told. `npm run check` enforces that.
+ * on an execution client's name, and it affects only what operators are told. `npm run check` enforces that.
  */
 import type { Source } from '#chain/block/frame.ts'
 import {
@@ -13,7 +13,7 @@ import {
 
 type Feature = 'witness' | 'debug' | 'proofs' | 'state' | 'subscription' | 'admin' | 'snap'
 
-/** An instruction for each feature, or undefined if no setting of that client provides it. */
+/** An instruction for each feature, or undefined if no setting of that node provides it. */
 type Remedies = Readonly<Record<Feature, string | undefined>>
 
 const CLIENTS: readonly (Remedies & { readonly name: RegExp })[] = [
@@ -77,17 +77,17 @@ const CLIENTS: readonly (Remedies & { readonly name: RegExp })[] = [
 
 /** Erigon does not name itself on its default flags, so these name the flags that are most likely to apply. */
 const ANY_CLIENT: Remedies = {
-  witness: "connect over IPC (--client ipc:PATH), or enable the client's debug API",
-  debug: "connect over IPC (--client ipc:PATH), or enable the client's debug API",
+  witness: "connect over IPC (--client ipc:PATH), or enable the node's debug API",
+  debug: "connect over IPC (--client ipc:PATH), or enable the node's debug API",
   proofs:
-    'make the client serve eth_getProof for its newest 128 blocks (Erigon: --prune.include-commitment-history; reth: --rpc.eth-proof-window 256)',
-  state: 'make the client keep the state of its newest 128 blocks',
-  subscription: "pass the client's IPC or WebSocket address as --client",
-  admin: "connect over IPC (--client ipc:PATH), or enable the client's admin API",
-  snap: "enable the client's snap server, if it has one",
+    'make the node serve eth_getProof for its newest 128 blocks (Erigon: --prune.include-commitment-history; reth: --rpc.eth-proof-window 256)',
+  state: 'make the node keep the state of its newest 128 blocks',
+  subscription: "pass the node's IPC or WebSocket address as --client",
+  admin: "connect over IPC (--client ipc:PATH), or enable the node's admin API",
+  snap: "enable the node's snap server, if it has one",
 }
 
-/** Returns how to make this client offer a feature, or undefined if it has no such setting. */
+/** Returns how to make this node offer a feature, or undefined if it has no such setting. */
 export function remedyFor(
   feature: Feature,
   { version = '' }: Pick<ClientProfile, 'version'>,
@@ -95,12 +95,12 @@ export function remedyFor(
   return (CLIENTS.find(({ name }) => name.test(version)) ?? ANY_CLIENT)[feature]
 }
 
-/** Returns true for a known client that is neither geth nor one of its forks. */
+/** Returns true for a known execution client that is neither geth nor one of its forks. */
 export function isOtherClient({ version = '' }: Pick<ClientProfile, 'version'>): boolean {
   return CLIENTS.slice(1).some(({ name }) => name.test(version))
 }
 
-/** Explains why a master without a store cannot verify this client's blocks, and what to change. */
+/** Explains why a master without a store cannot verify this node's blocks, and what to change. */
 export function explainNoState(profile: ClientProfile): {
   readonly problem: string
   readonly remedy: string
@@ -110,20 +110,20 @@ export function explainNoState(profile: ClientProfile): {
     return {
       problem:
         blocks.kind === 'refused'
-          ? `the execution client serves no eth_getBlockByHash (${blocks.reason})`
-          : `the execution client keeps blocks only for ${describeDepth(blocks.window ?? head - blocks.oldest)} (a master needs ${PROOF_WINDOW_BLOCKS_MIN} blocks below the head)`,
-      remedy: 'make the client, and any proxy in front of it, serve its newest 256 blocks by hash',
+          ? `the node serves no eth_getBlockByHash (${blocks.reason})`
+          : `the node keeps blocks only for ${describeDepth(blocks.window ?? head - blocks.oldest)} (a master needs ${PROOF_WINDOW_BLOCKS_MIN} blocks below the head)`,
+      remedy: 'make the node, and any proxy in front of it, serve its newest 256 blocks by hash',
     }
   if (lacksRecentState(profile))
     return {
       problem:
         state.kind === 'refused'
-          ? `the execution client serves no eth_getBalance (${state.reason})`
-          : `the execution client keeps state only for ${describeDepth(state.window ?? 0)} (a master needs ${PROOF_WINDOW_BLOCKS_MIN} blocks below the head)`,
+          ? `the node serves no eth_getBalance (${state.reason})`
+          : `the node keeps state only for ${describeDepth(state.window ?? 0)} (a master needs ${PROOF_WINDOW_BLOCKS_MIN} blocks below the head)`,
       remedy:
         state.kind === 'refused'
-          ? 'let any proxy in front of the client pass eth_getBalance'
-          : `if the client has just synced or restarted, wait for ${PROOF_WINDOW_BLOCKS_MIN} more blocks; or ${remedyFor('state', profile)}`,
+          ? 'let any proxy in front of the node pass eth_getBalance'
+          : `if the node has just synced or restarted, wait for ${PROOF_WINDOW_BLOCKS_MIN} more blocks; or ${remedyFor('state', profile)}`,
     }
   const depth = Math.max(0, head - oldestAt(stateproofs, head))
   const proofs =
@@ -131,7 +131,7 @@ export function explainNoState(profile: ClientProfile): {
       ? `no eth_getProof (${stateproofs.reason})`
       : `eth_getProof only for ${describeDepth(stateproofs.window ?? depth)} (a master needs ${PROOF_WINDOW_BLOCKS_MIN} blocks below the head)`
   return {
-    problem: `the execution client serves no debug_executionWitness${'reason' in witness ? ` (${witness.reason})` : ''}, and ${proofs}`,
+    problem: `the node serves no debug_executionWitness${'reason' in witness ? ` (${witness.reason})` : ''}, and ${proofs}`,
     remedy: `${remedyFor('witness', profile)}; or ${remedyFor('proofs', profile)}`,
   }
 }
@@ -149,14 +149,14 @@ export function explainStop(
 ): string {
   const snap = remedyFor('snap', profile)
   const remedies: Partial<Record<ProofFailure['source'], string | undefined>> = {
-    execution: "upgrade drover if the chain has forked, or else compare the chain's config with the client's",
-    block: `check the client's database and any proxy in front of it; for raw blocks and receipts, ${remedyFor('debug', profile)}`,
+    execution: "upgrade drover if the chain has forked, or else compare the chain's config with the node's",
+    block: `check the node's database and any proxy in front of it; for raw blocks and receipts, ${remedyFor('debug', profile)}`,
     bal: 'none before Amsterdam; after it, pass --engine and --engine-jwt to the master',
     outcome: 'with reth, connect over IPC, or add reth and debug to its --http.api',
     walk:
       snap === undefined
-        ? 'none, because this client has no snap/1'
-        : `${remedyFor('admin', profile)}, let the master reach the client's P2P port, and ${snap}`,
+        ? 'none, because this node has no snap/1'
+        : `${remedyFor('admin', profile)}, let the master reach the node's P2P port, and ${snap}`,
     hints: `${remedyFor('debug', profile)}, and ${remedyFor('proofs', profile)}`,
   }
   return failures.map(({ source, reason }) => `${source}: ${reason} (remedy: ${remedies[source]})`).join('; ')

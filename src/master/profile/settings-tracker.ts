@@ -1,10 +1,10 @@
 /**
- * Keeps what a master knows of its execution client's settings current, for its heartbeats. The client is probed
+ * Keeps what a master knows of its node's settings current, for its heartbeats. The node is probed
  * after each reconnect, because it may have been restarted with other flags, and every ten minutes. Its suggested
  * priority fee is fetched once for each head, while the master executes that block.
  *
  * The pool's minimum fee is not probed, because that would take a transaction. It is read from the first
- * rejection that states it, and matters only for a client that suggests less than it accepts.
+ * rejection that states it, and matters only for a node that suggests less than it accepts.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { ClientSettings } from '#chain/client-settings.ts'
@@ -27,7 +27,7 @@ const TIPS_MAX = 16
 const BELOW_MINIMUM =
   /^transaction (?:gas price below minimum: gas tip cap \d+, minimum needed|priority fee below minimum required priority fee) (\d{1,15})$/
 
-/** Holds the settings and recent fee suggestions of one execution client. */
+/** Holds the settings and recent fee suggestions of one node. */
 export class SettingsTracker {
   readonly #client: ExecutionClient
   readonly #deps: { readonly clock: Clock; readonly log: Logger }
@@ -52,25 +52,25 @@ export class SettingsTracker {
     return this.#settings
   }
 
-  /** Returns the fee that the client suggested at a block, or else its latest suggestion. */
+  /** Returns the fee that the node suggested at a block, or else its latest suggestion. */
   suggestedTip({ hash }: BlockRef): number | undefined {
     return this.#tips.get(hash) ?? this.#lastTip
   }
 
-  /** Schedules a request for the fee that the client suggests at its new head. */
+  /** Schedules a request for the fee that the node suggests at its new head. */
   onHead(head: BlockRef): void {
     if (head.hash === this.#head?.hash) return
     this.#head = head
     if (this.#lastTip !== undefined) this.#headChanged.notify()
   }
 
-  /** Learns the pool's minimum fee if the client's rejection of a transaction states it. */
+  /** Learns the pool's minimum fee if the node's rejection of a transaction states it. */
   onRejection(message: string): void {
     const minimum = BELOW_MINIMUM.exec(message)?.[1]
     if (minimum !== undefined) this.#set('minPriorityFee', Number(minimum))
   }
 
-  /** Probes the client. A failure keeps what is known, and schedules another attempt. */
+  /** Probes the node. A failure keeps what is known, and schedules another attempt. */
   async probe(): Promise<void> {
     const { clock, log } = this.#deps
     const connection = this.#client.connection?.().id
@@ -85,14 +85,13 @@ export class SettingsTracker {
     } catch (error) {
       if (!(error instanceof Fault)) throw error
       this.#hasFailed = true
-      log.debug('cannot probe settings of execution client', { reason: messageOf(error) })
+      log.debug('cannot probe settings of node', { reason: messageOf(error) })
     }
     this.#dueMs = clock.nowMs() + (this.#hasFailed ? this.#retry.nextMs() : ROUTINE_MS)
-    if (JSON.stringify(this.#settings) !== before)
-      log.info('learned settings of execution client', { ...this.#settings })
+    if (JSON.stringify(this.#settings) !== before) log.info('learned settings of node', { ...this.#settings })
   }
 
-  /** Probes the client whenever that is due, until the signal is aborted. */
+  /** Probes the node whenever that is due, until the signal is aborted. */
   async followSettings(signal: AbortSignal): Promise<void> {
     const { clock } = this.#deps
     while (!signal.aborted) {

@@ -1,5 +1,5 @@
 /**
- * Keeps a master's client profile current. The client is probed again after each reconnect, because it may have
+ * Keeps a master's node profile current. The node is probed again after each reconnect, because it may have
  * been restarted with other flags or replaced, and after it has refused something that its profile promises.
  * Probes back off while the refusals last. A rare routine probe corrects whatever else has changed.
  */
@@ -21,11 +21,11 @@ import {
 } from './profile.ts'
 
 const CHECK_INTERVAL_MS = 500
-/** Delays between probes while the client refuses what a master needs. */
+/** Delays between probes while the node refuses what a master needs. */
 const RETRY = { minMs: 1_000, maxMs: 30_000 }
 /** Delays between routine probes. They start short if witnesses were refused, in case that was temporary. */
 const ROUTINE = { minMs: 5_000, maxMs: 600_000 }
-/** Pauses before the probes that confirm that a master cannot work with the client. */
+/** Pauses before the probes that confirm that a master cannot work with the node. */
 const CONFIRM_AFTER_MS = [500, 1_000]
 
 export interface ProfileDeps {
@@ -37,7 +37,7 @@ export interface ProfileDeps {
   readonly log: Logger
 }
 
-/** Holds the current profile of one execution client, and decides when to probe it again. */
+/** Holds the current profile of one node, and decides when to probe it again. */
 export class ProfileTracker {
   readonly #client: ExecutionClient
   readonly #deps: ProfileDeps
@@ -51,7 +51,7 @@ export class ProfileTracker {
   #sideChains: SideChains = 'unknown'
 
   /**
-   * Probes the client for the first time.
+   * Probes the node for the first time.
    *
    * @throws the errors of probeClient
    */
@@ -75,17 +75,17 @@ export class ProfileTracker {
     return this.#profile
   }
 
-  /** Returns false from a reconnect until the next probe, because the client may be another one. */
+  /** Returns false from a reconnect until the next probe, because the node may be another one. */
   isCurrent(): boolean {
     return this.#connection === this.#client.connection?.().id
   }
 
-  /** Returns whether the client gives this master what it needs to prove blocks. */
+  /** Returns whether the node gives this master what it needs to prove blocks. */
   isSufficient(): boolean {
     return this.servesState() || this.#servesChanges || this.#deps.hasProvenStore?.() === true
   }
 
-  /** Returns whether a change source has proven a block while the client served no state to execute it on. */
+  /** Returns whether a change source has proven a block while the node served no state to execute it on. */
   servesChanges(): boolean {
     return this.#servesChanges
   }
@@ -96,20 +96,20 @@ export class ProfileTracker {
   }
 
   /**
-   * Returns whether blocks can be executed on the client's state. A client that a master without a store could
+   * Returns whether blocks can be executed on the node's state. A node that a master without a store could
    * not have started with does not count until it has improved.
    */
   servesState(): boolean {
     return this.#couldStart && stateSourceOf(this.#profile) !== undefined
   }
 
-  /** Schedules a probe, because the client has refused a call. */
+  /** Schedules a probe, because the node has refused a call. */
   doubt(): void {
     this.#isInDoubt = true
   }
 
   /**
-   * Probes the client now, or joins the probe in progress.
+   * Probes the node now, or joins the probe in progress.
    *
    * @throws the errors of probeClient
    */
@@ -118,12 +118,12 @@ export class ProfileTracker {
     return this.#probing
   }
 
-  /** Returns whether the client still served the block that its last reorg dropped. Nothing may rely on it. */
+  /** Returns whether the node still served the block that its last reorg dropped. Nothing may rely on it. */
   sideChains(): SideChains {
     return this.#sideChains
   }
 
-  /** Checks whether the client still serves a block that has just left its chain. No probe can cause that. */
+  /** Checks whether the node still serves a block that has just left its chain. No probe can cause that. */
   async observeReorg(dropped: BlockHash): Promise<void> {
     try {
       this.#sideChains = (await fetchHeader(this.#client, dropped)) === undefined ? 'dropped' : 'kept'
@@ -133,7 +133,7 @@ export class ProfileTracker {
     }
   }
 
-  /** Probes the client whenever that is due, and calls `onChecked` regularly, until the signal is aborted. */
+  /** Probes the node whenever that is due, and calls `onChecked` regularly, until the signal is aborted. */
   async run(onChecked: () => void, signal: AbortSignal): Promise<void> {
     const { clock, log } = this.#deps
     const [retry, routine] = [new Backoff(RETRY), new Backoff(ROUTINE)]
@@ -162,8 +162,8 @@ export class ProfileTracker {
       } catch (error) {
         if (!(error instanceof Fault)) throw error
         this.doubt()
-        // The master's other loops report a client that does not respond.
-        log.debug('cannot probe execution client', { reason: messageOf(error) })
+        // The master's other loops report a node that does not respond.
+        log.debug('cannot probe node', { reason: messageOf(error) })
       }
       retryAtMs = clock.nowMs() + retry.nextMs()
     }
@@ -175,7 +175,7 @@ export class ProfileTracker {
     const hasServed = this.servesState()
     const isAcceptable = (found: ClientProfile) => !hasServed || stateSourceOf(found) !== undefined
     const found = await probeAndConfirm(this.#client, this.#deps, isAcceptable)
-    // The feed's settings depend on whether the client is a dev node, so that cannot change.
+    // The feed's settings depend on whether this is a dev node, so that cannot change.
     this.#profile = found.isDev === this.#profile.isDev ? found : this.#profile
     this.#couldStart ||= canStart(this.#profile)
     this.#connection = connection
@@ -183,7 +183,7 @@ export class ProfileTracker {
   }
 }
 
-/** Probes the client. An unacceptable result must repeat, because a single refusal may have been temporary. */
+/** Probes the node. An unacceptable result must repeat, because a single refusal may have been temporary. */
 async function probeAndConfirm(
   client: ExecutionClient,
   { heavy, clock }: ProfileDeps,

@@ -128,8 +128,8 @@ export class BlockProver {
     this.#deps = deps
     this.#isDev = chain.profile.now().isDev
     this.#wrongJson = createProblemLog(deps.log, {
-      message: "execution client's JSON contradicts proven fields of a block; publishing the proven ones",
-      resolved: "execution client's JSON agrees with the proven fields again",
+      message: "node's JSON contradicts proven fields of a block; publishing the proven ones",
+      resolved: "node's JSON agrees with the proven fields again",
     })
   }
 

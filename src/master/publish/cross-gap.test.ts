@@ -14,7 +14,7 @@ import { crossGaps, type CrossGapDeps } from './cross-gap.ts'
 
 const { signal } = new AbortController()
 
-/** Creates master m2, whose client has lost the state of block 14, where the feed ends. */
+/** Creates master m2, whose node has lost the state of block 14, where the feed ends. */
 const master = (...commands: readonly string[]) =>
   masterAfter('generation m1 base=10', 'chain m1 11 14', 'head m1 14', ...commands)
 
@@ -114,7 +114,7 @@ test('crossGaps does not report the blocks that a peer has published before a ga
 test('crossGaps waits for the frames of serving peers and skips no block', async () => {
   const { read, published, lines, done, advance } = master('heartbeat m1 serving', 'heartbeat m2 syncing')
   for (let i = 0; i < 2; i++) assert.equal(await advance(), 'gap')
-  assert.match(lines.join(), /^execution client lacks the state for the next blocks; waiting[^,]*$/)
+  assert.match(lines.join(), /^node lacks the state for the next blocks; waiting[^,]*$/)
   // The other master's frames are applied from the feed first.
   read('frame m1 15 14')
   read('head m1 15')
@@ -136,7 +136,7 @@ test('crossGaps rebases alone if its only peer misses three heartbeats', async (
   assert.equal(published.length, 1)
 })
 
-test('crossGaps also rebases if the client has reorged away from the end of the feed', async () => {
+test('crossGaps also rebases if the node has reorged away from the end of the feed', async () => {
   const { published, walk, once, advance } = master('heartbeat m1 syncing', 'heartbeat m2 syncing')
   walk.restart(refNamed('13')) // the fork point
   await once()

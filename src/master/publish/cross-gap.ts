@@ -1,5 +1,5 @@
 /**
- * Handles a gap: blocks that this master cannot execute, because its client keeps only recent states.
+ * Handles a gap: blocks that this master cannot execute, because its node keeps only recent states.
  *
  * Serving peers normally publish the missing frames. If there are none, this master writes a rebase record,
  * which continues the feed at a newer block. Every master that reads a rebase reopens its executor at that
@@ -42,15 +42,15 @@ export function crossGaps(
   /** The feed's head when a gap below it was last encountered. */
   let gapBelow: BlockHash | undefined
   const waiting = createProblemLog(log, {
-    message: 'execution client lacks the state for the next blocks; waiting for frames from another master',
+    message: 'node lacks the state for the next blocks; waiting for frames from another master',
     resolved: 'executing blocks again',
   })
   const tooEarly = createProblemLog(log, {
     message:
-      "execution client lacks the state for the next blocks, as after a deep reorg; the feed resumes once the client's chain has grown enough for a start block above its end",
+      "node lacks the state for the next blocks, as after a deep reorg; the feed resumes once the node's chain has grown enough for a start block above its end",
     resolved: 'the feed has resumed',
   })
-  /** The heads of the client and the feed at which the start block was too low. Nothing changes until one moves. */
+  /** The heads of the node and the feed at which the start block was too low. Nothing changes until one moves. */
   let tooEarlyAt: { readonly client: BlockHash; readonly feed: BlockHash } | undefined
 
   /** The peers' progress counter, and when this master encountered the gap or last saw the counter rise. */
@@ -113,7 +113,7 @@ export function crossGaps(
       const own = walk.head()
       // Local blocks may still be in flight to the feed.
       if (own.number > head.number) return outcome
-      // Other masters' blocks are applied from the feed at the next head. A second gap means that the client
+      // Other masters' blocks are applied from the feed at the next head. A second gap means that the node
       // has left their branch.
       if (own.number < head.number && gapBelow !== head.hash) {
         gapBelow = head.hash

@@ -82,7 +82,7 @@ async function writeGeneration(
 ): Promise<void> {
   const cluster = options.cluster ?? toHex(random.bytes(CLUSTER_ID_BYTES)).slice(2)
   const feed = { ...(await chain.newFeed()), generation: options.generation ?? 1 }
-  await link.readToEnd() // waiting for the execution client may have taken hours
+  await link.readToEnd() // waiting for the node may have taken hours
   if (readBack.generation() !== undefined) return
   const settings = { ...feed.settings, agree: options.agree ?? 1 }
   await link.append([encodeRecord(readBack.envelope({ ...feed, settings }, cluster))])

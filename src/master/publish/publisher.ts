@@ -41,14 +41,11 @@ export interface PublisherDeps {
   /** Included in votes if masters must agree. */
   readonly clientId?: string
   readonly partBytesMax?: number | undefined
-  /**
-   * Returns when the client's head was received, in Unix milliseconds, or undefined if it is no longer the
-   * head.
-   */
+  /** Returns when the node's head was received, in Unix milliseconds, or undefined if it is no longer the head. */
   readonly receivedAtMs?: (head: BlockRef) => number | undefined
-  /** Returns the head from which the client moved straight to `head`, if that is known. */
+  /** Returns the head from which the node moved straight to `head`, if that is known. */
   readonly previousHead?: (head: BlockRef) => BlockHash | undefined
-  /** Returns the priority fee that the client suggests at a head. */
+  /** Returns the priority fee that the node suggests at a head. */
   readonly suggestedTip?: (head: BlockRef) => number | undefined
 }
 
@@ -95,7 +92,7 @@ export class Publisher {
     await this.#capacity.until(() => !this.#queue.isFull())
   }
 
-  /** Sets the client's safe and finalized blocks. A change is published together with the last head. */
+  /** Sets the node's safe and finalized blocks. A change is published together with the last head. */
   setFinality(safe: BlockRef | undefined, finalized: BlockRef | undefined): void {
     this.#queue.setFinality(safe, finalized)
     this.#deps.work.notify()

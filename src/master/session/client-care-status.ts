@@ -1,6 +1,6 @@
 /**
- * Tracks the state of the optional client care tasks: flush control, peering and Engine API catch-up. States
- * appear in `drover maintain --status` and are logged when they change. A method that the execution client
+ * Tracks the state of the optional node care tasks: flush control, peering and Engine API catch-up. States
+ * appear in `drover maintain --status` and are logged when they change. A method that the node
  * does not support is reported here, not as an error of the master.
  */
 import type { Fields, Logger } from '#io/logger.ts'

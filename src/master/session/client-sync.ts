@@ -1,8 +1,8 @@
 /**
- * Watches whether the execution client is syncing, and logs its progress. A feed must not begin before the client has
+ * Watches whether the node is syncing, and logs its progress. A feed must not begin before the node has
  * synced, or the cluster would serve an old block as the latest.
  *
- * `eth_syncing` does not show every case. A client without peers knows no target, and then looks like a new dev
+ * `eth_syncing` does not show every case. A node without peers knows no target, and then looks like a new dev
  * chain. On a public chain, a head at block 0 therefore counts as syncing too.
  */
 import { publicBlockTimeMs } from '#chain/fork/public-chains.ts'
@@ -25,7 +25,7 @@ export class ClientSync {
   async watch(signal: AbortSignal): Promise<void> {
     for (;;) {
       await this.#session.deps.clock.sleep(CHECK_INTERVAL_MS, signal)
-      // Other checks report a client that does not respond.
+      // Other checks report a node that does not respond.
       await this.#check().catch((error: unknown) => {
         if (!isTransientClientError(error)) throw error
       })
@@ -33,7 +33,7 @@ export class ClientSync {
   }
 
   /**
-   * Resolves once the client has synced.
+   * Resolves once the node has synced.
    *
    * @throws the errors of ExecutionClient.request, and the signal's reason
    */
@@ -49,7 +49,7 @@ export class ClientSync {
     if (!conditions.has('master/client-syncing')) this.#loggedMs = nowMs
     conditions.set('master/client-syncing', progress !== undefined, { progress })
     if (progress !== undefined && nowMs - this.#loggedMs >= LOG_INTERVAL_MS) {
-      deps.log.info('execution client is still syncing', { progress })
+      deps.log.info('node is still syncing', { progress })
       this.#loggedMs = nowMs
     }
     return progress !== undefined

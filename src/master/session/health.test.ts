@@ -10,7 +10,7 @@ import { handleReadyRequest } from '#master/maintenance/maintenance-endpoint.ts'
 import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
 import { watchHealth } from './health.ts'
 
-/** Creates a serving master whose client and feed the test controls. */
+/** Creates a serving master whose node and feed the test controls. */
 function master() {
   const clock = createVirtualClock()
   const stop = new AbortController()
@@ -56,21 +56,21 @@ function master() {
   return { session, clock, seen, lines, ready, pass, end: () => stop.abort() }
 }
 
-test('/ready is 503 while the client lags or is unreachable, and each change is logged once', async () => {
+test('/ready is 503 while the node lags or is unreachable, and each change is logged once', async () => {
   const { seen, lines, ready, pass, end } = master()
   await pass(2_000)
   assert.equal(ready(), '200 ready')
   seen.cluster = 120
   await pass(1_000)
-  assert.equal(ready(), '200 ready', 'for a moment any client is behind')
+  assert.equal(ready(), '200 ready', 'for a moment any node is behind')
   await pass(20_000)
-  assert.match(ready(), /^503 the execution client is behind .*\(master\/client-behind\)/)
+  assert.match(ready(), /^503 the node is behind .*\(master\/client-behind\)/)
   seen.client = 118
   await pass(1_000)
   assert.equal(ready(), '200 ready')
   seen.connected = false
   await pass(20_000)
-  assert.match(ready(), /^503 the execution client is unreachable/)
+  assert.match(ready(), /^503 the node is unreachable/)
   seen.connected = true
   await pass(1_000)
   assert.equal(lines.length, 4)
@@ -91,20 +91,20 @@ test('watchHealth reports a silent feed if no heartbeat is read back, and /ready
   end()
 })
 
-test('watchHealth reports a client that stops responding as unreachable, never as behind', async () => {
+test('watchHealth reports a node that stops responding as unreachable, never as behind', async () => {
   const { seen, lines, ready, pass, end } = master()
   await pass(2_000)
   Object.assign(seen, { silentMs: 1, cluster: 120 })
   await pass(4_000)
-  assert.match(ready(), /^503 the execution client is unreachable/)
+  assert.match(ready(), /^503 the node is unreachable/)
   await pass(20_000)
   Object.assign(seen, { silentMs: 0, client: 120 })
   await pass(1_000)
-  assert.deepEqual(lines, ['the execution client is unreachable', 'the execution client is reachable again'])
+  assert.deepEqual(lines, ['the node is unreachable', 'the node is reachable again'])
   end()
 })
 
-test('watchHealth does not count a pause of its own process against the feed or the client', async () => {
+test('watchHealth does not count a pause of its own process against the feed or the node', async () => {
   const { clock, seen, lines, pass, end } = master()
   await pass(2_000)
   Object.assign(seen, { isReceiving: false, cluster: 120 })

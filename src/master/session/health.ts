@@ -1,6 +1,6 @@
 /**
- * Health checks of a master: whether its execution client is connected and at the cluster's head, and whether
- * the feed still delivers records, such as the master's own heartbeats. A client that lags only briefly is
+ * Health checks of a master: whether its node is connected and at the cluster's head, and whether
+ * the feed still delivers records, such as the master's own heartbeats. A node that lags only briefly is
  * not reported.
  */
 import { notReadyReason } from '#telemetry/condition-table.ts'
@@ -9,7 +9,7 @@ import type { Session } from './session.ts'
 import { masterLimits } from '#master/limits.ts'
 
 /**
- * A client counts as behind if it lags the cluster's head by more blocks than this. On a fast chain a reading
+ * A node counts as behind if it lags the cluster's head by more blocks than this. On a fast chain a reading
  * can be that stale.
  */
 export const BEHIND_BLOCKS_MAX = 3
@@ -28,12 +28,12 @@ export async function watchHealth(session: Session, signal: AbortSignal): Promis
     const dueMs = clock.nowMs() + options.heartbeatMs
     await clock.sleep(options.heartbeatMs, signal).catch(() => {})
     if (signal.aborted) return
-    // A late check means that this process was paused, which is not the fault of the feed or the client.
+    // A late check means that this process was paused, which is not the fault of the feed or the node.
     const lateMs = Math.max(0, clock.nowMs() - dueMs - options.heartbeatMs)
     session.lastRecordAtMs = Math.min(clock.nowMs(), session.lastRecordAtMs + lateMs)
     inSyncAtMs += lateMs
     checkReachable(session, lateMs)
-    // The head of a client that does not respond is unknown.
+    // The head of a node that does not respond is unknown.
     const isKnown = client.connected() && (client.silentMs?.() ?? 0) <= STALL_MS
     const behind = clientLag(session)
     if (behind <= BEHIND_BLOCKS_MAX || !isKnown) inSyncAtMs = clock.nowMs()
@@ -53,7 +53,7 @@ export async function watchHealth(session: Session, signal: AbortSignal): Promis
   }
 }
 
-/** Reports a client without a connection, or one that has stopped responding on a connection that seems open. */
+/** Reports a node without a connection, or one that has stopped responding on a connection that seems open. */
 function checkReachable({ conditions, deps: { client } }: Session, pausedMs: number): void {
   const silentMs = client.silentMs?.() ?? 0
   if (!client.connected())
@@ -65,7 +65,7 @@ function checkReachable({ conditions, deps: { client } }: Session, pausedMs: num
   else if (silentMs <= UNRESPONSIVE_MS) conditions.set('master/client-unreachable', false)
 }
 
-/** Sets the condition that follows from the client's profile. */
+/** Sets the condition that follows from the node's profile. */
 export function reportProfile({ profile, conditions }: Session): void {
   if (profile === undefined) return
   const now = profile.now()
@@ -77,13 +77,13 @@ export function reportProfile({ profile, conditions }: Session): void {
   }
 }
 
-/** Returns how far the client is behind the cluster, in any phase: a client that has rewound ends `serving`. */
+/** Returns how far the node is behind the cluster, in any phase: a node that has rewound ends `serving`. */
 function clientLag({ clientHead, polledNumber = 0, clusterHead }: Session): number {
   return clientHead === undefined ? 0 : (clusterHead() ?? 0) - Math.max(clientHead.number, polledNumber)
 }
 
-/** Returns the body of a 503 response to `/ready`, or undefined if this master's client can receive calls. */
+/** Returns the body of a 503 response to `/ready`, or undefined if this master's node can receive calls. */
 export function masterNotReadyReason({ phase, maintaining, conditions }: Session): string | undefined {
-  if (maintaining) return 'the execution client of this master is under maintenance'
+  if (maintaining) return 'the node of this master is under maintenance'
   return notReadyReason(conditions.all()) ?? (phase === 'serving' ? undefined : `this master is ${phase}`)
 }

@@ -7,13 +7,13 @@ import { isTransientClientError, type Session } from './session.ts'
 
 const CHECK_INTERVAL_MS = 5_000
 
-/** Refreshes the client's fork schedule and updates the fork conditions, until the signal is aborted. */
+/** Refreshes the node's fork schedule and updates the fork conditions, until the signal is aborted. */
 export async function watchForks(session: Session, signal: AbortSignal): Promise<void> {
   while (!signal.aborted) {
     reportForks(session)
     await session.deps.clock.sleep(CHECK_INTERVAL_MS, signal)
     await session.rules?.refresh().catch((error: unknown) => {
-      if (!isTransientClientError(error)) throw error // `pollClient` reports an unreachable client
+      if (!isTransientClientError(error)) throw error // `pollClient` reports an unreachable node
     })
   }
 }

@@ -39,7 +39,7 @@ export async function forwardUntilRestart(
   signal: AbortSignal,
 ): Promise<void> {
   const { clock } = session.deps
-  // Another restart is unlikely to cure a fault that has kept this run from reaching the client's head.
+  // Another restart is unlikely to cure a fault that has kept this run from reaching the node's head.
   const mayRecur = session.processedHead === undefined && faultCode(error) !== 'feed/replaced'
   const minMs = mayRecur ? masterLimits.restartBackoffMs.value : 0
   const delayMs = restartDelayMs(session.options.id, masters, { wallMs: clock.wallMs(), minMs })

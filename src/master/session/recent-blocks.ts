@@ -18,7 +18,7 @@ export class RecentBlocks {
   /** Oldest first. */
   readonly list: RecentBlock[] = []
 
-  /** Records a new head of the execution client. */
+  /** Records a new head of the node. */
   onHead(head: ClientHead, at: number): void {
     const block = this.#ensure(head, String(head.parentHash), at)
     block.transactions = head.transactions ?? null

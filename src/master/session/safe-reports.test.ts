@@ -6,8 +6,8 @@ import { SafeReports } from './safe-reports.ts'
 const block = (number: number) => ({ number, hash: `0x${number}` as BlockHash })
 
 for (const [name, events, expected] of [
-  ['publishes the lower block of a running client', [257, 248], [257, 248]],
-  ['withholds the lower block of a restarted client', [257, 'reconnect', 240, 240, 258], [257, 258]],
+  ['publishes the lower block of a running node', [257, 248], [257, 248]],
+  ['withholds the lower block of a restarted node', [257, 'reconnect', 240, 240, 258], [257, 258]],
   ['withholds a lower block after a failed poll', [257, 'fail', 240, 240], [257]],
   ['withholds a lower block after a restart of the master', [240, 240, 257], [257]],
   [

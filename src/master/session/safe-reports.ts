@@ -1,7 +1,7 @@
 /**
- * Decides which of the execution client's safe blocks a master publishes (docs/decisions/0006).
+ * Decides which of the node's safe blocks a master publishes (docs/decisions/0006).
  *
- * A restarted client has forgotten its safe block, and reports an older one until its consensus client sets it again.
+ * A restarted node has forgotten its safe block, and reports an older one until its consensus client sets it again.
  * So the first report on a connection is withheld if it is below the feed's safe block, for as long as it is repeated.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
@@ -24,7 +24,7 @@ export class SafeReports {
     return this.#withheld === undefined ? safe : undefined
   }
 
-  /** Records a failed poll. Over HTTP, calls may reach a restarted client before there is a new connection. */
+  /** Records a failed poll. Over HTTP, calls may reach a restarted node before there is a new connection. */
   interrupt(): void {
     this.#last = undefined
   }

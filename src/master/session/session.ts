@@ -36,10 +36,10 @@ export interface FollowerOptions extends MasterOptions {
   readonly cluster: string | undefined
   /** The generation to use if this master creates the feed. Defaults to 1. */
   readonly generation?: number
-  /** The format of `trace_*` if this master creates the feed. Defaults to that of its client. */
+  /** The format of `trace_*` if this master creates the feed. Defaults to that of its node. */
   readonly traceFormat?: TraceFormat | undefined
   readonly heartbeatMs: number
-  /** Identifies the execution client. All masters of one client share it, and it differs between clients. */
+  /** Identifies the node. All masters of one node share it, and it differs between nodes. */
   readonly clientId: string
   /** Set if the master goes on forwarding for a while when it can no longer publish (pipeline-failure.ts). */
   readonly outlivesPipeline?: boolean
@@ -47,12 +47,12 @@ export interface FollowerOptions extends MasterOptions {
   readonly partBytesMax?: number
   /** Overrides the limit of the same name, for simulations. */
   readonly peerFillWaitMs?: number
-  /** Peers the client with those of the other masters. If undefined, peering is left to the operator. */
+  /** Peers the node with those of the other masters. If undefined, peering is left to the operator. */
   readonly peering?: PeeringOptions | undefined
 }
 
 export interface PeeringOptions {
-  /** The host at which the master reaches the client. Used if the client reports only a loopback address. */
+  /** The host at which the master reaches the node. Used if the node reports only a loopback address. */
   readonly clientHost: string
 }
 
@@ -63,7 +63,7 @@ export interface FollowerDeps {
   readonly executorFailed?: Promise<void>
   /** Calls `identifyChain` for the node. */
   readonly identifyChain: (signal: AbortSignal) => Promise<ChainSource>
-  /** The client's Engine API, if the master may send it blocks from the feed. */
+  /** The node's Engine API, if the master may send it blocks from the feed. */
   readonly engine?: EngineClient | undefined
   readonly openLog: (chainId: bigint) => Promise<RecordLog>
   /** The directory for checkpoints. Without one, each start reads the feed from its first record. */
@@ -77,7 +77,7 @@ export interface FollowerDeps {
 export interface Session {
   readonly options: FollowerOptions
   readonly deps: FollowerDeps
-  /** Notified when the client's head may have changed. */
+  /** Notified when the node's head may have changed. */
   readonly headChanged: Notify
   readonly announced: AnnouncedHeads
   readonly clientCare: ClientCareTracker
@@ -96,28 +96,28 @@ export interface Session {
   maintaining: boolean
   /** Returns the source of the state on which blocks are executed, once it is chosen. */
   source?: () => FrameSource
-  /** The client's profile, once it has been probed. */
+  /** The node's profile, once it has been probed. */
   profile?: ProfileTracker
-  /** Present once the feed is open, unless the client is a dev node, which may revert any block. */
+  /** Present once the feed is open, except beside a dev node, which may revert any block. */
   finality?: SharedFinality
-  /** The client's settings and fee suggestions. Those of a dev node are not followed. */
+  /** The node's settings and fee suggestions. Those of a dev node are not followed. */
   settings?: SettingsTracker
-  /** True if the client is a dev node, which can change its state without a block (source/dev-node.ts). */
+  /** True for a dev node, which can change its state without a block (source/dev-node.ts). */
   isDevNode: boolean
-  /** The client's head as last seen. */
+  /** The node's head as last seen. */
   clientHead?: BlockRef
-  /** The client's head number from a poll after `clientHead`, which lags while a long branch is processed. */
+  /** The node's head number from a poll after `clientHead`, which lags while a long branch is processed. */
   polledNumber?: number | undefined
-  /** The client's chain at the last poll. */
+  /** The node's chain at the last poll. */
   polledChain?: Pick<ClientChain, 'blocks' | 'blockTimeMs'> &
     Record<'safe' | 'finalized', BlockRef | undefined>
-  /** Returns the last block that this master has proven, once it follows the client. */
+  /** Returns the last block that this master has proven, once it follows the node. */
   provenHead?: () => BlockRef
-  /** Receives the client's safe and finalized blocks, once this master follows the client. It must not block. */
+  /** Receives the node's safe and finalized blocks, once this master follows the node. It must not block. */
   onFinality?: (safe: BlockRef | undefined, finalized: BlockRef | undefined) => void
   /** When `clientHead` was received, in Unix milliseconds. */
   clientHeadAtMs?: number
-  /** The enode at which other clients reach this one, once it is known. */
+  /** The enode at which other nodes reach this one, once it is known. */
   enode?: string
   /** The last head that needs no further attempt. */
   processedHead?: BlockRef | undefined
@@ -125,7 +125,7 @@ export interface Session {
   rules?: RulesTracker
   /** The block that no source proves, if any. Only `reportStopped` changes it. */
   stopped?: StopReport | undefined
-  /** Why the rules at the client's head are not trusted, if that is so. */
+  /** Why the rules at the node's head are not trusted, if that is so. */
   untrustedRules?: UntrustedRules | undefined
   /** The dispute that is stalling the head, if any. */
   dispute?: DisputeReport | undefined
@@ -149,7 +149,7 @@ export function setPhase(session: Session, phase: Phase): void {
 }
 
 /**
- * Returns whether the client responded, but not as needed. Retries must then back off, because each one makes it
+ * Returns whether the node responded, but not as needed. Retries must then back off, because each one makes it
  * work. After a lost connection or a timeout, the reconnect or the timeout already spaces them out.
  */
 export function isRefusal(error: unknown): boolean {
@@ -163,7 +163,7 @@ const UNANSWERED: ReadonlySet<string> = new Set([
 ])
 
 /**
- * Returns whether an error may be gone by the client's next head: the client is unreachable, slow or briefly
+ * Returns whether an error may be gone by the node's next head: the node is unreachable, slow or briefly
  * inconsistent.
  */
 export function isTransientClientError(error: unknown): boolean {
@@ -177,7 +177,7 @@ const TRANSIENT_CLIENT_ERRORS: ReadonlySet<string> = new Set([
   'master/client-bad-response',
   'master/no-replica',
   'master/store-not-ready',
-  'master/no-state', // fatal only at the first start; later the client is probed until it serves state again
+  'master/no-state', // fatal only at the first start; later the node is probed until it serves state again
   'net/unreachable',
   'net/timeout',
   'net/response-too-large',

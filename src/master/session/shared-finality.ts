@@ -1,10 +1,10 @@
 /**
- * Tracks the newest block that is finalized both on the feed and at the execution client. A forwarded call about
- * the blocks up to it needs no check of the client's head, and its result can be cached.
+ * Tracks the newest block that is finalized both on the feed and at the node. A forwarded call about
+ * the blocks up to it needs no check of the node's head, and its result can be cached.
  *
- * Each poll of the client's finalized block confirms that the feed's finalized block is on the client's chain. A new
- * epoch begins if it is not, if the client's finality has moved back, or if the connection is a new one. What the
- * client has said in an earlier epoch may no longer hold.
+ * Each poll of the node's finalized block confirms that the feed's finalized block is on the node's chain. A new
+ * epoch begins if it is not, if the node's finality has moved back, or if the connection is a new one. What the
+ * node has said in an earlier epoch may no longer hold.
  */
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
@@ -23,12 +23,12 @@ export interface FinalityPoll {
 }
 
 export class SharedFinality {
-  /** True if the client has another block at the height of the feed's finalized block. */
+  /** True if the node has another block at the height of the feed's finalized block. */
   hasConflict = false
   readonly #client: ExecutionClient
   readonly #ofFeed: () => BlockRef | undefined
   #polled: FinalityPoll | undefined
-  /** The newest finalized block of the feed that was on the client's chain at the last poll. */
+  /** The newest finalized block of the feed that was on the node's chain at the last poll. */
   #confirmed: BlockRef | undefined
   #epoch = 0
 
@@ -48,7 +48,7 @@ export class SharedFinality {
   }
 
   /**
-   * Records a poll. It costs one more call if the client and the feed differ in their finalized block.
+   * Records a poll. It costs one more call if the node and the feed differ in their finalized block.
    *
    * @throws the errors of ExecutionClient.request
    */
@@ -58,7 +58,7 @@ export class SharedFinality {
     if (connection !== before?.connection || (finalized?.number ?? 0) < (before?.finalized?.number ?? 0))
       this.#reset()
     const ofFeed = this.#ofFeed()
-    // A client that lags behind the feed can still have the blocks that it had.
+    // A node that lags behind the feed can still have the blocks that it had.
     const wanted = ofFeed !== undefined && ofFeed.number <= (head?.number ?? 0) ? ofFeed : this.#confirmed
     const isChecked = finalized !== undefined && wanted !== undefined && wanted.number > 0
     const own =

@@ -1,4 +1,4 @@
-/** Checks that the execution client is on the expected chain, and that a feed belongs to that chain. */
+/** Checks that the node is on the expected chain, and that a feed belongs to that chain. */
 import { presetNameOf } from '#chain/fork/presets.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -18,7 +18,7 @@ export interface ExpectedChain {
 }
 
 /**
- * Compares the client's chain ID and genesis block with those that `--chain` names.
+ * Compares the node's chain ID and genesis block with those that `--chain` names.
  *
  * @throws Fault master/foreign-client on a mismatch
  */
@@ -29,14 +29,14 @@ export function checkExpectedChain(
   if (expected === undefined) return
   const { name, chainId, genesis = client.genesis } = expected
   const hash = typeof genesis === 'string' ? genesis : genesis.hash
-  // This runs before the client is probed, so it allows for anvil's block 0 with any client.
+  // This runs before the node is probed, so it allows for anvil's block 0 with any node.
   const isSameGenesis =
     typeof genesis === 'string' ? hash === client.genesis.hash : matchesGenesis(client.genesis, genesis, true)
   if (chainId === client.chainId && isSameGenesis) return
   const actual = `${presetNameOf(client.genesis.hash) ?? 'another chain'} (chain ID ${client.chainId}, genesis ${client.genesis.hash})`
   throw new Fault(
     'master/foreign-client',
-    `--chain ${name} expects chain ID ${chainId}${expected.genesis ? ` with genesis ${hash}` : ''}, but the execution client is on ${actual}: point --client at a node of that chain, or correct --chain`,
+    `--chain ${name} expects chain ID ${chainId}${expected.genesis ? ` with genesis ${hash}` : ''}, but the node is on ${actual}: point --client at a node of that chain, or correct --chain`,
     { clientChainId: String(client.chainId), clientGenesis: client.genesis.hash, chainId: String(chainId) },
   )
 }
@@ -52,7 +52,7 @@ export function checkSameChain(feed: Generation, own: Own): void {
   for (const field of ['chainId', 'genesisHash', 'baseStateRoot'] as const) {
     if (own[field] === undefined || feed[field] === own[field]) continue
     throw foreignFeedFault(
-      `the feed has ${field} ${feed[field]}, but this master's execution client has ${own[field]}: use a separate feed for each chain`,
+      `the feed has ${field} ${feed[field]}, but this master's node has ${own[field]}: use a separate feed for each chain`,
       { field, feed: String(feed[field]), own: String(own[field]) },
     )
   }

@@ -33,7 +33,7 @@ const blobs = (max: number) => ({ target: 1, max, baseFeeUpdateFraction: 5_007_7
 const NO_RECORDS = { own: undefined, others: [] }
 const NO_METHOD = { error: { code: -32601, message: 'Method not found' } }
 
-/** An execution client whose real config is `config`. A key `moonTime` is a fork that changes only opcodes. */
+/** A node whose real config is `config`. A key `moonTime` is a fork that changes only opcodes. */
 interface Node {
   config: JsonObject
   now: number
@@ -152,7 +152,7 @@ const configOf = (times: readonly number[]): JsonObject => ({
   ...Object.fromEntries(times.toSorted((a, b) => a - b).map((at, i) => [KEYS[i], at])),
 })
 
-test("a replica runs a call only under the client's rules, whatever forks the configs lack or add", async () => {
+test("a replica runs a call only under the node's rules, whatever forks the configs lack or add", async () => {
   const times = fc.array(fc.constantFrom(0, 0, 100, 200, 300, 400, 500), { maxLength: KEYS.length })
   const edit = fc.record({
     dropped: fc.nat(KEYS.length),
@@ -221,11 +221,11 @@ test('forks are learned from eth_config one after the other, and the time betwee
   node.now = 100
   assert.deepEqual(await at(99, 199, 200, 300), ['prague 9', 'osaka 9', 'osaka 15', 'osaka 21'])
   node.now = 300
-  node.report = () => undefined // while the client restarts, for example
+  node.report = () => undefined // while the node restarts, for example
   assert.deepEqual(await at(99, 199, 200, 300), ['prague 9', 'osaka 9', 'osaka 15', 'osaka 21'])
 })
 
-test('a fork is unknown if eth_config shows a new address or no change, or if the client names it', async () => {
+test('a fork is unknown if eth_config shows a new address or no change, or if the node names it', async () => {
   const falcon = (response: JsonObject) => {
     const next = response['next'] as { precompiles: object }
     const changed = { ...next, precompiles: { ...next.precompiles, FALCON: `0x${'12'.repeat(20)}` } }
@@ -244,7 +244,7 @@ test('a fork is unknown if eth_config shows a new address or no change, or if th
   }
 })
 
-test('a config from the client that is incomplete or in another format falls through to eth_config', async () => {
+test('a config from the node that is incomplete or in another format falls through to eth_config', async () => {
   const config = configOf([0, 0, 200])
   const forms = [
     PRAGUE,
@@ -268,7 +268,7 @@ test('a config from the client that is incomplete or in another format falls thr
   }
 })
 
-test('a preset comes first, is completed by a newer client, and yields to an override', async () => {
+test('a preset comes first, is completed by a newer node, and yields to an override', async () => {
   const hoodi = presetConfig('hoodi')
   const amsterdam = hoodi['amsterdamTime'] as number
   const outcome = async (changes: JsonObject, now: number, own?: JsonObject) => {
@@ -345,7 +345,7 @@ test('without eth_config, a fork that only the header or the EVM shows makes rep
   }
 })
 
-test('no single failed call makes a replica use the incomplete config of a client without eth_config', async () => {
+test('no single failed call makes a replica use the incomplete config of a node without eth_config', async () => {
   const config = { ...PRAGUE, osakaTime: 0 }
   const node = { config, now: 60, own: PRAGUE, report: () => undefined }
   const failures = ['internal error', 'header not found', 'request timed out']
@@ -389,7 +389,7 @@ test('eth_config confirms no fork whose header field the latest block lacks, as 
   assert.equal(describe((await follow(node, config)()).replica, 60), 'forwarded')
 })
 
-test('a file is refused if it has a fork that the client lacks, or another deposit contract', async () => {
+test('a file is refused if it has a fork that the node lacks, or another deposit contract', async () => {
   const node = { config: { ...PRAGUE, depositContractAddress: `0x${'11'.repeat(20)}` }, now: 60 }
   const check = async (file: JsonObject) =>
     requireAgreement(await fetchRules(clientOf({ ...node, own: node.config }), chainOf(node, file)))
@@ -402,10 +402,10 @@ test('a file is refused if it has a fork that the client lacks, or another depos
   })
 })
 
-test("a feed that was created with an incomplete config gets the client's rules", async () => {
+test("a feed that was created with an incomplete config gets the node's rules", async () => {
   const node = { config: { ...PRAGUE, osakaTime: 0 }, now: 60, own: PRAGUE }
   assert.equal(describe((await follow(node, PRAGUE)()).replica, 0), 'osaka 9')
-  for (const first of [{ chainId: 7 }, { chainId: 7, noRules: 'the client had no config' }])
+  for (const first of [{ chainId: 7 }, { chainId: 7, noRules: 'the node had no config' }])
     assert.equal(describe((await follow(node, first)()).replica, 60), 'osaka 9')
   const large = { ...node.config, comment: 'x'.repeat(10_000) }
   const { replica, config, mismatch } = await follow(node, { chainId: 7 }, large)()
@@ -517,7 +517,7 @@ test('a setting far ahead of the chain covers no fork, and one at the block of a
       assert.match(await master.next(T + 2), expected)
     }
   }
-  assert.match(await cluster(opNode(KARST), KARST)('m1', 1e9).next(T + 1), /never run against a real client/)
+  assert.match(await cluster(opNode(KARST), KARST)('m1', 1e9).next(T + 1), /never run against a real node/)
 })
 
 test('blocks that another release has proven under other rules make no fork harmless', async () => {
@@ -543,7 +543,7 @@ test('a failure outlasts another config for the same rules, but not other blob p
   assert.equal(await start('m1').next(153), 'trusted')
 })
 
-test("replicas get the client's forks and parameters on the OP Stack and Polygon, whichever the feed's config lacks", () => {
+test("replicas get the node's forks and parameters on the OP Stack and Polygon, whichever the feed's config lacks", () => {
   const [burnt, account] = [`0x${'de'.repeat(20)}`, `0x${'01'.repeat(20)}`]
   const polygon = borConfig(137, {
     burntContract: { 0: burnt },
@@ -629,7 +629,7 @@ test('a release that knows a fork resumes by itself, also on a feed that began w
   assert.match(await unchanged('m1').next(151), /block 10 failed execution/)
 })
 
-test('a trusted fork hides no later one, and a fork that the client stops naming still counts', async () => {
+test('a trusted fork hides no later one, and a fork that the node stops naming still counts', async () => {
   const node: Node = { config: { ...PRAGUE, moonTime: 100, sunTime: 200 }, now: 60 }
   const start = cluster(node, PRAGUE)
   assert.match(await start('m1').next(100), /unnamedTime 100/)
@@ -700,7 +700,7 @@ test('Karst needs the operator, in each form in which op-reth reports it', async
   ]
   for (const own of forms) {
     const start = cluster(opNode(own), own)
-    assert.match(await start('m1').next(T + 1), /karstTime \d+ have never run against a real client/)
+    assert.match(await start('m1').next(T + 1), /karstTime \d+ have never run against a real node/)
     assert.equal(await start('m1', 11).next(T + 2), 'trusted')
   }
 })
@@ -750,7 +750,7 @@ test('Base gets no OP Stack rules, whether or not its node names its forks', asy
     assert.match(await cluster(opNode(own), own)('m1', 1e9).next(T + 1), reason)
 })
 
-test('reuseConfigResponses rarely repeats a refused config call until the client reconnects', async () => {
+test('reuseConfigResponses rarely repeats a refused config call until the node reconnects', async () => {
   let [calls, id] = [0, 1]
   let outcome: RpcOutcome = NO_METHOD
   const client = reuseConfigResponses({
@@ -768,7 +768,7 @@ test('reuseConfigResponses rarely repeats a refused config call until the client
   assert.equal(await client.request('admin_nodeInfo', []), outcome)
 })
 
-test('a large admin_nodeInfo is rarely fetched again until the client reconnects, and a small one always', async () => {
+test('a large admin_nodeInfo is rarely fetched again until the node reconnects, and a small one always', async () => {
   for (const [characters, expected] of [
     [100, 101],
     [100_000, 5],

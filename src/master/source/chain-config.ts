@@ -1,5 +1,5 @@
 /**
- * Determines the chain's rules (`choose-rules.ts`) and keeps them current, because the execution client may be
+ * Determines the chain's rules (`choose-rules.ts`) and keeps them current, because the node may be
  * upgraded or replaced. For each block it says whether those rules are trusted (`chain/fork/trust.ts`). No config
  * stops a master: without trusted rules it proves blocks by other means, and replicas forward calls.
  */
@@ -41,7 +41,7 @@ export interface ClientRules extends RulesVerdict {
   readonly text: string
   /** The forks for heartbeats. */
   readonly forks: readonly ScheduledFork[]
-  /** Why replicas cannot run calls under the client's current rules, if that is so. */
+  /** Why replicas cannot run calls under the node's current rules, if that is so. */
   readonly mismatch: string | undefined
 }
 
@@ -59,12 +59,12 @@ export type BlockRules =
 export interface RulesTracker {
   now(): ClientRules
   /**
-   * Fetches the current rules from the client.
+   * Fetches the current rules from the node.
    *
    * @throws Fault master/client-error, and the errors of ExecutionClient.request
    */
   refresh(): Promise<ClientRules>
-  /** Returns the rules for a block of the client's chain. Call it after its parent has been reported. */
+  /** Returns the rules for a block of the node's chain. Call it after its parent has been reported. */
   rulesFor(block: ChainPoint): BlockRules
   /**
    * Records the outcome of executing a block. Call it before the block is published. `failed` is only for a
@@ -73,9 +73,9 @@ export interface RulesTracker {
   report(block: ChainPoint, outcome: 'matched' | 'failed'): void
   /** Returns the evidence for heartbeats, once the feed has been read. */
   record(): RulesRecord | undefined
-  /** Describes the rules at the client's head for the operator, unless they are trusted. */
+  /** Describes the rules at the node's head for the operator, unless they are trusted. */
   untrusted(): UntrustedRules | undefined
-  /** Lists the unknown and untested forks that the client has yet to reach, and that would end the trust. */
+  /** Lists the unknown and untested forks that the node has yet to reach, and that would end the trust. */
   ahead(): readonly ScheduledFork[]
   /** Sets the function that is called after each change that replicas or other masters must learn of. */
   onChange(listener: () => void): void
@@ -93,7 +93,7 @@ export interface RulesSubject {
 /** What a tracker remembers of its last check. */
 interface Check {
   readonly round: number
-  /** `eth_config`, the client's own config and the unknown forks that were reached, as text. */
+  /** `eth_config`, the node's own config and the unknown forks that were reached, as text. */
   readonly inputs: string
   readonly hasReport: boolean
   readonly head: ChainPoint
@@ -101,12 +101,12 @@ interface Check {
 
 /** The remedy for a fork that is known to change the rules. An incomplete config looks like such a fork. */
 export const LACKING_RULES_REMEDY =
-  "upgrade drover once it has rules for this fork, which changes execution; if the client's config merely omits forks that drover knows, pass the complete one to the masters (--chain FILE)"
+  "upgrade drover once it has rules for this fork, which changes execution; if the node's config merely omits forks that drover knows, pass the complete one to the masters (--chain FILE)"
 const PASS_CONFIG =
-  "pass the client's config or genesis file to the masters (--chain FILE), or connect them over IPC (--client ipc:PATH), or upgrade drover"
+  "pass the node's config or genesis file to the masters (--chain FILE), or connect them over IPC (--client ipc:PATH), or upgrade drover"
 
 /**
- * Returns the verdict on a client's rules, with the block at which it was reached.
+ * Returns the verdict on a node's rules, with the block at which it was reached.
  *
  * @throws Fault master/no-chain-config, master/client-error, and the errors of ExecutionClient.request
  */
@@ -119,7 +119,7 @@ export async function fetchRules(
 }
 
 /**
- * Checks that the file from `--chain`, if there is one, agrees with the client. A new feed requires that.
+ * Checks that the file from `--chain`, if there is one, agrees with the node. A new feed requires that.
  *
  * @throws Fault master/rules-mismatch
  */
@@ -127,7 +127,7 @@ export function requireAgreement(verdict: RulesVerdict): void {
   if (!verdict.rejected.some(({ source }) => source === '--chain')) return
   throw new Fault(
     'master/rules-mismatch',
-    `the chain's rules disagree with the execution client's (${describeRejections(verdict)}): make the file's config equal to the client's, or pass only the chain ID`,
+    `the chain's rules disagree with the node's (${describeRejections(verdict)}): make the file's config equal to the node's, or pass only the chain ID`,
   )
 }
 
@@ -156,8 +156,8 @@ class Tracker implements RulesTracker {
     this.#subject = subject
     this.#log = log
     this.#problem = createProblemLog(log, {
-      message: 'cannot read fork schedule from execution client; a new fork would activate without warning',
-      resolved: 'fork schedule of execution client is readable again',
+      message: 'cannot read fork schedule from node; a new fork would activate without warning',
+      resolved: 'fork schedule of node is readable again',
     })
     this.#trust = new RulesTrust(subject.trustRulesAt)
     this.#trust.locate({ number: 0, timestamp: subject.chain.genesis.timestamp })
@@ -212,7 +212,7 @@ class Tracker implements RulesTracker {
     const { reason } = rules
     if (rules.kind === 'none') {
       const isReadable =
-        this.#rules.source === 'client config' || otherChain(this.#rules.config.json) !== undefined
+        this.#rules.source === 'node config' || otherChain(this.#rules.config.json) !== undefined
       return { reason, remedy: isReadable ? 'upgrade drover once it supports this chain' : PASS_CONFIG }
     }
     if (this.#mismatchAt(head) !== undefined) return { reason, remedy: PASS_CONFIG }
@@ -244,9 +244,9 @@ class Tracker implements RulesTracker {
     const evidence = await fetchRulesEvidence(this.#client, chainId)
     const { head, report, ownConfig } = evidence
     if (isDev || (report ?? ownConfig)) this.#problem.resolved()
-    else this.#problem.report({ reason: 'the client serves neither eth_config nor its chain config' })
+    else this.#problem.report({ reason: 'the node serves neither eth_config nor its chain config' })
     const [rules, last] = [this.#rules, this.#last]
-    // A client that syncs again reports forks from before the time that the config describes.
+    // A node that syncs again reports forks from before the time that the config describes.
     if (!isDev && head.timestamp < (reportedSince(rules.config) ?? 0)) return
     // Headers cannot show what `eth_config` has shown, so only that method can end a mismatch that it caused.
     if (report === undefined && last?.hasReport && rules.confirmedBy === 'nothing') return
@@ -279,7 +279,7 @@ class Tracker implements RulesTracker {
     const nearest = nearestConfig(config)
     const text = configText(nearest.json)
     const mismatch = isRejected
-      ? `no config agrees with the execution client (${describeRejections(verdict)})`
+      ? `no config agrees with the node (${describeRejections(verdict)})`
       : announced.some(({ key }) => key === MISMATCH_KEY)
         ? 'the feed was created with other rules, which only a new feed can correct'
         : undefined
@@ -303,7 +303,7 @@ class Tracker implements RulesTracker {
   }
 
   #mismatchAt(block: ChainPoint): string | undefined {
-    const { forks, mismatch = 'the execution client has not confirmed the rules' } = this.#rules
+    const { forks, mismatch = 'the node has not confirmed the rules' } = this.#rules
     return forks.some((fork) => fork.key === MISMATCH_KEY && hasReached(block, fork)) ? mismatch : undefined
   }
 
@@ -361,13 +361,13 @@ function summaryOf({ text, forks, source, missingAtClient }: ClientRules): strin
 function logVerdict(verdict: RulesVerdict, log: Logger): void {
   const { source, confirmedBy, rejected } = verdict
   if (confirmedBy === 'nothing') return // the condition `fork/no-rules` reports it
-  // An incomplete config from the client is common, and no reason to act.
-  const isExpected = rejected.every((one) => one.source === 'client config')
+  // An incomplete config from the node is common, and no reason to act.
+  const isExpected = rejected.every((one) => one.source === 'node config')
   const fields = {
     source,
     confirmedBy,
     ...(rejected.length > 0 && { rejected: describeRejections(verdict) }),
   }
   if (isExpected) log.info('chose chain rules', fields)
-  else log.warn('execution client has other rules than expected; using its rules', fields)
+  else log.warn('node has other rules than expected; using its rules', fields)
 }

@@ -144,7 +144,7 @@ async function opened(client: ReturnType<typeof runningNode>) {
 
 const noMethod = (): RpcOutcome => ({ error: { code: -32601, message: 'the method does not exist' } })
 
-test("newFeed starts at the client's finalized block and includes its ancestor hashes", async () => {
+test("newFeed starts at the node's finalized block and includes its ancestor hashes", async () => {
   const client = runningNode({ head: 400, finalized: 310 })
   const { base, baseStateRoot, startBlock, networkId } = await newFeed(client)
   const header = client.headers[310]
@@ -180,7 +180,7 @@ test('newFeed starts no earlier than the current fork if the rules come from eth
   assert.equal((await newFeed(client)).base.number, 190)
 })
 
-test('newFeed leaves a margin if the client retains few states', async () => {
+test('newFeed leaves a margin if the node retains few states', async () => {
   const eth_capabilities = () => ({ result: { state: { oldestBlock: '0x12c' } } }) // 300
   assert.equal(
     (await newFeed(runningNode({ head: 330, finalized: 290 }, { eth_capabilities }))).base.number,
@@ -195,7 +195,7 @@ test('newFeed fails with a retryable error if the chain changes while its hashes
   await assert.rejects(begin(), { code: 'master/client-error', message: /block 20 is not the parent/ })
 })
 
-test('identify names the remedy if the client serves no state', async () => {
+test('identify names the remedy if the node serves no state', async () => {
   const nothing = { debug_executionWitness: noMethod, eth_getProof: noMethod }
   await assert.rejects(runningNode({ head: 5 }, nothing).identify(), {
     code: 'master/no-state',
@@ -203,7 +203,7 @@ test('identify names the remedy if the client serves no state', async () => {
   })
 })
 
-test('a feed is created for a client without a config, and for a chain without a rule set', async () => {
+test('a feed is created for a node without a config, and for a chain without a rule set', async () => {
   const arbitrum = () => ({ result: { protocols: { eth: { config: { ...CONFIG, arbitrum: {} } } } } })
   for (const [admin_nodeInfo, reason] of [
     [noMethod, /does not report its chain config/],
@@ -269,7 +269,7 @@ test('accept rejects a feed of another chain or branch, or one that starts at ge
   const client = runningNode({ head: 200 })
   const [chain, feed] = [await client.identify(), await newFeed(client)]
   await chain.accept(feed)
-  await chain.accept({ ...feed, base: { ...feed.base, number: 1_000 } }) // the client has not reached that block yet
+  await chain.accept({ ...feed, base: { ...feed.base, number: 1_000 } }) // the node has not reached that block yet
   const foreign: Partial<Generation>[] = [
     { chainId: 1n },
     { genesisHash: feed.base.hash },
@@ -297,7 +297,7 @@ test('fetch returns a block with its witness, or a gap if its state is pruned', 
   assert.equal(await fetch(chain, `0x${'ab'.repeat(32)}` as BlockHash), undefined)
 })
 
-test('fetch by proofs treats a client error as a gap only if the state is pruned', async () => {
+test('fetch by proofs treats a node error as a gap only if the state is pruned', async () => {
   const client = runningNode({ head: 300 }, { debug_executionWitness: noMethod })
   const chain = await opened(client)
   const hash = (number: number) => client.headers[number]?.hash ?? assert.fail()
@@ -306,7 +306,7 @@ test('fetch by proofs treats a client error as a gap only if the state is pruned
   assert.equal(await fetch(chain, hash(173)), PRUNED)
 })
 
-/** Overrides for a client that has all state, but proofs only at its head. */
+/** Overrides for a node that has all state, but proofs only at its head. */
 const PROOFS_AT_HEAD: Handlers = {
   eth_capabilities: () => ({
     result: { state: { oldestBlock: '0x0' }, stateproofs: { oldestBlock: '0x64' } },
@@ -318,7 +318,7 @@ test('newFeed starts at the finalized block if only witnesses reach it', async (
   assert.equal((await newFeed(runningNode({ head: 100, finalized: 30 }, PROOFS_AT_HEAD))).base.number, 30)
 })
 
-test('newFeed waits for a client that is syncing', async () => {
+test('newFeed waits for a node that is syncing', async () => {
   const client = runningNode({ head: 0 }, { eth_syncing: () => ({ result: { highestBlock: '0x1000' } }) })
   client.responses['debug_executionWitness'] = () => NO_STATE
   const chain = await client.identify()
@@ -327,7 +327,7 @@ test('newFeed waits for a client that is syncing', async () => {
     code: 'master/client-error',
     message: /syncing, at block 0 of 4096/,
   })
-  assert.equal(chain.profile.now(), probed, 'a syncing client is not probed again')
+  assert.equal(chain.profile.now(), probed, 'a syncing node is not probed again')
   client.responses['eth_syncing'] = () => ({ result: false })
   assert.equal((await chain.newFeed()).base.number, 0)
 })
@@ -353,7 +353,7 @@ test('fetch names the remedy for an oversized witness without proofs, and then r
   assert.equal(await fetch(chain, hash), PRUNED)
 })
 
-test('fetch reports no gap if the client has stopped serving witnesses altogether', async () => {
+test('fetch reports no gap if the node has stopped serving witnesses altogether', async () => {
   const client = runningNode({ head: 100 }, PROOFS_AT_HEAD)
   const [chain, hash] = [await opened(client), client.headers[99]?.hash ?? assert.fail()]
   client.responses['debug_executionWitness'] = noMethod
@@ -394,7 +394,7 @@ test('a master starts behind a proxy that blocks its optional methods with an HT
   }
 })
 
-test('fetch reports no gap and keeps the profile, however long the client limits the rate', async () => {
+test('fetch reports no gap and keeps the profile, however long the node limits the rate', async () => {
   const client = runningNode({ head: 100 }, PROOFS_AT_HEAD)
   const [chain, hash] = [await opened(client), client.headers[99]?.hash ?? assert.fail()]
   const [profile, witness] = [
@@ -412,7 +412,7 @@ test('fetch reports no gap and keeps the profile, however long the client limits
   assert.equal(chain.profile.now(), profile)
 })
 
-test('fetch changes between witnesses and proofs when the client does', async () => {
+test('fetch changes between witnesses and proofs when the node does', async () => {
   const client = runningNode({ head: 100 })
   const [chain, hash] = [await opened(client), client.headers[99]?.hash ?? assert.fail()]
   const sources = []
@@ -443,7 +443,7 @@ test('fetch reports a gap once an archive node without old tries keeps rejecting
   assert.equal((await newFeed(client)).base.number, 236)
 })
 
-test('the rules pick up a fork that an upgraded client schedules, even an unsupported one', async () => {
+test('the rules pick up a fork that an upgraded node schedules, even an unsupported one', async () => {
   let config: object = CONFIG
   const client = runningNode(
     { head: 10 },
@@ -486,7 +486,7 @@ test("the executor opens at the end of the cluster's chain, and reopens where ot
   assert.equal((await chain.open(feed, executor, 180)).number, 180)
 })
 
-test('requireMethods rejects a client that is up without a basic method, and waits for one that is starting', async () => {
+test('requireMethods rejects a node that is up without a basic method, and waits for one that is starting', async () => {
   const check = (other: Handlers) => {
     const { client, clock, settled } = runningNode(
       { head: 3 },

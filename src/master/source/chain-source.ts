@@ -31,7 +31,7 @@ import { reportedSince } from '#chain/fork/reported-rules.ts'
 import { initialConfig } from '#store/stored-config.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
 
-/** A client whose head has jumped this far from block 0 has synced an existing chain. */
+/** A node whose head has jumped this far from block 0 has synced an existing chain. */
 const INITIAL_SYNC_BLOCKS_MIN = 100_000
 /** Some archive nodes build the witness of an old block by reverting every newer one. */
 const OLD_BLOCK_DEPTH = 1_024
@@ -187,8 +187,7 @@ function mayStart(tracker: ProfileTracker, { genesis, local, isMember = false }:
 async function firstRules(client: ExecutionClient, chain: ClientChain, tracker: RulesTracker | undefined) {
   const verdict = await (tracker?.refresh() ?? fetchRules(client, chain))
   const head = await fetchHead(client)
-  if (head === undefined)
-    throw new Fault('master/client-error', 'the execution client returned no latest block')
+  if (head === undefined) throw new Fault('master/client-error', 'the node returned no latest block')
   if (tracker === undefined) requireAgreement(verdict)
   const { config } = verdict
   return { chainConfig: configText(configUpTo(config.json, head)), rulesSince: reportedSince(config) }
@@ -204,7 +203,7 @@ function feedRules(readBack: ReadBack, { genesis, given }: ClientChain): FeedRul
 }
 
 /**
- * Checks that the feed is attached, and that its start block is on the client's chain.
+ * Checks that the feed is attached, and that its start block is on the node's chain.
  *
  * @throws Fault master/foreign-generation, and the errors of ExecutionClient.request
  */
@@ -223,7 +222,7 @@ async function accept(
   const own = await fetchRef(client, base.number)
   if (own === undefined || own.hash === base.hash) return
   throw foreignFeedFault(
-    `the feed starts at block ${describeBlock(base)}, but the execution client has ${own.hash} at that height: it is on another branch`,
+    `the feed starts at block ${describeBlock(base)}, but the node has ${own.hash} at that height: it is on another branch`,
     { base: base.hash, own: own.hash },
   )
 }

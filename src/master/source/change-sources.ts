@@ -22,10 +22,10 @@ export interface ChangeSourceDeps extends ClaimSourceDeps, TrieSourceDeps {
 
 /**
  * Creates the provers in the order of preference. The first two need no P2P connection. The walk comes
- * before the hints because the client executes nothing for it, and because it misses no key. docs/reference/benchmarks.md has
- * the cost of each.
+ * before the hints because the node executes nothing for it, and because it misses no key.
+ * docs/reference/benchmarks.md has the cost of each.
  *
- * @param signal closes the connection to the client's P2P port
+ * @param signal closes the connection to the node's P2P port
  */
 export function changeProvers(
   client: ExecutionClient,
@@ -85,14 +85,14 @@ function withProofProbe(client: ExecutionClient, { profile }: ChangeSourceDeps):
 export interface ProbedSources {
   readonly proving: readonly FrameSource[]
   readonly failures: readonly ProofFailure[]
-  /** True if the block has its parent's state root. A source can then prove it without asking the client. */
+  /** True if the block has its parent's state root. A source can then prove it without asking the node. */
   readonly isStateUnchanged: boolean
 }
 
 /**
- * Tries each change source on the client's latest block. Returns undefined at block 0, which changes nothing.
+ * Tries each change source on the node's latest block. Returns undefined at block 0, which changes nothing.
  *
- * @throws the errors of ExecutionClient.request that mean that the client is unreachable
+ * @throws the errors of ExecutionClient.request that mean that the node is unreachable
  */
 export async function probeChangeSources(
   client: ExecutionClient,

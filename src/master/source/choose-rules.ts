@@ -1,8 +1,8 @@
 /**
  * Chooses the chain's rules by agreement. The candidates are, in order: the operator's file, the preset of a
- * known genesis, the client's own config, and the config in use. The first that agrees with `eth_config` wins
- * (`chain/fork/agreement.ts`), if it also matches the client's latest header. Where `eth_config` cannot decide,
- * a candidate must match that header and the client's EVM. A chain without a file or a preset may also run on
+ * known genesis, the node's own config, and the config in use. The first that agrees with `eth_config` wins
+ * (`chain/fork/agreement.ts`), if it also matches the node's latest header. Where `eth_config` cannot decide,
+ * a candidate must match that header and the node's EVM. A chain without a file or a preset may also run on
  * `eth_config` alone. If there is no candidate at all, the chain is followed without rules.
  */
 import type { JsonObject } from '#chain/codec/json-fields.ts'
@@ -29,7 +29,7 @@ export type RulesSource =
   | '--chain'
   | '--genesis'
   | 'preset'
-  | 'client config'
+  | 'node config'
   | 'feed'
   | 'eth_config'
   | 'latest block'
@@ -40,11 +40,11 @@ export interface Candidate {
   readonly config: ChainConfig
 }
 
-/** The chain that a client is on. */
+/** The chain that a node is on. */
 export interface ClientChain {
   readonly chainId: bigint
   readonly genesis: Pick<Header, 'hash' | 'timestamp'>
-  /** True if the client is a dev node (dev-node.ts), whose `eth_config` and headers are not exact. */
+  /** True for a dev node (dev-node.ts), whose `eth_config` and headers are not exact. */
   readonly isDev: boolean
   /** The config from the operator's file. */
   readonly given?: Candidate | undefined
@@ -53,13 +53,13 @@ export interface ClientChain {
 }
 
 export interface RulesVerdict extends Candidate {
-  /** What confirmed the config. With `nothing`, no candidate agrees with the client, and `rejected` says why. */
+  /** What confirmed the config. With `nothing`, no candidate agrees with the node, and `rejected` says why. */
   readonly confirmedBy: 'eth_config' | 'latest block' | 'nothing'
-  /** The candidates that came first and disagree with the client. */
+  /** The candidates that came first and disagree with the node. */
   readonly rejected: readonly { readonly source: RulesSource; readonly reason: string }[]
-  /** Forks of the preset or the operator's file that the client does not schedule. It is probably outdated. */
+  /** Forks of the preset or the operator's file that the node does not schedule. It is probably outdated. */
   readonly missingAtClient: readonly ScheduledFork[]
-  /** From this timestamp on, the client may have other rules than `config`. */
+  /** From this timestamp on, the node may have other rules than `config`. */
   readonly uncertainFrom?: number | undefined
 }
 
@@ -67,7 +67,7 @@ export interface RulesVerdict extends Candidate {
 const HEADER_FIELDS = FORK_FIELDS.filter(([, fork], i) => fork !== FORK_FIELDS[i - 1]?.[1])
 
 /**
- * Chooses the rules for a client.
+ * Chooses the rules for a node.
  *
  * @param inUse the previous verdict, or the feed's config
  * @throws Fault master/no-chain-config for a dev node without a candidate, and the errors of
@@ -97,7 +97,7 @@ export async function chooseRules(
   if (foreign !== undefined) return unconfirmed(foreign)
 
   const candidates = [
-    // What `eth_config` has confirmed still holds while the client cannot serve that method.
+    // What `eth_config` has confirmed still holds while the node cannot serve that method.
     evidence.report === undefined && inUse?.confirmedBy === 'eth_config' ? inUse : undefined,
     // Other chains schedule more than forks, such as the contracts that bor replaces.
     parsed && !isEthereumConfig(parsed.config.json) && chain.given?.source !== '--chain' ? parsed : undefined,
@@ -139,8 +139,8 @@ export async function chooseRules(
   if (fallback !== undefined) return unconfirmed(fallback)
   const problem =
     own instanceof Fault
-      ? `the execution client's chain config cannot be read (${own.message})`
-      : 'the execution client does not report its chain config'
+      ? `the node's chain config cannot be read (${own.message})`
+      : 'the node does not report its chain config'
   if (!chain.isDev)
     return unconfirmed(inUse ?? { source: 'none', config: configWithoutRules(chain.chainId, problem) })
   throw new Fault('master/no-chain-config', `${problem}: pass its config or genesis file (--chain FILE)`, {
@@ -149,7 +149,7 @@ export async function chooseRules(
   })
 }
 
-/** Lists the forks that the client's config adds to any candidate: those after genesis, and all unknown ones. */
+/** Lists the forks that the node's config adds to any candidate: those after genesis, and all unknown ones. */
 function forksOfClient(json: JsonObject, { genesis }: ClientChain): ScheduledFork[] {
   const later = unlessMalformed(() => forksAfter(json, { ...genesis, number: 0 })) ?? []
   const listed = new Set([...later, ...knownForksIn(json)].map(({ key }) => key))
@@ -157,7 +157,7 @@ function forksOfClient(json: JsonObject, { genesis }: ClientChain): ScheduledFor
   return [...forksIn(json).filter(({ key }) => !listed.has(key)), ...eip170, ...later]
 }
 
-/** Adds the reached forks that a config lacks, unless this release knows them and can rely on the client. */
+/** Adds the reached forks that a config lacks, unless this release knows them and can rely on the node. */
 function withReached(config: ChainConfig, { reached = [] }: ClientChain): ChainConfig {
   const named = new Set(forksIn(config.json).map(({ key }) => key))
   const lacking = reached.filter((fork) => isUnnamed(fork) || !named.has(fork.key))
@@ -182,7 +182,7 @@ export function isDecidedByReport(
   return report !== undefined && !isDev && isEthereumConfig(config.json)
 }
 
-/** Checks one candidate, with the forks that the client's own config names added to it. */
+/** Checks one candidate, with the forks that the node's own config names added to it. */
 async function check(
   config: ChainConfig,
   ownForks: readonly ScheduledFork[],
@@ -194,7 +194,7 @@ async function check(
 ): Promise<Agreement> {
   const { report, head } = evidence
   if (config.chainId !== chain.chainId)
-    return { difference: `its chain ID is ${config.chainId}, but the client's is ${chain.chainId}` }
+    return { difference: `its chain ID is ${config.chainId}, but the node's is ${chain.chainId}` }
   try {
     const merged = withForks(config, ownForks)
     if (report !== undefined && isDecidedByReport(config, evidence, chain)) {
@@ -224,7 +224,7 @@ async function check(
 }
 
 /**
- * Rejects the client's own config if it lacked the current fork. It may then also lack one that activated
+ * Rejects the node's own config if it lacked the current fork. It may then also lack one that activated
  * together with another, which no fork id shows.
  */
 function unlessHistoryUnknown(
@@ -240,7 +240,7 @@ function unlessHistoryUnknown(
 }
 
 /**
- * Compares a config with the client's latest header and its EVM. Returns the difference, if there is one.
+ * Compares a config with the node's latest header and its EVM. Returns the difference, if there is one.
  *
  * @throws the errors of ExecutionClient.request
  */
@@ -255,7 +255,7 @@ export async function differenceAtHead(
   if (difference !== undefined) return difference
   const clz = await hasClz()
   if (clz === undefined || clz === isActive(rules, 'osaka')) return undefined
-  return `it is at ${rules.fork} in block ${head.number}, but the client's EVM ${clz ? 'has' : 'lacks'} Osaka's CLZ opcode`
+  return `it is at ${rules.fork} in block ${head.number}, but the node's EVM ${clz ? 'has' : 'lacks'} Osaka's CLZ opcode`
 }
 
 function differenceInHeader(config: ChainConfig, head: RulesEvidence['head']): string | undefined {
@@ -303,7 +303,7 @@ async function derivedCandidates(
 }
 
 /**
- * Returns the client's own config without the unknown keys that only restate a known fork, such as Erigon's
+ * Returns the node's own config without the unknown keys that only restate a known fork, such as Erigon's
  * `mergeBlock`: those at the time of a preset's fork, or at a block up to the Merge. A fork id does not include them.
  */
 function withoutRestatedForks(
@@ -331,7 +331,7 @@ function withoutRestatedForks(
 
 function parseOwn(json: JsonObject | undefined): Candidate | Fault | undefined {
   try {
-    return json && { source: 'client config', config: parseChainConfig(json) }
+    return json && { source: 'node config', config: parseChainConfig(json) }
   } catch (error) {
     if (error instanceof Fault && error.code.startsWith('chain/')) return error
     throw error

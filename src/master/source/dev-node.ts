@@ -10,7 +10,7 @@ import type { ExecutionClient } from '#master/client/client.ts'
 /** How far tests may revert to their snapshots. A new feed starts at this depth. */
 const REVERT_DEPTH_BLOCKS = 256
 
-/** Returns whether the client's finalized block is so deep that the user will not revert below it. */
+/** Returns whether the node's finalized block is so deep that the user will not revert below it. */
 export function isBeyondRevertDepth(finalized: BlockRef | undefined, head: BlockRef | undefined): boolean {
   return (
     finalized !== undefined && head !== undefined && head.number - finalized.number >= REVERT_DEPTH_BLOCKS

@@ -5,7 +5,7 @@
  * The store itself is a replica's, with a state trie. A `LocalStoreHost` fills it and keeps it in sync with the feed.
  *
  * Invariants: no failure of the store stops a master that can do without it, and the store is not written while
- * the disk, which the execution client may share, is nearly full.
+ * the disk, which the node may share, is nearly full.
  */
 import type { DiskWriter } from '#io/storage/disk-floor.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
@@ -91,7 +91,7 @@ export interface LocalStoreDeps {
   readonly conditions: MasterConditions
   readonly metrics: MasterMetrics
   readonly isDevNode: boolean
-  /** Called when the master switches between the store and its client's state. */
+  /** Called when the master switches between the store and its node's state. */
   readonly onSwitch: () => void
 }
 
@@ -236,7 +236,7 @@ export class LocalStore {
     if (exists) this.#turnOff(reason)
     else if (!this.#hasLackedRoom) this.#log.info('not filling a local store; using witnesses', { reason })
     this.#hasLackedRoom = true
-    // The client's need for space comes first. A master that depends on its store only stops writing to it.
+    // The node's need for space comes first. A master that depends on its store only stops writing to it.
     if (exists && !this.isRequired()) this.#requiredBytes = 2 * (await this.#remove(reason))
     return false
   }

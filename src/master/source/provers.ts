@@ -48,7 +48,7 @@ export async function createProvers(
   const local = store ? [storeProver(client, store, deps)] : []
   if (profile.now().isDev) {
     if (store === undefined)
-      log.info('execution client is a dev node; executing blocks on unproven state', { source: 'trace' })
+      log.info('following a dev node; executing blocks on unproven state', { source: 'trace' })
     return [...local, devProver(client, deps)]
   }
   const replica = fetchReplicaState ? [replicaProver(client, { ...deps, fetchReplicaState })] : []
@@ -84,19 +84,19 @@ async function nodeProvers(client: ExecutionClient, deps: ProverDeps): Promise<r
 
 function logChoice({ source }: Prover, profile: ClientProfile, log: Logger): void {
   const { witness } = profile
-  if (source === 'witness') log.info('verifying blocks with witnesses from execution client', { source })
+  if (source === 'witness') log.info('verifying blocks with witnesses from node', { source })
   else
-    log.info('verifying blocks with eth_getProof, which loads the client more than witnesses', {
+    log.info('verifying blocks with eth_getProof, which loads the node more than witnesses', {
       source,
       reason: `debug_executionWitness: ${'reason' in witness ? witness.reason : ''}`,
       remedy: remedyFor('witness', profile),
     })
 }
 
-/** Creates the fault for a client that offers no state to execute blocks on. */
+/** Creates the fault for a node that offers no state to execute blocks on. */
 export function noStateFault(profile: ClientProfile): Fault {
   if (profile.notReadyReason !== undefined)
-    return new Fault('master/client-error', `the execution client is not ready: ${profile.notReadyReason}`)
+    return new Fault('master/client-error', `the node is not ready: ${profile.notReadyReason}`)
   const { problem, remedy } = explainNoState(profile)
   return new Fault('master/no-state', `cannot verify blocks: ${problem}. To fix this, ${remedy}`)
 }

@@ -1,5 +1,5 @@
 /**
- * Collects what an execution client says and shows about its rules: `eth_config`, its own chain config, the
+ * Collects what a node says and shows about its rules: `eth_config`, its own chain config, the
  * fields of its latest header, and whether its EVM has CLZ. Nothing here is trusted by itself (`choose-rules.ts`).
  */
 import { jsonNumber, type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
@@ -17,7 +17,7 @@ type Client = Pick<ExecutionClient, 'request' | 'connection'>
 export interface RulesEvidence {
   /** The latest block. `json` is its JSON-RPC form. */
   readonly head: { readonly number: number; readonly timestamp: number; readonly json: JsonObject }
-  /** Undefined if the client lacks `eth_config`, or cannot serve it at its head. */
+  /** Undefined if the node lacks `eth_config`, or cannot serve it at its head. */
   readonly report: Report | undefined
   /** From `admin_nodeInfo` or `debug_chainConfig`. Neither has a specification, so it may be incomplete. */
   readonly ownConfig: JsonObject | undefined
@@ -50,8 +50,7 @@ export async function fetchRulesEvidence(client: Client, chainId: bigint): Promi
     fetchOwnConfig(client, chainId),
   ])
   const head = pointOf(block)
-  if (head === undefined)
-    throw new Fault('master/client-error', 'the execution client returned no latest block')
+  if (head === undefined) throw new Fault('master/client-error', 'the node returned no latest block')
   let probe: Promise<boolean | undefined> | undefined
   return {
     head,
@@ -63,15 +62,14 @@ export async function fetchRulesEvidence(client: Client, chainId: bigint): Promi
       if (String(extraData).length > EXTRA_DIGITS_MAX && Number(difficulty) > 0) return false
       if (!Array.isArray(transactions) || transactions.length === 0) return true
       const full = await objectFrom(client, 'eth_getBlockByHash', [head.json['hash'], true])
-      if (full === undefined)
-        throw new Fault('master/client-error', 'the execution client has dropped its latest block')
+      if (full === undefined) throw new Fault('master/client-error', 'the node has dropped its latest block')
       return !systemTypeOf(Number((full['transactions'] as JsonObject[] | undefined)?.[0]?.['type']))
     },
   }
 }
 
 /**
- * Fetches the number and timestamp of a block, or undefined if the client does not have it.
+ * Fetches the number and timestamp of a block, or undefined if the node does not have it.
  *
  * @throws the errors of ExecutionClient.request
  */
@@ -91,8 +89,9 @@ function pointOf(block: unknown): RulesEvidence['head'] | undefined {
 }
 
 /**
- * Wraps a client whose evidence is fetched for every block. A config method that it keeps refusing, or whose result
- * is large, is rarely called again until it reconnects, as it does after an upgrade. The last response is returned instead.
+ * Wraps the connection to a node whose evidence is fetched for every block. A config method that it keeps
+ * refusing, or whose result is large, is rarely called again until it reconnects, as it does after an upgrade.
+ * The last response is returned instead.
  */
 export function reuseConfigResponses(client: Client): Client {
   const responses = new Map<string, { outcome: RpcOutcome; connection: number | undefined; calls: number }>()
@@ -126,7 +125,7 @@ export function unlessMalformed<T>(read: () => T): T | undefined {
   }
 }
 
-/** Fetches the first config that has the client's chain ID. Nethermind's has none, and reth's may say 1. */
+/** Fetches the first config that has the node's chain ID. Nethermind's has none, and reth's may say 1. */
 async function fetchOwnConfig(client: Client, chainId: bigint): Promise<JsonObject | undefined> {
   const ofChain = (value: unknown): JsonObject | undefined => {
     const config = asObject(value)
@@ -142,10 +141,10 @@ async function fetchOwnConfig(client: Client, chainId: bigint): Promise<JsonObje
 }
 
 /**
- * Clients word an invalid opcode differently, so a failure counts only if it repeats and the same call succeeds
- * without CLZ.
+ * Execution clients word an invalid opcode differently, so a failure counts only if it repeats and the same
+ * call succeeds without CLZ.
  *
- * @throws Fault master/client-error if the client has dropped the block or timed out
+ * @throws Fault master/client-error if the node has dropped the block or timed out
  */
 async function probeClz(client: Client, number: number): Promise<boolean | undefined> {
   const returns = async (data: string, expected: number): Promise<boolean> => {

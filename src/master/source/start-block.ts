@@ -26,8 +26,8 @@ const HASHES_BELOW = 256
 /** Depth of the start block if nothing is finalized. Ordinary reorgs are not deeper. */
 const REORG_DEPTH_BLOCKS = 64
 /**
- * Margin for blocks that the client may import before the start block's state is read. It is smaller if the
- * client retains few states.
+ * Margin for blocks that the node may import before the start block's state is read. It is smaller if the
+ * node retains few states.
  */
 const SPARE_BLOCKS = 16
 const SPARE_SHARE = 1 / 8
@@ -40,7 +40,7 @@ export interface AttachedChain {
   readonly chainConfig: string
   /** The timestamp from which `chainConfig` is right, if it lacks the chain's earlier forks. */
   readonly rulesSince?: number | undefined
-  /** True if the client is a dev node (dev-node.ts). */
+  /** True for a dev node (dev-node.ts). */
   readonly isDev: boolean
 }
 
@@ -55,7 +55,7 @@ interface StartDeps {
 /**
  * Chooses a start block and builds the generation record of an attached feed.
  *
- * @throws Fault master/client-error if the client is still syncing or its chain changes meanwhile,
+ * @throws Fault master/client-error if the node is still syncing or its chain changes meanwhile,
  *   and the errors of ExecutionClient.call
  */
 export async function newAttachedFeed(
@@ -68,21 +68,21 @@ export async function newAttachedFeed(
   const tags = isDev ? ['latest'] : ['latest', 'safe', 'finalized']
   const [head, safe, finalized] = await Promise.all(tags.map((tag) => fetchRef(client, tag)))
   if (head === undefined) throw changed('it has no latest block')
-  // A sync may take days, and a probe costs a witness, so the client is probed again only afterwards.
+  // A sync may take days, and a probe costs a witness, so the node is probed again only afterwards.
   const notReadyReason =
     (await describeSync(client, head.number)) ??
     (profile.now().notReadyReason && (await profile.refresh()).notReadyReason)
   if (notReadyReason !== undefined)
-    throw new Fault('master/client-error', `the execution client is not ready: ${notReadyReason}`)
+    throw new Fault('master/client-error', `the node is not ready: ${notReadyReason}`)
   const { number, reason } = isDev
-    ? { number: await devStartBlock(client, head.number), reason: 'the client is a dev node' }
+    ? { number: await devStartBlock(client, head.number), reason: 'this is a dev node' }
     : await chooseExecutableStart(client, deps, {
         head: head.number,
         finalized: finalized?.number,
         proposed: await numbersOf(client, proposed ?? []),
       })
   const base = await firstHeaderSince(client, isDev ? 0 : rulesSince, { from: number, to: head.number })
-  // A client refuses the blocks that it has pruned. The oldest one that it keeps has the hash of one more.
+  // A node refuses the blocks that it has pruned. The oldest one that it keeps has the hash of one more.
   const known = base.number + 1 - oldestAt(profile.now().blocks, head.number + SPARE_BLOCKS)
   const hashesBelow = await fetchHashesBelow(
     client,
@@ -110,7 +110,7 @@ export async function newAttachedFeed(
 
 /**
  * Picks a start block whose child can be executed. Below the reach of proofs only a witness can show that,
- * because no client reports how far back its witnesses go. Each refusal halves the depth.
+ * because no node reports how far back its witnesses go. Each refusal halves the depth.
  */
 async function chooseExecutableStart(
   client: ExecutionClient,
@@ -140,10 +140,7 @@ async function chooseExecutableStart(
     })
     if ('witness' in outcome) return chosen
     if (child.number === head)
-      throw new Fault(
-        'master/client-error',
-        `the execution client returned no witness: ${outcome.error.message}`,
-      )
+      throw new Fault('master/client-error', `the node returned no witness: ${outcome.error.message}`)
     oldest = Math.min(withProofs, Math.floor((chosen.number + head) / 2))
   }
 }
@@ -170,7 +167,7 @@ async function firstHeaderSince(
   return found
 }
 
-/** Returns the numbers of those blocks that are canonical on the client. */
+/** Returns the numbers of those blocks that are canonical on the node. */
 async function numbersOf(client: ExecutionClient, hashes: readonly BlockHash[]): Promise<number[]> {
   const numbers: number[] = []
   for (const hash of hashes) {
@@ -182,10 +179,10 @@ async function numbersOf(client: ExecutionClient, hashes: readonly BlockHash[]):
 }
 
 /**
- * Picks the number of the start block. Masters that must agree would never converge if their clients retained
+ * Picks the number of the start block. Masters that must agree would never converge if their nodes retained
  * different states or one always lagged, so each picks the highest proposed block that it can use.
  *
- * @param numbers.oldest the oldest state that the client retains
+ * @param numbers.oldest the oldest state that the node retains
  */
 export function chooseStartBlock(numbers: {
   readonly head: number
@@ -196,7 +193,7 @@ export function chooseStartBlock(numbers: {
   const { head, finalized, oldest, proposed = [] } = numbers
   const spare = Math.min(SPARE_BLOCKS, Math.ceil((head - oldest) * SPARE_SHARE))
   const lowest = oldest === 0 ? 0 : Math.min(oldest + spare, Math.max(oldest, head - 1))
-  // One client must not make the others start at a block that may still reorg.
+  // One node must not make the others start at a block that may still reorg.
   const highest = Math.max(head - REORG_DEPTH_BLOCKS / 2, finalized ?? 0, lowest)
   const usable = proposed.filter((number) => number >= lowest && number <= highest)
   if (usable.length > 0) return { number: Math.max(...usable), reason: 'a master has proposed it' }
@@ -215,7 +212,7 @@ async function fetchHashesBelow(client: ExecutionClient, base: Header, max: numb
   const older = await Promise.all(numbers.map((number) => fetchHeaderAt(client, number)))
   const hashes: BlockHash[] = count === 0 ? [] : [base.parentHash]
   for (const header of older) {
-    if (header === undefined) break // the client may have pruned old blocks
+    if (header === undefined) break // the node may have pruned old blocks
     if (header.hash !== hashes.at(-1)) throw changed(`block ${header.number} is not the parent of the next`)
     hashes.push(header.parentHash)
   }
@@ -224,5 +221,5 @@ async function fetchHashesBelow(client: ExecutionClient, base: Header, max: numb
 
 /** Creates a fault that makes the caller retry. */
 function changed(what: string): Fault {
-  return new Fault('master/client-error', `the execution client's chain is temporarily inconsistent: ${what}`)
+  return new Fault('master/client-error', `the node's chain is temporarily inconsistent: ${what}`)
 }

@@ -1,9 +1,9 @@
 /**
- * Distinguishes a gap from a transient error when the execution client refuses the state that a block reads.
+ * Distinguishes a gap from a transient error when the node refuses the state that a block reads.
  *
- * A gap may make the feed skip blocks permanently. It is therefore reported at once only if the client itself
+ * A gap may make the feed skip blocks permanently. It is therefore reported at once only if the node itself
  * says that it has pruned the state. If only the profile puts the block out of reach, the refusal must persist,
- * and a new probe must show that the client serves newer blocks.
+ * and a new probe must show that the node serves newer blocks.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { type Fault, faultCode } from '#lib/fault.ts'
@@ -21,13 +21,13 @@ const GAP_AFTER_MS = 15_000
 const GAP_REACH_BLOCKS = 8
 const REFUSED_BLOCKS_MAX = 1_024
 
-/** Block numbers. A client may have the values of all blocks, but only the recent tries. */
+/** Block numbers. A node may have the values of all blocks, but only the recent tries. */
 interface Oldest {
   readonly head: number
-  /** By the client's own report, or 0 if it makes none. */
+  /** By the node's own report, or 0 if it makes none. */
   readonly claimed: number
   readonly withValues: number
-  /** Infinity if the client serves no proofs. It may serve older witnesses than proofs. */
+  /** Infinity if the node serves no proofs. It may serve older witnesses than proofs. */
   readonly withProofs: number
 }
 
@@ -45,7 +45,7 @@ export class StateRetention {
   }
 
   /**
-   * Returns the oldest states that the client retains now.
+   * Returns the oldest states that the node retains now.
    *
    * @throws the errors of ExecutionClient.request
    */
@@ -59,7 +59,7 @@ export class StateRetention {
     return { head, claimed, withValues, withProofs }
   }
 
-  /** Returns the result of `read`, or `PRUNED` if it fails because the client has pruned the block's parent state. */
+  /** Returns the result of `read`, or `PRUNED` if it fails because the node has pruned the block's parent state. */
   async orGap<T>(block: BlockRef, read: () => Promise<T>): Promise<T | Failure> {
     try {
       return await read()
@@ -72,7 +72,7 @@ export class StateRetention {
 
   /**
    * Works like `gapOrThrow` for a block that no source proves, but returns undefined if pruning is not the cause. A
-   * client that has proofs only near its head may still offer other sources, so that window does not count.
+   * node that has proofs only near its head may still offer other sources, so that window does not count.
    */
   async gapIfPruned(block: BlockRef, refusal: Fault): Promise<Failure | undefined> {
     const { head, withValues, withProofs } = await this.oldest()
@@ -81,7 +81,7 @@ export class StateRetention {
   }
 
   /**
-   * Returns `PRUNED` if the client's refusal of a block's parent state is final.
+   * Returns `PRUNED` if the node's refusal of a block's parent state is final.
    *
    * @throws `refusal` otherwise, and the errors of ExecutionClient.request
    */

@@ -2,7 +2,7 @@
  * The prover that fetches the state that a block reads as a single witness (`debug_executionWitness`). It
  * leaves a block to `eth_getProof` if the witness exceeds the response limit, as for a block that reads many
  * large contracts. Proofs also complete a partial witness: op-geth's witnesses do not prove that an account
- * is absent. If the client has no proofs at the parent either, the block becomes a gap.
+ * is absent. If the node has no proofs at the parent either, the block becomes a gap.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
@@ -40,8 +40,8 @@ export interface WitnessDeps {
 export function witnessProver(client: ExecutionClient, proofs: Prover, deps: WitnessDeps): Prover {
   const { heavy, profile, retention, clock, log } = deps
   const noWitness = createProblemLog(log, {
-    message: 'execution client returned no witness for a block; falling back to eth_getProof',
-    resolved: 'execution client serves witnesses again',
+    message: 'node returned no witness for a block; falling back to eth_getProof',
+    resolved: 'node serves witnesses again',
   })
   const turn = new Semaphore(1)
   let oneAtATimeUntilMs = Number.NEGATIVE_INFINITY
@@ -79,7 +79,7 @@ export function witnessProver(client: ExecutionClient, proofs: Prover, deps: Wit
       }
       if (code === CODE.tooLarge) oneAtATimeUntilMs = clock.nowMs() + ONE_AT_A_TIME_MS
       const remedy = code === CODE.tooLarge ? `: ${remedyFor('proofs', profile.now())}` : ''
-      const message = `the execution client returned no witness for block ${header.number} (${reason}), and has no proofs at its parent${remedy}`
+      const message = `the node returned no witness for block ${header.number} (${reason}), and has no proofs at its parent${remedy}`
       return retention.gapOrThrow(header, new Fault('master/client-error', message))
     },
     async prove(input, executor) {

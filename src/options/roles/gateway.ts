@@ -39,7 +39,7 @@ const edgeOptions = {
     type: 'text',
     value: 'blocks|seconds',
     group: 'JSON-RPC',
-    help: 'Fail /ready if the served head is more than this many blocks behind the execution client, as in 2, or older than this by its timestamp, as in 30s',
+    help: 'Fail /ready if the served head is more than this many blocks behind the node, as in 2, or older than this by its timestamp, as in 30s',
   },
   drainDelayMs: {
     flag: 'drain-delay',

@@ -17,7 +17,7 @@ export const localStoreOptions = {
     default: 'auto',
     value: 'mode',
     group: 'Verification',
-    help: 'With auto, the master copies the state into --datadir if it finds a source and the disk has room (about 480 GB on mainnet), and then proves blocks without witnesses. With off, it always uses the state of the execution client',
+    help: 'With auto, the master copies the state into --datadir if it finds a source and the disk has room (about 480 GB on mainnet), and then proves blocks without witnesses. With off, it always uses the state of the node',
   },
   stateMode: {
     ...stateSyncOptions.stateMode,
@@ -25,7 +25,7 @@ export const localStoreOptions = {
   },
   stateSyncEnodes: {
     ...stateSyncOptions.stateSyncEnodes,
-    help: 'enode://KEY@HOST:PORT of any nodes of the chain that serve snap/1, tried in order (default: the execution client)',
+    help: 'enode://KEY@HOST:PORT of any nodes of the chain that serve snap/1, tried in order (default: the one in --client)',
   },
   syncDutyCyclePercent: {
     ...stateSyncOptions.syncDutyCyclePercent,
@@ -43,7 +43,7 @@ export const clientOptions = {
     type: 'text',
     value: 'dir',
     group: 'Snapshots',
-    help: 'Data directory of the execution client. If it is empty, the newest backup in --snapshots is restored into it',
+    help: 'Data directory of the node. If it is empty, the newest backup in --snapshots is restored into it',
   },
   clientName: {
     flag: 'client-backup-name',
@@ -51,14 +51,14 @@ export const clientOptions = {
     default: 'client',
     value: 'name',
     group: 'Snapshots',
-    help: 'Name of the execution client backup, to distinguish different clients',
+    help: 'Name of the node backup, to keep different execution clients apart',
   },
   clientStart: {
     flag: 'client-start',
     type: 'text',
     value: 'command',
     group: 'Snapshots',
-    help: 'Shell command that starts the client and returns. Runs after a backup or restore',
+    help: 'Shell command that starts the node and returns. Runs after a backup or restore',
   },
 } as const satisfies OptionTable
 

@@ -96,12 +96,12 @@ export const replicaRpcLimits = {
     value: 10_000,
     unit: 'ms',
     what: 'time that a trace may spend fetching state that is not local yet, or each block from before the feed',
-    over: 'the trace is requested from an execution client, or else rejected with -32005; fetched state is kept',
+    over: 'the trace is requested from a node, or else rejected with -32005; fetched state is kept',
   },
   stateFetchesMax: {
     value: 256,
     unit: 'calls',
-    what: 'calls to the execution client that fetch state for one call, where 16 slots count as one more; in trace_filter, for each block, and 16 times as many in all',
+    what: 'calls to the node that fetch state for one call, where 16 slots count as one more; in trace_filter, for each block, and 16 times as many in all',
     over: 'the call is forwarded once instead',
   },
   deltaKeysMax: {

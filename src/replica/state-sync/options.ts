@@ -26,7 +26,7 @@ export const stateSyncOptions = {
     default: '',
     value: 'enode,...',
     group: 'State sync',
-    help: 'enode://KEY@HOST:PORT of any nodes of the chain that serve snap/1, tried in order (default: the clients of the masters)',
+    help: 'enode://KEY@HOST:PORT of any nodes of the chain that serve snap/1, tried in order (default: those of the masters)',
   },
   syncDutyCyclePercent: {
     flag: 'sync-duty-cycle',

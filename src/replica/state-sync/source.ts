@@ -50,7 +50,7 @@ const FINAL_DEPTH_MAX = 96
 const DEPTH_WITHOUT_FINALITY = 64
 
 /**
- * Chooses the block at which the next range is read (the pivot, in geth's terms): one whose state a client
+ * Chooses the block at which the next range is read (the pivot, in geth's terms): one whose state a node
  * still has and that is unlikely to be reorged out. The header comes from the store, so a range is never
  * verified against a root that its source supplied.
  */

@@ -122,7 +122,7 @@ export function createSources(options: SourceOptions, deps: SourceDeps): () => S
 
 /**
  * Lists the sources from which wrong state can be repaired. A repair takes only a few requests, so it turns to the
- * clients of the masters whatever `--state` says, and is not throttled.
+ * nodes of the masters whatever `--state` says, and is not throttled.
  */
 export function createProofSources(options: SourceOptions, deps: DialDeps): SourceCandidate<ProofSource>[] {
   const members = new Set([...options.stateFrom, ...(deps.found?.().state?.servers ?? [])])
@@ -137,7 +137,7 @@ export function createProofSources(options: SourceOptions, deps: DialDeps): Sour
   ]
 }
 
-/** Returns a function that lists the nodes in `--state-sync-enode`, or else the clients of the masters, the nearest first. */
+/** Returns a function that lists the nodes in `--state-sync-enode`, or else those of the masters, the nearest first. */
 function createNodeSources(options: SourceOptions, deps: DialDeps): () => SourceCandidate<NodeSource>[] {
   const { stateSyncEnodes, syncDutyCyclePercent } = options
   const call = (address: string, signal: AbortSignal): Promise<StateRequester> =>
@@ -163,7 +163,7 @@ function createNodeSources(options: SourceOptions, deps: DialDeps): () => Source
     if (!signal.aborted) roundTrips = new Map(measured)
   }
   const clientOfMaster = (address: string): SourceCandidate<NodeSource> => ({
-    name: `the client of master ${address}`,
+    name: `the node of master ${address}`,
     roundTrip: roundTrips.get(address),
     async open(signal) {
       if (masters().length > 1 && masters().some((one) => !roundTrips.has(one))) void measureMasters(signal)

@@ -1,5 +1,5 @@
 /**
- * Entry point of state sync, which makes a cluster independent of its execution client's state. A replica
+ * Entry point of state sync, which makes a cluster independent of its node's state. A replica
  * downloads the full state from a node or another member, or loads it from a dump, and serves it to other members. See
  * docs/concepts/state-sync.md.
  */

@@ -46,11 +46,11 @@ for (const seed of SEEDS) {
     // Blocks deliver the same bytecode, so only the synced state shows whether it was fetched.
     for (const { copy } of [r1, r2])
       assert.ok(copy.read().seek('code', Uint8Array.of(0)), 'the copy has codes')
-    assert.ok(world.forgotten > 0, 'the client forgot a state that was being read')
+    assert.ok(world.forgotten > 0, 'the node forgot a state that was being read')
     assert.deepEqual([...r1.warnings, ...r2.warnings], [], 'no copy began again')
   })
 
-  test(`a client that alters its responses delays state sync but cannot corrupt it (${seed})`, async () => {
+  test(`a node that alters its responses delays state sync but cannot corrupt it (${seed})`, async () => {
     const world = new World(seed)
     const { prng } = world
     world.node.tamper = ({ code, data }) => {
@@ -206,16 +206,16 @@ test('readPeerHello reports whether state can be synced from a peer', async () =
 })
 
 const FAILURES: Record<string, [RegExp, (world: World) => void]> = {
-  'a client at its peer limit': [
+  'a node at its peer limit': [
     /too many peers/,
     ({ node }) => (node.tamper = () => ({ code: 1, data: encodeRlp([Uint8Array.of(4)]) })),
   ],
-  'an unresponsive client': [
+  'an unresponsive node': [
     /timed out/,
     ({ node }) => (node.tamper = (sent) => (sent.code > 32 ? undefined : sent)),
   ],
-  'a client without the state': [/does not serve the state/, ({ node }) => (node.stateOf = () => undefined)],
-  'a client that returns wrong bytecode': [
+  'a node without the state': [/does not serve the state/, ({ node }) => (node.stateOf = () => undefined)],
+  'a node that returns wrong bytecode': [
     /did not return the bytecode/,
     ({ node }) => (node.codeOf = () => Uint8Array.of(1)),
   ],
@@ -264,7 +264,7 @@ test('without a source, replicas say so at once, dial rarely, and use a source t
   const r2 = new Replica(world).start(r1)
   await world.clock.advance(5_000)
   assert.deepEqual([r1.problem?.kind, r2.problem?.kind], ['no-source', 'no-source'])
-  assert.match(r1.problem?.reason ?? '', /the client: Node\/v1 does not serve state: it offers eth\/69,/)
+  assert.match(r1.problem?.reason ?? '', /the node: Node\/v1 does not serve state: it offers eth\/69,/)
   await world.clock.advance(300_000)
   assert.deepEqual([dials, r1.skipped.length], [6, 1])
   world.node.capabilities = ['eth/69', 'snap/1']

@@ -157,7 +157,7 @@ function irregularParams(values: ReturnType<typeof valuesOf>): Readonly<Record<s
       ...TRACERS,
       ...[...CLIENT_TRACERS.keys()].map((tracer) => ({ tracer })),
     ].map((options) => [PROBE, 'latest', options]),
-    // Each step has a constant size, in case the client ignores the limit.
+    // Each step has a constant size, in case the node ignores the limit.
     debug_traceTransaction: [{ limit, disableStack: true, disableStorage: true }, ...TRACERS].map(
       (options) => [transaction, options],
     ),

@@ -17,24 +17,24 @@ export interface Difference {
 }
 
 export type Verdict =
-  /** `isEmpty` is set if the client returned an error, null, no bytes or an empty list. */
+  /** `isEmpty` is set if the node returned an error, null, no bytes or an empty list. */
   | { readonly kind: 'same'; readonly isEmpty?: true }
   | ({ readonly kind: 'different' } & Difference)
-  /** The gateway does not serve a call that the client serves. */
+  /** The gateway does not serve a call that the node serves. */
   | { readonly kind: 'refused'; readonly reason: string }
   /** A documented difference, by its name. */
   | { readonly kind: 'known'; readonly reason: string; readonly isEmpty?: true }
   /** The call was not sent, or its replies prove nothing. */
   | { readonly kind: 'skipped'; readonly reason: string }
 
-export const CLIENT_FAILED = 'the client failed, timed out or was overloaded'
+export const CLIENT_FAILED = 'the node failed, timed out or was overloaded'
 const TRANSIENT: readonly ErrorKind[] = ['overloaded', 'unavailable', 'timeout']
 const PRUNED: readonly ErrorKind[] = ['prunedState', 'prunedHistory']
 const REFUSALS: readonly ErrorKind[] = [...TRANSIENT, ...PRUNED, 'unsupported', 'tooLarge']
-/** A client takes a built-in tracer that it lacks for JavaScript. */
+/** A node takes a built-in tracer that it lacks for JavaScript. */
 const UNKNOWN_TRACER = /Tracer is not (defined|enabled)|unsupported tracer/
 
-/** Returns the verdict on a client's and a gateway's replies to one call at the same block. */
+/** Returns the verdict on a node's and a gateway's replies to one call at the same block. */
 export function judge(call: Call, client: Reply, gateway: Reply): Verdict {
   const theirs = kindOf(client.error)
   if (theirs !== undefined && TRANSIENT.includes(theirs)) return { kind: 'skipped', reason: CLIENT_FAILED }
@@ -47,9 +47,9 @@ export function judge(call: Call, client: Reply, gateway: Reply): Verdict {
   if (difference === undefined) return { kind: 'same', ...(isEmpty && { isEmpty }) }
   const isRefusal = (kind: ErrorKind | undefined): boolean => kind !== undefined && REFUSALS.includes(kind)
   if (theirs !== undefined && PRUNED.includes(theirs))
-    return { kind: 'skipped', reason: 'the client has pruned the data' }
+    return { kind: 'skipped', reason: 'the node has pruned the data' }
   if (isRefusal(theirs) || (ours === undefined && UNKNOWN_TRACER.test(client.error?.message ?? '')))
-    return { kind: 'skipped', reason: 'the client does not serve it' }
+    return { kind: 'skipped', reason: 'the node does not serve it' }
   if (gateway.error !== undefined && (isRefusal(ours) || isPolicy(gateway.error, client)))
     return { kind: 'refused', reason: gateway.error.message }
   const known = knownDifference(call, client, gateway)
@@ -69,11 +69,11 @@ export function judgeGenerated(call: Call, client: Reply, gateway: Reply): Verdi
 
 /**
  * Judges like {@link judge}, but ignores the wording of errors, also inside a trace or a simulation. Apart from a
- * revert, an error of the client proves nothing, because Drover may answer more than a node does.
+ * revert, an error of the node proves nothing, because Drover may answer more than a node does.
  */
 export function judgeResults(call: Call, client: Reply, gateway: Reply): Verdict {
   if (client.error !== undefined && client.error.code !== CODE.reverted)
-    return { kind: 'skipped', reason: 'the client returned an error' }
+    return { kind: 'skipped', reason: 'the node returned an error' }
   const verdict = judge(call, client, gateway)
   const isAboutWording = verdict.kind === 'known' && verdict.reason === 'gas-first'
   if (verdict.kind !== 'different' && !isAboutWording) return verdict
@@ -86,7 +86,7 @@ function isWording({ path, client, gateway }: Difference): boolean {
   return /\berror(\.message)?$/.test(path) && /revert/i.test(client) === /revert/i.test(gateway)
 }
 
-/** Recognizes a rejected API key or origin, and an error that names the option or the client that would help. */
+/** Recognizes a rejected API key or origin, and an error that names the option or the node that would help. */
 function isPolicy({ code, message }: RpcError, client: Reply): boolean {
   if (code === CODE.reverted) return false // a contract has chosen the message
   if (code === CODE.invalidRequest && client.error?.code !== code) return true
@@ -112,14 +112,14 @@ function knownDifference({ method, params }: Call, client: Reply, gateway: Reply
     /^(alreadyKnown|nonceTooLow)$/.test(kindOf(error) ?? '')
   )
     return 'resend'
-  // Replicas may keep what the client has dropped: an index, or a block that was reorged out.
+  // Replicas may keep what the node has dropped: an index, or a block that was reorged out.
   // The null of trace_get may instead be about the position.
   if (
     ((result === null && method !== 'trace_get') || kindOf(error) === 'unknownBlock') &&
     gateway.result != null
   )
     return 'retained'
-  // A gateway answers in geth's form, whatever its client is (docs/reference/differences-from-geth.md).
+  // A gateway answers in geth's form, whatever its node is (docs/reference/differences-from-geth.md).
   const asGeth = error
     ? { error: toGethError(method, error, params) }
     : { result: toGethResult(method, result) }

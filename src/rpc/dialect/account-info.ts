@@ -1,5 +1,5 @@
 /**
- * Composes `eth_getAccountInfo` of three calls, for an execution client or an upstream that lacks it, as geth does.
+ * Composes `eth_getAccountInfo` of three calls, for a node or an upstream that lacks it, as geth does.
  * Foundry tries the method once and then relies on it, so it must work at every block at which those three do.
  */
 

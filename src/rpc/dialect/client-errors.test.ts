@@ -230,7 +230,7 @@ test('every row of the error table is anchored, and has a case', () => {
   }
 })
 
-test("toGethError derives a revert's message from its data, in every client's form", () => {
+test("toGethError derives a revert's message from its data, in every execution client's form", () => {
   const data = `0x4e487b71${'11'.padStart(64, '0')}`
   const geth = { code: 3, message: 'execution reverted: arithmetic underflow or overflow', data }
   const empty = { code: 3, message: 'execution reverted', data: '0x' }

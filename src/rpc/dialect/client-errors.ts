@@ -1,9 +1,9 @@
 /**
- * Classifies the JSON-RPC errors of execution clients, and translates them into geth's. No other code
- * interprets a client's error code or message.
+ * Classifies the JSON-RPC errors of nodes, and translates them into geth's. No other code
+ * interprets a node's error code or message.
  *
  * Errors are translated where they enter the cluster: at a master, an upstream or a private relay. viem and
- * ethers match on messages and codes, so a failover to another client must not change them. Translation keeps
+ * ethers match on messages and codes, so a failover to another node must not change them. Translation keeps
  * an error's kind, and leaves geth's own errors unchanged.
  */
 import { fromHex } from '#lib/bytes.ts'
@@ -20,7 +20,7 @@ const POOL_PREFIX =
   /^(?:(?:ALREADY_EXISTS|FEE_TOO_LOW|STALE|INVALID|INTERNAL_ERROR): |(?:transaction i|I)nvalid, )/
 const GETH_UNKNOWN_BLOCK =
   /^(header (for hash )?not found|header found, but block body is missing|unknown block|block (#\d+|0x[\da-f]{64}) not found|(block|header) (#\[.*\]|\{.*\}) not found)$/
-/** The errors that are about the client and not about the call. */
+/** The errors that are about the node and not about the call. */
 const ABOUT_THE_SERVER: readonly ErrorKind[] = [
   'unsupported',
   'overloaded',
@@ -41,7 +41,7 @@ const KINDS_BY_CODE: ReadonlyMap<number, ErrorKind> = new Map([
   [-32017, 'timeout'],
 ])
 
-/** Classifies an execution client's error, in its own words or translated by {@link toGethError}. */
+/** Classifies a node's error, in its own words or translated by {@link toGethError}. */
 export function classifyError(error: RpcError & { readonly [KIND]?: ErrorKind }): ErrorKind {
   return error[KIND] ?? (revertOf(error) === undefined ? lookUp(error).kind : 'reverted')
 }
@@ -56,19 +56,19 @@ export function hasUnknownMessage(error: RpcError): boolean {
   return !REVERTED.test(messageIn(error)) && lookUp({ ...error, code: CODE.server }).kind === 'other'
 }
 
-/** Returns true if the client lacks the block, its state or its history. Another client may have them. */
+/** Returns true if the node lacks the block, its state or its history. Another node may have them. */
 export function isMissingData(kind: ErrorKind | undefined): boolean {
   return kind === 'unknownBlock' || kind === 'prunedState' || kind === 'prunedHistory'
 }
 
-/** Returns true if an error, in geth's words, says nothing about the client's recent blocks. */
+/** Returns true if an error, in geth's words, says nothing about the node's recent blocks. */
 export function isIndependentOfHead(error: RpcError): boolean {
   if (['unsupported', 'timeout', 'tooLarge', 'alreadyKnown'].includes(classifyError(error))) return true
   return HEAD_INDEPENDENT.some((pattern) => pattern.test(messageIn(error)))
 }
 
 /**
- * Returns the error that geth would have sent for a call. Where the client's message lacks details that
+ * Returns the error that geth would have sent for a call. Where the node's message lacks details that
  * geth's has, such as an address or an opcode, the result has geth's wording without them.
  *
  * @param format set for trace_*. In geth's format, these methods have error codes of their own
@@ -88,7 +88,7 @@ export function toGethError(
 
 function translate(method: string, error: RpcError, params: unknown): RpcError {
   const { kind, message } = lookUp(error, method)
-  // No replica has such a method, so callers expect the words of the client that does.
+  // No replica has such a method, so callers expect the words of the node that does.
   if (PASS_THROUGH.has(method) && !ABOUT_THE_SERVER.includes(kind)) return error
   if (method === 'eth_callMany' && message.startsWith('call_many error')) return error // as on a replica
   // Bundlers recognise a failed condition by its code.
@@ -147,7 +147,7 @@ function messageIn({ message, data }: RpcError): string {
 
 /**
  * Returns geth's error if the call reverted. The message is derived from the revert data, as on a replica,
- * because each client decodes reasons and panics in its own way.
+ * because each execution client decodes reasons and panics in its own way.
  */
 function revertOf(error: RpcError): RpcError | undefined {
   const message = messageIn(error)
@@ -173,7 +173,7 @@ function unknownBlockMessage(method: string, params: unknown): string {
 }
 
 /**
- * geth sends -32000 for every failure without a code of its own. Other clients spread these over the range
+ * geth sends -32000 for every failure without a code of its own. Other execution clients spread these over the range
  * that JSON-RPC leaves to servers, in which -32002 and -32003 mean something else to Drover's callers. -32005
  * is a limit everywhere (EIP-1474).
  */

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { toClientParams } from './client-params.ts'
 import { isValidCall } from '#rpc/check-params.ts'
 
-test('trace_* takes a block as a JSON number, and a client gets it as a quantity', () => {
+test('trace_* takes a block as a JSON number, and a node gets it as a quantity', () => {
   const calls = (block: unknown): [string, unknown[]][] => [
     ['trace_block', [block]],
     ['trace_replayBlockTransactions', [block, ['trace']]],

@@ -3,8 +3,8 @@
  * do. Otherwise a result would depend on who served it: reth ignores `To` where geth takes it for `to`, reads
  * the storage key `"10"` as decimal, and applies block overrides under names that geth ignores.
  *
- * The rewrite never changes what a request means to geth. Fields that neither client knows are kept, because a
- * fork that this release does not implement may have added them.
+ * The rewrite never changes what a request means to geth. Fields that neither execution client knows are kept,
+ * because a fork that this release does not implement may have added them.
  */
 import { fieldNames, isPlainObject, nameOf } from '#rpc/decode/go-struct.ts'
 import { type Method, METHODS } from '#rpc/method-table.ts'
@@ -15,7 +15,7 @@ import { toBlockQuantity } from '#rpc/decode/trace-filter.ts'
 import type { TraceFormat } from '#chain/trace-format.ts'
 import { explicitFilter, knownCallFields } from '#rpc/decode/geth-trace-params.ts'
 
-/** Returns the parameters of a call in a form that all clients read alike, if their trace_* has this format. */
+/** Returns the parameters of a call in a form that every node reads alike, if its trace_* has this format. */
 export function toClientParams(method: string, params: unknown, format?: TraceFormat): unknown {
   const rewrites = REWRITES.get(method)
   if (rewrites === undefined || !Array.isArray(params)) return params

@@ -1,5 +1,5 @@
 /**
- * Rewrites the parts of other clients' results that have an exact equivalent in geth's. geth's own results,
+ * Rewrites the parts of other execution clients' results that have an exact equivalent in geth's. geth's own results,
  * and results of an unexpected shape, pass through unchanged. docs/reference/differences-from-geth.md lists what remains.
  */
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'

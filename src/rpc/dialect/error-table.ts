@@ -1,6 +1,6 @@
 /**
  * The error messages of execution clients, each with its meaning and with geth's message for the same failure.
- * Rows match on text, because the clients use the same codes for different things.
+ * Rows match on text, because execution clients use the same codes for different things.
  *
  * Sources:
  * - geth 1.17.8: `core/error.go`, `core/txpool/`, `core/vm/errors.go`, `eth/api_backend.go`, `eth/tracers/api.go`.
@@ -15,35 +15,35 @@
  */
 
 export type ErrorKind =
-  /** The client does not offer the method, or its namespace is disabled. */
+  /** The node does not offer the method, or its namespace is disabled. */
   | 'unsupported'
-  /** The client has not imported the block, or has dropped it in a reorg. */
+  /** The node has not imported the block, or has dropped it in a reorg. */
   | 'unknownBlock'
-  /** The client has the block, but not its state or proofs. */
+  /** The node has the block, but not its state or proofs. */
   | 'prunedState'
-  /** The client lacks old bodies, receipts or its transaction index. */
+  /** The node lacks old bodies, receipts or its transaction index. */
   | 'prunedHistory'
-  /** The client, or a proxy in front of it, is busy or limits the rate of requests. */
+  /** The node, or a proxy in front of it, is busy or limits the rate of requests. */
   | 'overloaded'
-  /** The client is still syncing, or has no transaction pool. */
+  /** The node is still syncing, or has no transaction pool. */
   | 'unavailable'
   | 'timeout'
   | 'tooLarge'
-  /** Drover has refused the call, because this client cannot limit it. */
+  /** Drover has refused the call, because this node cannot limit it. */
   | 'unbounded'
   | 'reverted'
   /** The transaction is already in the pool. */
   | 'alreadyKnown'
   /** A block includes the transaction, or another one with its nonce. */
   | 'nonceTooLow'
-  /** This client's pool or settings reject the transaction. Another client may accept it. */
+  /** This node's pool or settings reject the transaction. Another node may accept it. */
   | 'poolPolicy'
-  /** Any other failure of a call or transaction, which every client reports. */
+  /** Any other failure of a call or transaction, which every execution client reports. */
   | 'rejected'
   /** Not in the table. */
   | 'other'
 
-/** If a row has none, the client's message is geth's already, except for the case of its first letter. */
+/** If a row has none, the node's message is geth's already, except for the case of its first letter. */
 type GethMessage = string | ((found: RegExpExecArray, method: string) => string)
 type Row = readonly [pattern: RegExp, kind: ErrorKind, geth?: GethMessage]
 
@@ -96,7 +96,7 @@ const MISSING_DATA: readonly Row[] = [
   [/^hash is not currently canonical$/, 'rejected'],
 ]
 
-/** Rejections by the transaction pool, and the checks before a call, which most clients word alike. */
+/** Rejections by the transaction pool, and the checks before a call, which most execution clients word alike. */
 const VALIDATION: readonly Row[] = [
   [/^(already ?known|known transaction|(transaction )?already imported)/i, 'alreadyKnown', 'already known'],
   [/^existing txn? with same hash/, 'alreadyKnown', 'already known'],
@@ -187,7 +187,7 @@ const HALTS: readonly Row[] = [
  */
 export const ERROR_TABLE: readonly Row[] = [...SERVER, ...MISSING_DATA, ...VALIDATION, ...HALTS]
 
-/** geth's messages for a malformed call or transaction, and for a transaction that the client's settings exclude. */
+/** geth's messages for a malformed call or transaction, and for a transaction that the node's settings exclude. */
 export const HEAD_INDEPENDENT: readonly RegExp[] = [
   /^(invalid argument|missing value for|too many arguments|rlp: |typed transaction too short)/,
   /^maxFeePerBlobGas specified without/,

@@ -1,7 +1,7 @@
 /**
  * Lenient parameters (`--lenient-params`): rewrites the requests that reth accepts and geth rejects into geth's
- * form. A gateway does this before anything else reads a body, so that routing, caches, replicas and execution
- * clients see only canonical requests.
+ * form. A gateway does this before anything else reads a body, so that routing, caches, replicas and nodes
+ * see only canonical requests.
  *
  * The method table's signatures drive the rewrite. Named parameters become positional, surplus ones are
  * dropped, and each value is rewritten by its type (lenient-values.ts).

@@ -1,6 +1,6 @@
 /**
  * Rewrites the values that reth accepts into the form that geth requires. The forms are those of alloy 2.4 and
- * ruint 1.20. A value that is invalid for both clients is returned unchanged, so that it gets geth's error.
+ * ruint 1.20. A value that is invalid for both execution clients is returned unchanged, so that it gets geth's error.
  */
 import { isPlainObject } from '#rpc/decode/go-struct.ts'
 import { createParamRewrites, type Rewrite, unchanged } from './param-shapes.ts'

@@ -32,7 +32,8 @@ export async function probeTraceFormat(
 ): Promise<TraceFormat | undefined> {
   const replay = (...types: string[]) => request('trace_replayTransaction', [NO_TRANSACTION, types])
   let repeated = await replay('trace', 'trace')
-  // A busy geth must not pass for reth. Other clients may use these codes for the unknown transaction, though.
+  // A busy geth must not pass for reth. Other execution clients may use these codes for the unknown
+  // transaction, though.
   for (let retries = 0; retries < PROBE_RETRIES && MAYBE_TRANSIENT.includes(repeated); retries++)
     repeated = await replay('trace', 'trace')
   if (repeated === 'unsupported') return undefined

@@ -1,8 +1,8 @@
 /**
  * The JSON of a block without rules: Drover's own encoding, changed as the frame's `clientJson` says.
  *
- * Each encoder here returns an object's JSON together with the fields that a client may change, which are those
- * that no root proves. A master compares its client's JSON with it (`changesFrom`), and a replica applies the result
+ * Each encoder here returns an object's JSON together with the fields that a node may change, which are those
+ * that no root proves. A master compares its node's JSON with it (`changesFrom`), and a replica applies the result
  * (`withChanges`). Both skip what is not allowed, so a proven field is never overridden.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
@@ -50,7 +50,7 @@ export function withChanges(own: OwnJson, { set, omit = [] }: FieldChanges = {})
 }
 
 /**
- * Computes how a client's JSON differs from Drover's.
+ * Computes how a node's JSON differs from Drover's.
  *
  * @param ignore called with the name of each field that contradicts a proven one
  */
@@ -107,7 +107,7 @@ export function ownBlock(
     }),
   )
   if (withdrawals !== undefined || block.extraElements === undefined) return { json, allows }
-  // Only a root can have proven withdrawals of an unknown layout. The client says which field of the header it is.
+  // Only a root can have proven withdrawals of an unknown layout. The node says which field of the header it is.
   const namesRoot = (changed: JsonObject): boolean => {
     const root = changed['withdrawalsRoot']
     if (typeof root !== 'string') return false
@@ -152,7 +152,7 @@ export function ownTransaction(
   )
 }
 
-/** The blob fee is a rule, so a client supplies it. */
+/** The blob fee is a rule, so a node supplies it. */
 export type OpaqueReceiptData = Omit<ReceiptData, 'blobGasPrice'>
 
 /** Encodes a receipt as the result of `eth_getTransactionReceipt`, with `logs` as Drover encodes them. */
@@ -166,7 +166,7 @@ export function ownReceipt(data: OpaqueReceiptData): OwnJson {
   const bloom = bloomIn(receipt.raw)
   if (bloom === undefined)
     return ownJson(json, { unproven: [...unproven, 'type', 'status', 'cumulativeGasUsed', 'logsBloom'] })
-  // A client computes the bloom for its JSON if the receipt has none.
+  // A node computes the bloom for its JSON if the receipt has none.
   if (bloom.length !== BLOOM_BYTES) return ownJson(json, { unproven: [...unproven, 'logsBloom'], reserved })
   return ownJson({ ...json, logsBloom: toHex(bloom) }, { unproven, reserved })
 }
@@ -177,7 +177,7 @@ export function ownLog(json: JsonObject): OwnJson {
 }
 
 /**
- * Formats the timestamp of a log, and the fields that the client adds to it, as JSON members in ASCII. Each begins
+ * Formats the timestamp of a log, and the fields that the node adds to it, as JSON members in ASCII. Each begins
  * with a comma.
  */
 export function changedLogFields(timestamp: number, changes: FieldChanges): string {
@@ -193,11 +193,11 @@ export function changedLogFields(timestamp: number, changes: FieldChanges): stri
 }
 const NO_BYTES = new Uint8Array(0)
 
-/** What a client may change in an object. Any other field of Drover's is proven, and any new field may be added. */
+/** What a node may change in an object. Any other field of Drover's is proven, and any new field may be added. */
 interface Freedom {
   /** Fields that follow from a rule, or from nothing in the block. */
   readonly unproven?: readonly string[]
-  /** Proven fields that some clients leave out. So may any field that is null. */
+  /** Proven fields that some execution clients leave out. So may any field that is null. */
   readonly optional?: readonly string[]
   /** Fields that would be proven if the object had them. They may be added only as null or empty. */
   readonly reserved?: readonly string[]
@@ -229,7 +229,7 @@ function ownJson(json: JsonObject, { unproven, optional, reserved }: Freedom): O
   }
 }
 
-/** Names that libraries such as ethers read in preference to the standard ones. A client may add them only as copies. */
+/** Names that libraries such as ethers read in preference to the standard ones. A node may add them only as copies. */
 const ALIASES: ReadonlyMap<string, readonly string[]> = new Map([
   ['data', ['input']],
   ['gasLimit', ['gas']],
@@ -288,8 +288,8 @@ const BLOOM_POSITION = 6
 const MIX_HASH_POSITION = 13
 
 /**
- * Lets a client name the movable fields of a header. Their values must still be in the header's RLP. A field that
- * Drover has read keeps its value, unless the client's JSON accounts for the whole header in another layout.
+ * Lets a node name the movable fields of a header. Their values must still be in the header's RLP. A field that
+ * Drover has read keeps its value, unless the node's JSON accounts for the whole header in another layout.
  */
 function withMovableFields(header: Header, { json, allows }: OwnJson): OwnJson {
   return {

@@ -43,7 +43,7 @@ const REMOVED = literal(',"removed":true}')
 export interface LogContext {
   readonly block: Literal
   readonly time: Literal
-  /** Replaces `time` if the client's fields differ from log to log. */
+  /** Replaces `time` if the node's fields differ from log to log. */
   readonly timeOf: ((logIndex: number) => Literal) | undefined
 }
 
@@ -59,7 +59,7 @@ export interface ReceiptContext extends LogContext {
 /**
  * Precomputes the JSON fragments that all logs of a block share.
  *
- * @param block.changes how the client's logs differ, in a block without rules
+ * @param block.changes how the node's logs differ, in a block without rules
  */
 export function createLogContext({
   hash,

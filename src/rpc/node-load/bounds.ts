@@ -1,7 +1,7 @@
 /**
- * Decides whether an execution client can keep a call's time and output within bounds (decision 77).
+ * Decides whether a node can keep a call's time and output within bounds (decision 77).
  *
- * A client builds a whole trace in memory before it responds, so a limit on the response comes too late. Only the
+ * A node builds a whole trace in memory before it responds, so a limit on the response comes too late. Only the
  * struct logger has a parameter for its size. The output of a few other tracers grows at most linearly with the gas.
  * The rest run only on mined transactions, whose gas somebody has paid for.
  */
@@ -21,7 +21,7 @@ export type Bound =
   | { readonly kind: 'bounded' }
   /** It is bounded once it has a `limit`, which applies to each transaction. */
   | { readonly kind: 'structLogs'; readonly of: 'transaction' | 'block' }
-  /** `what` completes the sentence "the execution client cannot limit …". */
+  /** `what` completes the sentence "the node cannot limit …". */
   | { readonly kind: 'unbounded'; readonly what: string }
 
 const BOUNDED: Bound = { kind: 'bounded' }
@@ -98,7 +98,7 @@ export function boundOf({ method, params }: NodeCall, gasCap: number): Bound {
 
 /** Returns the error for unbounded work. See {@link Bound} for `what`. */
 export function refusal(what: string): RpcError {
-  const message = `no replica can serve this call, and the execution client cannot limit ${what}. To send it there anyway, set --forward-methods ${UNBOUNDED_CALLS} for the gateway or an API key`
+  const message = `no replica can serve this call, and the node cannot limit ${what}. To send it there anyway, set --forward-methods ${UNBOUNDED_CALLS} for the gateway or an API key`
   return withKind({ code: CODE.server, message }, 'unbounded')
 }
 

@@ -1,7 +1,7 @@
 /**
- * Writes the endpoint's gas cap, timeouts, fee floor and length of fee history into a call for an execution client,
+ * Writes the endpoint's gas cap, timeouts, fee floor and length of fee history into a call for a node,
  * which knows nothing of the operator's options. Gateways do so for what they forward, and replicas for what they
- * have a client trace.
+ * have a node trace.
  */
 import { fieldNames, isPlainObject, nameOf } from '#rpc/decode/go-struct.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
@@ -24,7 +24,7 @@ export interface EndpointLimits
     'isGasCapLowered' | 'callGasMax' | 'callTimeMaxMs' | 'minPriorityFee' | 'feeHistoryBlocksMax'
   > {
   readonly requestTimeMaxMs?: number
-  /** The priority fee that the client suggests. */
+  /** The priority fee that the node suggests. */
   readonly clientTip?: number
   /** The gas limit of the served head. Estimates and simulations need it if the gas cap is lowered. */
   readonly blockGasLimit?: number | undefined

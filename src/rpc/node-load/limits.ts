@@ -1,4 +1,4 @@
-/** Limits on the work that one call may cause at an execution client. */
+/** Limits on the work that one call may cause at a node. */
 import type { LimitTable } from '#lib/limit.ts'
 
 const REFUSED = 'rejected with -32000, unless `--forward-methods` has `unboundedCalls`'

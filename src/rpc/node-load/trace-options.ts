@@ -1,6 +1,7 @@
 /**
  * Reads and rewrites the options of a trace that is sent to a node. Each field gets one spelling, so that the node
- * reads what was checked. Unknown fields are dropped, because some clients have options that write logs or files.
+ * reads what was checked. Unknown fields are dropped, because some execution clients have options that write
+ * logs or files.
  */
 import { fieldNames, isPlainObject, structFields } from '#rpc/decode/go-struct.ts'
 import { durationMs } from '#rpc/decode/trace-config.ts'
@@ -12,7 +13,7 @@ import type { NodeCall } from './workload.ts'
 const NAMES = [
   ...(['tracer', 'tracerConfig', 'timeout', 'limit', 'stateOverrides', 'blockOverrides', 'txIndex'] as const),
   ...(['enableMemory', 'disableStack', 'disableStorage', 'enableReturnData'] as const),
-  // Those of other clients and of earlier versions of geth.
+  // Those of other execution clients and of earlier versions of geth.
   ...(['disableMemory', 'disableReturnData', 'noRefunds', 'borTraceEnabled', 'txHash', 'reexec'] as const),
 ]
 const FIELDS = fieldNames(...NAMES)
@@ -43,7 +44,7 @@ export function timeoutMsOf({ timeout }: TraceOptions): number {
   return durationMs(typeof timeout === 'string' ? timeout : JSON.stringify(timeout))
 }
 
-/** Formats a timeout as a Go duration. It is positive, because a client might take zero for no limit. */
+/** Formats a timeout as a Go duration. It is positive, because a node might take zero for no limit. */
 export function timeoutText(ms: number): string {
   if (ms < 1) return '1ns'
   return ms % 1_000 === 0 ? `${ms / 1_000}s` : `${Math.floor(ms)}ms`

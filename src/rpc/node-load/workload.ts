@@ -1,5 +1,5 @@
 /**
- * Classifies the work that a call makes an execution client do (P11 in docs/internals/promises.md). Each row of the
+ * Classifies the work that a call makes a node do (P11 in docs/internals/promises.md). Each row of the
  * method tables names its workload, which decides the call's limits, its concurrency and whether it fails over.
  */
 import { CODE, type RpcError } from '#rpc/errors.ts'
@@ -30,7 +30,7 @@ export const WEIGHTS = {
 export const NODE_LOST: RpcError = {
   code: CODE.server,
   message:
-    'the execution client went away during this request. Its heavy calls were not sent to another one, because they may be the cause',
+    'the node went away during this request. Its heavy calls were not sent to another one, because they may be the cause',
 }
 
 /** Returns the workload of a call. A method that is in no table counts as heavy, unless it submits transactions. */

@@ -1,9 +1,9 @@
 /**
- * The methods that are never forwarded, whatever the operator lists. A master's connection to its execution
- * client has full rights, so nothing else would stop a caller from signing, rewinding the chain or writing files.
+ * The methods that are never forwarded, whatever the operator lists. A master's connection to its node
+ * has full rights, so nothing else would stop a caller from signing, rewinding the chain or writing files.
  *
  * Gateways check their options against this list, and masters check every call again. The patterns go by
- * namespace and verb, so that they also cover most methods that clients add later.
+ * namespace and verb, so that they also cover most methods of later releases.
  */
 import { METHODS, methodOf } from '#rpc/method-table.ts'
 import { PASS_THROUGH } from './table.ts'
@@ -48,7 +48,7 @@ export function forbiddenBecause(method: string): string | undefined {
   const reason = FORBIDDEN.find(([, names]) => names.test(method))?.[0]
   if (reason !== undefined) return reason
   if (known !== undefined) return 'is served by Drover itself'
-  // A client that ignores case would run the listed method without its checks.
+  // A node that ignores case would run the listed method without its checks.
   return LOWER_CASE_NAMES.has(method.toLowerCase()) ? 'differs from a listed method only in case' : undefined
 }
 

@@ -40,7 +40,7 @@ test('every method of geth, reth and BSC is listed, needs its exact name, or is 
       )
 })
 
-test('the dangerous methods of other clients are refused too, and the signing methods that Drover answers', () => {
+test('the dangerous methods of other execution clients are refused too, and the signing methods that Drover answers', () => {
   const methods = `eth_sign eth_signTransaction eth_sendTransaction eth_resend eth_signTypedData_v4 personal_unlockAccount
     engine_forkchoiceUpdatedV3 debug_resetHead debug_deleteChainSlice debug_insertReceipts debug_migrateReceipts
     debug_resyncWorldState debug_replayBlock debug_getConfigValue parity_setEngineSigner admin_changeLogLevel clique_propose
@@ -50,7 +50,7 @@ test('the dangerous methods of other clients are refused too, and the signing me
   for (const method of methods.split(/\s+/)) assert.notEqual(forbiddenBecause(method), undefined, method)
 })
 
-test('the diagnostics of other clients can be named', () => {
+test('the diagnostics of other execution clients can be named', () => {
   for (const method of [
     'admin_dataDir',
     'admin_getMaxPeers',

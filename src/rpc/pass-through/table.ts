@@ -1,9 +1,9 @@
 /**
- * The pass-through table: the read-only methods and built-in tracers of execution clients that replicas lack,
+ * The pass-through table: the read-only methods and built-in tracers of nodes that replicas lack,
  * and that a gateway forwards instead (docs/operations/forwarding.md).
  *
  * Its rows join those of method-table.ts. Gateways decide from it what a caller may use, and the docs list it. To
- * add a method, read its handler in each client that has it, and look for parameters that name a file.
+ * add a method, read its handler in each execution client that has it, and look for parameters that name a file.
  */
 
 /** The values of `--forward-methods` and `--deny-methods`. */
@@ -14,7 +14,7 @@ export interface ForwardLists {
   readonly deny?: readonly string[] | undefined
 }
 
-/** What a call makes an execution client do. `rpc/node-load/` has the limits of each. */
+/** What a call makes a node do. `rpc/node-load/` has the limits of each. */
 export type Workload =
   /** It reads a block, an account or a few of them, or submits a transaction. */
   | 'read'
@@ -61,7 +61,7 @@ export const sameAs = (same: string) => ({ does: { same } })
 export const alsoDoes = (...also: string[]) => ({ does: { also } })
 
 export interface PassThroughMethod extends Classified {
-  /** The clients that have it. Only the docs use this, because a client that lacks a method says so itself. */
+  /** Which execution clients have it. Only the docs use this, because a node that lacks a method says so itself. */
   readonly clients: string
   /** The parameters that select a block. */
   readonly blocks: readonly BlockParam[]
@@ -73,7 +73,7 @@ export interface PassThroughMethod extends Classified {
   readonly everyBlock?: true
   readonly raw?: true
   readonly impermanent?: true
-  /** Set if the method is off by default, because one call can occupy the client for a long time. */
+  /** Set if the method is off by default, because one call can occupy the node for a long time. */
   readonly off?: 'database' | 'range' | 'witness'
   /** The number of parameters that are safe to pass on, if a further one is not. */
   readonly paramsMax?: number
@@ -87,11 +87,11 @@ export interface BlockParam {
   readonly by: 'block' | 'transaction'
   /** The block that a missing value stands for. */
   readonly fallback?: 'latest' | 'earliest'
-  /** Set if clients read `safe`, `finalized` and `earliest` as `latest`. */
+  /** Set if nodes read `safe`, `finalized` and `earliest` as `latest`. */
   readonly ignoresTags?: true
-  /** Set if clients accept only a hash. A tag is then left for them to reject. */
+  /** Set if nodes accept only a hash. A tag is then left for them to reject. */
   readonly isHashOnly?: true
-  /** Set if every client accepts `{ blockHash }` in its place (EIP-1898). */
+  /** Set if every execution client accepts `{ blockHash }` in its place (EIP-1898). */
   readonly takesHash?: boolean
 }
 
@@ -318,7 +318,7 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   bor_getWitnessByHash: { ...witness('bor', block(0)), ...sameAs('debug_executionWitness') },
   bor_getWitnessByNumber: { ...witness('bor', block(0)), ...sameAs('debug_executionWitness') },
 
-  // The client deletes sidecars long before their blocks.
+  // The node deletes sidecars long before their blocks.
   eth_getBlobSidecarByTxHash: {
     ...impermanent(blockData(read('BSC', TRANSACTION))),
     ...sameAs('eth_getBlobSidecars'),
@@ -390,13 +390,13 @@ export const REPLICA_TRACERS = [
 
 export interface ClientTracer {
   readonly clients: string
-  /** Set if the client runs it in its JavaScript engine. */
+  /** Set if the node runs it in its JavaScript engine. */
   readonly isJavaScript?: true
 }
 
 const script: ClientTracer = { clients: 'geth, Erigon, bor, BSC', isJavaScript: true }
 
-/** The built-in tracers that only clients have. A client evaluates any name that it lacks as JavaScript. */
+/** The built-in tracers that only nodes have. A node evaluates any name that it lacks as JavaScript. */
 export const CLIENT_TRACERS: ReadonlyMap<string, ClientTracer> = new Map(
   Object.entries({
     stateGasTracer: { clients: 'Nethermind' },
@@ -412,7 +412,10 @@ export const CLIENT_TRACERS: ReadonlyMap<string, ClientTracer> = new Map(
   }),
 )
 
-/** The subscriptions of `eth_subscribe` that only clients have, with those clients. They do not wait for the served head. */
+/**
+ * The subscriptions of `eth_subscribe` that only nodes have, and which execution clients do. They do not wait
+ * for the served head.
+ */
 export const CLIENT_SUBSCRIPTIONS: ReadonlyMap<string, string> = new Map(
   Object.entries({
     newFlashblocks: 'base-reth',

@@ -1,7 +1,7 @@
 /**
- * Finds the tracers of a call that only an execution client can run.
+ * Finds the tracers of a call that only a node can run.
  *
- * Clients disagree on which of `tracer` and `Tracer` counts, so every spelling that one of them might read is
+ * Execution clients disagree on which of `tracer` and `Tracer` counts, so every spelling that one of them might read is
  * reported. Keys that are exactly alike cannot hide a tracer, because calls are forwarded as they were parsed.
  */
 import { fieldNames, isPlainObject, structFields } from '#rpc/decode/go-struct.ts'
@@ -44,7 +44,10 @@ function muxedIn(config: unknown): readonly string[] {
   return Object.entries(config).flatMap(([name, own]) => (name === 'muxTracer' ? muxedIn(own) : [name]))
 }
 
-/** geth rejects an object that is wrapped in a string. It counts as a script, in case another client unwraps it. */
+/**
+ * geth rejects an object that is wrapped in a string. It counts as a script, in case another execution client
+ * unwraps it.
+ */
 function isJsonText(value: unknown): value is string {
   return typeof value === 'string' && value.includes('{')
 }

@@ -1,4 +1,4 @@
-/** Interfaces to the sources of subscriptions that need an execution client. */
+/** Interfaces to the sources of subscriptions that need a node. */
 import type { ForwardLists } from '#rpc/pass-through/table.ts'
 import type { Backpressure } from './broadcast.ts'
 import type { Consumer } from './chain-events.ts'
@@ -19,12 +19,12 @@ export interface PendingEvents {
   whenActive(): Promise<void> | undefined
 }
 
-/** Relays the subscriptions that only an execution client has, such as `newFlashblocks`. */
+/** Relays the subscriptions that only a node has, such as `newFlashblocks`. */
 export interface ClientSubscriptions {
   /** Returns whether a subscription of `eth_subscribe` is relayed, for an API key with these lists. */
   has(name: string, keyLists?: ForwardLists): boolean
   /**
-   * Reports each result until `stop` is called, once. `started` rejects with an RpcFailure if no client accepts.
+   * Reports each result until `stop` is called, once. `started` rejects with an RpcFailure if no node accepts.
    *
    * @throws RpcFailure at a limit
    */

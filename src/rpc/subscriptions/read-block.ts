@@ -60,7 +60,7 @@ export function createBlockReader(request: BodyRequester, clock: Clock, signal: 
       const response = await request(body, signal)
       const [item] = response?.items ?? []
       const result = await resultOf(response)
-      // Only a client has the receipts that no root commits to. Subscribers get the others.
+      // Only a node has the receipts that no root commits to. Subscribers get the others.
       if (!isNarrowed && item?.kind === 'forward' && item.reason === 'client_only') {
         body = bodyWith({ blockHash: block, committedOnly: true })
         isNarrowed = true

@@ -37,7 +37,7 @@ export type ControlSettings = Partial<OptionValues<typeof controlOptions>> &
   TlsSettings & { readonly control: string; readonly controlTimeoutMs?: number }
 
 /**
- * Creates a client of the control store: for etcd if the address starts with `etcd://` or `etcds://`, and
+ * Creates a control store client: for etcd if the address starts with `etcd://` or `etcds://`, and
  * otherwise for the built-in store. The caller must close it.
  *
  * @throws Fault options/control, options/secret, options/tls

@@ -39,7 +39,7 @@ export type MasterPosition =
   | { readonly kind: 'unavailable'; readonly url: string; readonly reason: string }
 
 const TIMEOUT_MS = 5_000
-/** The client ID of an importer, which always reads the feed from the first record and has no checkpoint. */
+/** The node ID of an importer, which always reads the feed from the first record and has no checkpoint. */
 const IMPORTER_CLIENT = 'file'
 /** The metric's value without a checkpoint. A checkpoint at the first record is treated the same way. */
 const NO_CHECKPOINT = 0

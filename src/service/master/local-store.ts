@@ -36,7 +36,7 @@ import { localStorePath } from './local-store-path.ts'
 import type { localStoreOptions } from '#options/roles/master.ts'
 import type { GenesisSettings } from '#runtime/genesis-file.ts'
 
-/** A new store must leave this share of its own size free, because the execution client grows while it is filled. */
+/** A new store must leave this share of its own size free, because the node grows while it is filled. */
 const HEADROOM = 0.25
 /** How often the store's threads are told about other members and about free memory. */
 const REFRESH_INTERVAL_MS = 500

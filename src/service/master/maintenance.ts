@@ -59,7 +59,7 @@ function rejectionReason(response: Awaited<ReturnType<MaintenanceClient['post']>
     : response.reason
 }
 
-/** Runs the command and returns its exit code. Meanwhile, it warns if no other client is serving. */
+/** Runs the command and returns its exit code. Meanwhile, it warns if no other node is serving. */
 export async function runCommand(
   [command, ...args]: readonly string[],
   lease: string,
@@ -81,7 +81,7 @@ export async function runCommand(
     while (!hasExited) {
       const status = await master.status(lease).catch(() => undefined) // the master may be restarting
       const isAlone = status?.open.some((one) => one.tooFewClients && one.lease === lease) === true
-      if (isAlone && !wasAlone) process.stderr.write('warning: no other execution client is serving\n')
+      if (isAlone && !wasAlone) process.stderr.write('warning: no other node is serving\n')
       wasAlone = isAlone
       await Promise.race([promise, sleep(POLL_INTERVAL_MS, undefined, { ref: false })])
     }
@@ -98,7 +98,7 @@ export function shellExitCode(code: number | null, signal: NodeJS.Signals | null
   return code ?? SHELL_SIGNAL_CODE + (signal === null ? 0 : constants.signals[signal])
 }
 
-/** Ends the maintenance, and waits until the client serves again and the lease is closed. */
+/** Ends the maintenance, and waits until the node serves again and the lease is closed. */
 export async function endMaintenance(lease: string, master: MaintenanceClient): Promise<void> {
   await withRetries(() => master.status(lease))
   const ended = await withRetries(() => master.post({ action: 'end', lease }))
@@ -107,7 +107,7 @@ export async function endMaintenance(lease: string, master: MaintenanceClient): 
   for (let hasPrinted = false; ; hasPrinted = true) {
     const status = await withRetries(() => master.status())
     if (!status.open.some((one) => one.lease === lease)) return
-    if (!hasPrinted) process.stderr.write('waiting for the client to serve again\n')
+    if (!hasPrinted) process.stderr.write('waiting for the node to serve again\n')
     await sleep(POLL_INTERVAL_MS)
   }
 }

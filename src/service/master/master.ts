@@ -1,5 +1,5 @@
 /**
- * Wires up a master process. The main thread follows the execution client, publishes to the feed and serves the
+ * Wires up a master process. The main thread follows the node, publishes to the feed and serves the
  * link. An executor thread executes and verifies blocks. Two more threads may keep a local store.
  */
 import { randomBytes } from 'node:crypto'
@@ -96,7 +96,7 @@ export async function runMaster({
     })
   for (const address of values.stateFrom) checkLinkAddress(address, '--state-from')
   for (const location of values.snapshots) locationKind(location)
-  openerFor(0n) // validates the feed options early; the chain ID may only be known from the client
+  openerFor(0n) // validates the feed options early; the chain ID may only be known from the node
   const join = prepareJoin(values, runtime)
   const openPort = preparePort(
     { kind: 'link', name: values.id, services: ['link', 'state'] },
@@ -216,7 +216,7 @@ export async function runMaster({
     )
     scope.spawn('run gossip member', (signal) => member.run(port, follower.statusSource, signal))
     if (heavy !== undefined) scope.spawn('fetch witnesses', (signal) => heavy.run(() => {}, signal))
-    scope.spawn('follow the client', (signal) => follower.run(signal))
+    scope.spawn('follow the node', (signal) => follower.run(signal))
     limitHeapGrowth() // last, because a V8 flag invalidates the compile cache
     const url = urlOf(listener)
     log.info('master started', { client: redactUrl(values.clientUrl), http: url })
@@ -225,7 +225,7 @@ export async function runMaster({
   await runService(runtime, start, localHost && { stopMs: STOP_MS })
 }
 
-/** Creates the clients through which a master calls its execution client, one for each kind of call. */
+/** Creates the connections through which a master calls its node, one for each kind of call. */
 function connectClient(values: MasterOptions, { clock, random, log, scope }: Runtime) {
   const http = createHttpClient()
   scope.defer(() => http.close())

@@ -23,7 +23,7 @@ export const backupOptions = {
   clientPath: {
     ...clientOptions.clientPath,
     required: true,
-    help: 'Data directory of the execution client',
+    help: 'Data directory of the node',
   },
   clientUrl: {
     flag: 'client',
@@ -31,15 +31,15 @@ export const backupOptions = {
     address: 'client',
     secret: 'url',
     value: 'url',
-    group: 'Execution client',
-    help: 'Query this client for its head before stopping it, so that the feed is retained from that block (default: assume that it is synced)',
+    group: 'Node',
+    help: 'Query this node for its head before stopping it, so that the feed is retained from that block (default: assume that it is synced)',
   },
   clientStop: {
     flag: 'client-stop',
     type: 'text',
     value: 'command',
-    group: 'Execution client',
-    help: 'Shell command that stops the client cleanly and waits for it to exit',
+    group: 'Node',
+    help: 'Shell command that stops the node cleanly and waits for it to exit',
   },
   ...commonOptions,
   ...floorOptions,
@@ -74,7 +74,7 @@ export async function createClientBackup(values: OptionValues<typeof backupOptio
 }
 
 /**
- * Queries the execution client for its chain ID and head.
+ * Queries the node for its chain ID and head.
  *
  * @throws Fault snapshot/client if backups with this name belong to another chain, master/client-*
  */
@@ -106,13 +106,13 @@ async function fetchHead(url: string, name: string, task: SnapshotTask): Promise
   return { chainId, number: Number(number), atMs: 1_000 * Number(timestamp) }
 }
 
-/** Verifies a client backup by reading all of its chunks. @throws Fault snapshot/damaged, snapshot/storage */
+/** Verifies a node backup by reading all of its chunks. @throws Fault snapshot/damaged, snapshot/storage */
 export function verifyClientBackup(
   backup: Pick<ClientBackup, 'files'>,
   { repository, step }: SnapshotTask,
 ): Promise<void> {
   const blobs = blobsOfClient(backup)
   return inParallel(blobs.entries(), ([i, blob]) =>
-    step('verifying the client backup', i / blobs.length).then(() => repository.get(blob)),
+    step('verifying the node backup', i / blobs.length).then(() => repository.get(blob)),
   )
 }

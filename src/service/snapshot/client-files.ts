@@ -1,7 +1,7 @@
 /**
- * Backs up and restores the data directory of an execution client as content-addressed chunks.
+ * Backs up and restores the data directory of a node as content-addressed chunks.
  *
- * The client must have stopped cleanly: given a copy of a live data directory, geth rewinds to its last flush
+ * The node must have stopped cleanly: given a copy of a live data directory, geth rewinds to its last flush
  * and drops all later blocks. Most database files never change, so later backups write few chunks.
  */
 import { spawn } from 'node:child_process'
@@ -31,7 +31,7 @@ const { O_APPEND, O_CREAT, O_NOFOLLOW, O_RDONLY, O_RDWR } = constants
 const PRIVATE = /jwt|secret|nodekey|keystore|passw|(^|\/)\.|(^|[/.])(key|pem|toml)$|^history$|^lost\+found/i
 /**
  * Marker files. The first lists the files that a restore is writing. On completion it is renamed to the
- * second, which remains until the client has started.
+ * second, which remains until the node has started.
  */
 const [UNFINISHED, UNSTARTED] = ['.drover-is-restoring', '.drover-has-restored']
 
@@ -43,8 +43,7 @@ interface Deps {
 }
 
 /**
- * Stores all non-private files of a stopped client's data directory in the repository, and returns their
- * list.
+ * Stores all non-private files of a stopped node's data directory in the repository, and returns their list.
  *
  * @throws Fault snapshot/client, snapshot/storage
  */
@@ -65,11 +64,11 @@ export function backUpClient(dir: string, { repository, step }: Deps): Promise<C
       for (let at = 0, { size } = await file.stat(); at < size; at += CHUNK_BYTES_MAX) {
         const chunk = await readFully(file, at, Math.min(CHUNK_BYTES_MAX, size - at))
         blobs.push(await repository.put(chunk, exists))
-        await step("copying the client's data directory", (doneBytes += chunk.length) / totalBytes)
+        await step("copying the node's data directory", (doneBytes += chunk.length) / totalBytes)
       }
     })
     if (JSON.stringify(listFiles(dir)) !== JSON.stringify(before))
-      throw new Error('it changed during the backup: stop the client first')
+      throw new Error('it changed during the backup: stop the node first')
     return files
   })
 }
@@ -130,7 +129,7 @@ async function restoreBackup(dir: string, backup: ClientBackup, deps: Deps): Pro
     for (const [i, blob] of blobs.entries()) {
       requireFreeSpace(dir, floorBytes)
       if (i >= kept) await file.writeFile(await repository.get(blob))
-      await step("restoring the client's data directory", (doneBytes += blob.bytes) / totalBytes)
+      await step("restoring the node's data directory", (doneBytes += blob.bytes) / totalBytes)
     }
     await file.sync()
   })
@@ -174,7 +173,7 @@ export function listPaths(root: string, dir = root): string[] {
 }
 
 /**
- * Lists the non-private files with their metadata. Symbolic links are rejected, because the client's user
+ * Lists the non-private files with their metadata. Symbolic links are rejected, because the node's user
  * could point one at a file that only the user of this command may read.
  */
 function listFiles(root: string) {
@@ -188,7 +187,7 @@ function listFiles(root: string) {
     })
 }
 
-/** Detects a running client by the file lock that its database holds. */
+/** Detects a running node by the file lock that its database holds. */
 function rejectIfLocked(dir: string): void {
   const locks = existsSync('/proc/locks') ? readFileSync('/proc/locks', 'utf8') : ''
   const locked = listFiles(dir).find(
@@ -196,7 +195,7 @@ function rejectIfLocked(dir: string): void {
   )
   if (locked !== undefined)
     throw new Error(
-      `${locked.path} is locked by another process: stop the client first, and wait for it to exit`,
+      `${locked.path} is locked by another process: stop the node first, and wait for it to exit`,
     )
 }
 
@@ -207,7 +206,7 @@ async function withClientFault<T>(dir: string, work: () => Promise<T>): Promise<
     if (cause instanceof Fault) throw cause
     throw new Fault(
       'snapshot/client',
-      `cannot use client data directory ${dir}: ${messageOf(cause)}`,
+      `cannot use node data directory ${dir}: ${messageOf(cause)}`,
       {},
       { cause },
     )

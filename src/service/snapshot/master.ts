@@ -30,7 +30,7 @@ import { createProgressCallback } from './progress.ts'
 type Settings = MasterOptions & LocationSettings & OptionValues<typeof clientOptions>
 
 /**
- * Restores the newest client backup into `--client-datadir` if that is empty, and then runs `--client-start`.
+ * Restores the newest node backup into `--client-datadir` if that is empty, and then runs `--client-start`.
  *
  * @throws Fault snapshot/*, options/missing
  */
@@ -47,12 +47,12 @@ export async function restoreExecutionClient(options: Settings, { log, scope }: 
       faults[0] ??
       new Fault(
         'snapshot/none',
-        `no client backup named "${clientName}": create one with drover snapshot client`,
+        `no node backup named "${clientName}": create one with drover snapshot client`,
       )
     )
   }
   const start = async (): Promise<void> => {
-    log.info('restored execution client data directory', { path: clientPath })
+    log.info('restored node data directory', { path: clientPath })
     if (clientStart !== undefined) await runShell(clientStart)
   }
   await restoreClient(

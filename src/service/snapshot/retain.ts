@@ -46,7 +46,7 @@ import {
 
 /** Some hundred blocks, with the heartbeats between them. */
 const TEST_RECORDS = 5_000
-/** Safety margin for client backups, because clocks differ and the client's head may be unknown. */
+/** Safety margin for node backups, because clocks differ and the node's head may be unknown. */
 const CLIENT_MARGIN_MS = 600_000
 
 export const retainOptions = {
@@ -186,7 +186,7 @@ async function applyTestRecords(store: Store, feed: RecordLog, task: SnapshotTas
 }
 
 /**
- * Lists what limits trimming: the kept snapshots, `--retention-time`, and the client backups.
+ * Lists what limits trimming: the kept snapshots, `--retention-time`, and the node backups.
  *
  * @returns pairs of a description and the first feed position that it needs
  */
@@ -207,7 +207,7 @@ export async function retentionConstraints(
     // Use the newest complete backup, because a restore falls back to an older one in the same way.
     const backup = backups.find((one) => blobsOfClient(one).every(exists)) ?? (backups.at(-1) as ClientBackup)
     const atMs = Math.min(backup.takenAtMs, backup.head?.atMs ?? backup.takenAtMs)
-    constraints.push([`the newest client backup "${name}"`, await positionAt(feed, atMs - CLIENT_MARGIN_MS)])
+    constraints.push([`the newest node backup "${name}"`, await positionAt(feed, atMs - CLIENT_MARGIN_MS)])
   }
   return constraints
 }

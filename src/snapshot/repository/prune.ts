@@ -19,7 +19,7 @@ export interface PruneOptions {
 }
 
 /**
- * Deletes all but the newest `keep` complete snapshots of each feed and backups of each client, along with
+ * Deletes all but the newest `keep` complete snapshots of each feed and backups of each node, along with
  * unreferenced chunks. The newest `keep` snapshots with a master's checkpoint are kept too. Deletes nothing
  * if any manifest, or the list of a kept snapshot's history, is unreadable.
  *
@@ -111,7 +111,7 @@ function newest<T>(all: readonly T[], count: number, isComplete: (one: T) => boo
   return last === undefined ? all : all.slice(0, all.indexOf(last) + 1)
 }
 
-/** Lists the blobs of all files in an execution client's backup. */
+/** Lists the blobs of all files in a node's backup. */
 export function blobsOfClient({ files }: Pick<ClientBackup, 'files'>): Blob[] {
   return files.flatMap(({ blobs }) => blobs)
 }

@@ -22,12 +22,12 @@ export interface Hashing {
   readonly chunkBytesMax?: number
 }
 
-/** A backup of an execution client's files, taken after a clean shutdown. */
+/** A backup of a node's files, taken after a clean shutdown. */
 export interface ClientBackup {
   readonly id: string
   readonly name: string
   readonly takenAtMs: number
-  /** The client's head just before the shutdown, if it was queried. `atMs` is the block's timestamp. */
+  /** The node's head just before the shutdown, if it was queried. `atMs` is the block's timestamp. */
   readonly head?: { readonly chainId: string; readonly number: number; readonly atMs: number } | undefined
   readonly files: readonly { readonly path: string; readonly mode: number; readonly blobs: readonly Blob[] }[]
 }

@@ -1,5 +1,5 @@
 /**
- * The part of a replica's shared status that describes the execution clients: their settings, and the priority fee
+ * The part of a replica's shared status that describes the nodes: their settings, and the priority fee
  * that they suggested at each recent block. The applier writes it, and RPC and compute threads read it.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
@@ -23,7 +23,7 @@ const CELLS_PER_NUMBER = 4
 
 export const SHARED_SETTINGS_BYTES = 8 * (SUGGESTIONS + CELLS_PER_NUMBER * SUGGESTED_BLOCKS_MAX)
 
-/** Atomic access to the clients' settings and suggestions in a SharedArrayBuffer. */
+/** Atomic access to the nodes' settings and suggestions in a SharedArrayBuffer. */
 export class SharedSettings {
   /** Each value is stored plus one, so that 0 means not set. */
   readonly #cells: BigInt64Array
@@ -67,7 +67,7 @@ export class SharedSettings {
   setSuggestedTip({ number, hash }: BlockRef, tip: number): void {
     const cell = cellOf(number)
     const known = this.#get(cell)
-    if (number < (known ?? 0)) return // from a client that is far behind
+    if (number < (known ?? 0)) return // from a node that is far behind
     if (number !== known) {
       this.#set(cell + FIRST_HASH, shortHash(hash))
       this.#set(cell + SIBLING_TIP, undefined)

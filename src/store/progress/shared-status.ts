@@ -50,7 +50,7 @@ const FIELDS_BYTES = 8 * Object.keys(FIELDS).length
 export const SHARED_STATUS_BYTES = FIELDS_BYTES + SHARED_SETTINGS_BYTES
 
 export interface SharedStatus {
-  /** What the masters have announced about their execution clients. */
+  /** What the masters have announced about their nodes. */
   readonly settings: SharedSettings
   /** The sequence number of the newest commit, or of the one that is about to be made. */
   sequence(): number

@@ -1,5 +1,5 @@
 /**
- * Generates feed records without an execution client: the records that a master would append for each
+ * Generates feed records without a node: the records that a master would append for each
  * synthetic block, starting at genesis.
  */
 import { type Frame, refOf } from '#chain/block/frame.ts'

@@ -30,7 +30,7 @@ const AMSTERDAM_AFTER_SECONDS = 100_000
 export interface LargeBlockBed {
   /** Has `genesis.json`, and geth's data directory `node0`. */
   readonly dir: string
-  /** The blocks of the data directory, for other clients. */
+  /** The blocks of the data directory, for other execution clients. */
   readonly setupBlocks: readonly BuiltBlock[]
   /** Each has an empty block, and then `ROUNDS_MAX` rounds. */
   readonly branches: Readonly<Record<'osaka' | 'amsterdam', readonly BuiltBlock[]>>

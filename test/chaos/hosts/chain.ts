@@ -49,7 +49,7 @@ export class Chain {
   readonly blocks: BuiltBlock[] = []
   /** The hashes of the transactions in `blocks`. */
   readonly included = new Set<Hex>()
-  /** The builder and the masters' clients. */
+  /** The builder and the masters' nodes. */
   network!: Network
   reorgs = 0
   readonly #options: ChainOptions

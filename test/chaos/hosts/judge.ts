@@ -245,7 +245,7 @@ function isEvident({ from, to, service, percent = 100 }: Cut, _: number, all: re
 
 function names({ status }: StatusRun, { from, to }: Cut): boolean {
   if (typeof status === 'string') return false
-  // A path to a master's own client, or to the whole feed, may have no host.
+  // A path to a master's own node, or to the whole feed, may have no host.
   const is = (end: End, host: string | null, role: string): boolean =>
     (end.role === undefined || end.role === role) &&
     (end.host === host || role === 'client' || (role === 'feed' && host === null))

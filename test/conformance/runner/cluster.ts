@@ -50,10 +50,7 @@ export async function startSuiteClusterOnGeth(suite: string): Promise<Pick<Suite
   }
 }
 
-/**
- * Starts a cluster without an execution client: imports the chain file into a feed, and tests a replica with
- * a trie.
- */
+/** Starts a cluster without a node: imports the chain file into a feed, and tests a replica with a trie. */
 export async function startSuiteCluster(suite: string): Promise<SuiteCluster> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-conformance-'))
   const genesis = ['--genesis', join(suite, 'genesis.json')]

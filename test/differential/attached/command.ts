@@ -14,7 +14,7 @@ import { startDisruptions, type DisruptionOptions } from './disruptions.ts'
 
 /**
  * The system under test: a cluster attached to the IPC socket, one that also runs state sync, one that starts
- * at genesis, or the execution client itself.
+ * at genesis, or the node itself.
  */
 export const SUBJECTS = ['attached', 'state-sync', 'genesis', 'client'] as const
 export type Subject = (typeof SUBJECTS)[number]
@@ -23,11 +23,11 @@ export interface AttachedCommand extends DisruptionOptions {
   readonly requests: number
   readonly accounts: number
   readonly history: number
-  /** How many blocks the client's finalized block is behind its head. */
+  /** How many blocks the node's finalized block is behind its head. */
   readonly finality: number
   readonly older: number
   readonly subject: Subject
-  /** The cluster's execution client. The reference is always geth. */
+  /** The cluster's node. The reference is always geth. */
   readonly client: 'geth' | 'reth'
 }
 
@@ -40,7 +40,7 @@ export async function runAttached(options: AttachedCommand): Promise<number> {
   const log = (line: string): void => console.error(line)
   const slots = SLOTS_PER_ACCOUNT * accounts
   const isReth = options.client === 'reth'
-  if (isReth) log(`the execution client is ${RETH_OR_STAND_IN}`)
+  if (isReth) log(`the node is ${RETH_OR_STAND_IN}`)
   const rig = await (isReth ? startRethRig : startAttachedRig)({
     accounts,
     slots,
@@ -88,9 +88,7 @@ async function startSubject(
   return cluster
 }
 
-/**
- * Checks the balance of an account that no block has touched, which only the execution client has at first.
- */
+/** Checks the balance of an account that no block has touched, which only the node has at first. */
 export async function isRight({ world, twin }: AttachedRig, url: string): Promise<boolean> {
   const request = ['eth_getBalance', [world.holder(0), 'latest']] as const
   return (await result(url, ...request)) === (await result(twin, ...request))
@@ -103,7 +101,7 @@ export function summary(report: AttachedReport, requests: number, ms: number): s
   const lines = [
     `${requests} requests: ${report.equal} equal, ${report.different} different, ${sum(report.allowed)} differ on purpose, ` +
       `${report.moved} not judged because the chain moved (${(ms / 1_000).toFixed(1)} s, ${report.waits} waits)`,
-    `the cluster itself answered ${requests - forwarded}, an execution client ${forwarded}:`,
+    `the cluster itself answered ${requests - forwarded}, a node ${forwarded}:`,
   ]
   for (const [method, count] of [...report.forwarded].sort(([, a], [, b]) => b - a))
     lines.push(`  ${method}: ${count} of ${report.requested.get(method)}`)

@@ -1,7 +1,6 @@
 /**
  * The corpus of chain objects from which requests are generated. Hot objects occur in blocks since the
- * cluster started, so the feed has delivered them. Cold objects date from genesis, and only an execution
- * client has them.
+ * cluster started, so the feed has delivered them. Cold objects date from genesis, and only a node has them.
  */
 import type { Hex } from '#lib/bytes.ts'
 import type { Prng } from '#lib/prng.ts'

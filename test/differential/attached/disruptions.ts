@@ -40,9 +40,9 @@ export function startDisruptions(
       due.reorg = network.chain.length + reorgEvery
     },
     async kill() {
-      const victim = prng.pick(kill === undefined ? ['the client'] : ['the client', ...ROLES])
-      log(`block ${network.chain.length}: ${victim} is ${victim === 'the client' ? 'restarted' : 'killed'}`)
-      await (victim === 'the client' ? client.restart() : kill?.(victim))
+      const victim = prng.pick(kill === undefined ? ['the node'] : ['the node', ...ROLES])
+      log(`block ${network.chain.length}: ${victim} is ${victim === 'the node' ? 'restarted' : 'killed'}`)
+      await (victim === 'the node' ? client.restart() : kill?.(victim))
       due.kill = network.chain.length + killEvery
     },
   }

@@ -1,6 +1,6 @@
 /**
- * A stand-in for a cluster, to validate the differential test itself. It proxies an execution client and adds
- * a cluster's response headers. It repeats each request until the client's head is the same before and after.
+ * A stand-in for a cluster, to validate the differential test itself. It proxies a node and adds
+ * a cluster's response headers. It repeats each request until the node's head is the same before and after.
  */
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -21,7 +21,7 @@ export interface StandIn {
 /**
  * Starts the stand-in server.
  *
- * @param socket path of the client's geth.ipc
+ * @param socket path of the node's geth.ipc
  * @param change may corrupt responses, so that a test can check that differences are detected
  */
 export async function startStandIn(

@@ -111,7 +111,7 @@ test('a finalized block far from the announced one is a difference', async () =>
   }
 })
 
-test('a cluster that is catching up may report a later finalized block if the client has announced it', async () => {
+test('a cluster that is catching up may report a later finalized block if the node has announced it', async () => {
   const [finalized, lag] = [HEAD.number, 15]
   const markAt: JudgeContext['finalityAt'] = ({ number }) => ({
     number: number - lag,

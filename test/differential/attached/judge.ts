@@ -35,7 +35,7 @@ export interface JudgeContext {
   finalityAt(head: BlockId, tag: 'safe' | 'finalized'): BlockId | undefined
   /** Returns the latest block of the chain. */
   tip(): BlockId
-  /** Intended differences of a cluster whose execution client is not geth. */
+  /** Intended differences of a cluster whose node is not geth. */
   readonly deviations?: Deviations
   /** Returns the hashes of the blocks that have been reorged out. */
   readonly sideBlocks?: () => readonly Hex[]
@@ -84,7 +84,7 @@ export async function judge(query: Query, sides: JudgeContext): Promise<Judged> 
 }
 
 /**
- * Checks a safe or finalized block. A cluster that is far behind its client may know a later one than was
+ * Checks a safe or finalized block. A cluster that is far behind its node may know a later one than was
  * announced with its head.
  */
 function isValidFinality(

@@ -1,6 +1,6 @@
 /**
  * Sends one query to a cluster, and reads from the response headers at which head it was served and whether
- * it was forwarded to an execution client.
+ * it was forwarded to a node.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Hex } from '#lib/bytes.ts'
@@ -17,7 +17,7 @@ export interface ClusterResponse {
   readonly head: BlockId | undefined
   /** The blocks that `safe` and `finalized` resolved to. A tag without a block is absent. */
   readonly finality: ReadonlyMap<Tag, BlockId>
-  /** True if an execution client produced part of the response. */
+  /** True if a node produced part of the response. */
   readonly isForwarded: boolean
   /** How often the cluster responded that the result is not available yet. */
   readonly waits: number

@@ -1,6 +1,6 @@
 /**
  * Sends many random queries to a cluster while its chain grows, and counts the responses that are equal,
- * different, or forwarded to an execution client.
+ * different, or forwarded to a node.
  */
 import assert from 'node:assert/strict'
 import type { Hex } from '#lib/bytes.ts'
@@ -133,7 +133,7 @@ function createTally(log: (line: string) => void, urls: { readonly cluster: stri
       if (alike !== undefined) log(`request ${number} differs as ${alike} does`)
       if (alike !== undefined || shown.size >= SHOWN_MAX) return
       shown.set(kind, number)
-      const by = own.isForwarded ? 'an execution client' : 'the cluster itself'
+      const by = own.isForwarded ? 'a node' : 'the cluster itself'
       log(
         [
           `request ${number}, answered by ${by} at block ${own.head?.number} ${own.head?.hash}: ${verdict.what}`,

@@ -66,12 +66,12 @@ async function addHistory(mixed: MixedChain, net: Devnet): Promise<void> {
     await (i % BUSY_EVERY === 0 ? mixed.block(net) : mixed.blockOf(net, []))
 }
 
-/** The test asks the client over HTTP what a gateway asks it over its socket. */
+/** The test asks the node over HTTP what a gateway asks it over its socket. */
 const ALL_APIS = ['--http.api', 'eth,net,web3,debug,trace,txpool']
 /** Undoes two of an archive node's flags in tests, so that it has a socket and serves state sync. */
 const IPC_AND_PEERS = ['--ipcdisable=false', '--maxpeers', '10']
 
-/** Attaches a cluster to the client, and extends the chain with some blocks and a reorg that the feed contains. */
+/** Attaches a cluster to the node, and extends the chain with some blocks and a reorg that the feed contains. */
 export async function attachCluster(bed: Bed, setup: Setup): Promise<Cluster> {
   const { net, client, twin, mixed } = bed
   const { replicas = [[]], masters = 1 } = setup
@@ -108,7 +108,7 @@ export async function attachCluster(bed: Bed, setup: Setup): Promise<Cluster> {
   }
 }
 
-/** Waits until the gateway serves the client's head, safe and finalized blocks. */
+/** Waits until the gateway serves the node's head, safe and finalized blocks. */
 export function untilServed({ client }: Bed, gateway: string): Promise<void> {
   return waitUntilInSync({ geth: client.http, replica: gateway, gateway }, {})
 }

@@ -1,6 +1,6 @@
 /**
  * Compares sequences of calls that change the node: sends, replacements, filters and lookups, alone and in
- * batches. Each call goes to the gateway and to the twin, so the client's pool and the twin's stay equal.
+ * batches. Each call goes to the gateway and to the twin, so the node's pool and the twin's stay equal.
  *
  * Blocks are mined between the calls, and the feed is paused for a while after some of them. A lookup may then
  * get the twin's response from before the block, but only until some response has revealed that block.

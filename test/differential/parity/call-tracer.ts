@@ -1,5 +1,5 @@
 /**
- * Checks `trace_replayBlockTransactions` against geth's receipts and callTracer, for forks on which no client
+ * Checks `trace_replayBlockTransactions` against geth's receipts and callTracer, for forks on which no node
  * with `trace_*` can be the reference.
  */
 import { isDeepStrictEqual } from 'node:util'

@@ -1,4 +1,4 @@
-/** Replicas run calls only under the rules of the execution client, and `--chain` refuses another chain. */
+/** Replicas run calls only under the rules of the node, and `--chain` refuses another chain. */
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { createHash, generateKeyPairSync, sign } from 'node:crypto'
@@ -22,7 +22,7 @@ const CLZ = [{ data: '0x60011e5f5260205ff3' }, 'latest']
 const P256 = `0x${'100'.padStart(40, '0')}`
 
 test(
-  'a cluster completes an incomplete config, and forwards calls while the client has other rules',
+  'a cluster completes an incomplete config, and forwards calls while the node has other rules',
   needs('geth'),
   async (t) => {
     const net = await Devnet.start({ alloc: {} })
@@ -45,7 +45,7 @@ test(
     })
     t.after(() => client.stop())
 
-    await t.test('--chain refuses a client on another chain, and a file with other rules', async () => {
+    await t.test('--chain refuses a node on another chain, and a file with other rules', async () => {
       const file = (name: string, json: object): string => {
         writeFileSync(join(net.dir, name), JSON.stringify(json))
         return join(net.dir, name)

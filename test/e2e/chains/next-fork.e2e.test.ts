@@ -84,7 +84,7 @@ test(
       /no trusted rules for the fork amsterdamTime/,
     )
     assert.equal(
-      Number(await waitFor('a client', WAIT_MS, () => result(gateway.url, 'eth_estimateGas', TO_SELF))),
+      Number(await waitFor('a node', WAIT_MS, () => result(gateway.url, 'eth_estimateGas', TO_SELF))),
       12_000,
     )
 
@@ -95,7 +95,7 @@ test(
     assert.equal(Number(await result(replica.url, 'eth_estimateGas', TO_SELF)), 12_000)
     await compareChains(node, replica.url, 1, 7)
 
-    // The old replica stored block 8 with unknown parts and without the client's JSON, so the node serves it.
+    // The old replica stored block 8 with unknown parts and without the node's JSON, so the node serves it.
     await master.start()
     await untilLinked(gateway.url)
     await compareChains(node, gateway.url, 8, 8)

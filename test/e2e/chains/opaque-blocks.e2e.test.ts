@@ -1,4 +1,4 @@
-/** Serves the blocks of real clients as blocks without rules, and compares a replica's responses with theirs. */
+/** Serves the blocks of real nodes as blocks without rules, and compares a replica's responses with theirs. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { JsonObject } from '#chain/codec/json-fields.ts'
@@ -76,7 +76,7 @@ function ofAnotherChain<T>(value: T): T {
   return JSON.parse(json)
 }
 
-test('responses, subscriptions and filters of a cluster without rules have the fields of its client', {
+test('responses, subscriptions and filters of a cluster without rules have the fields of its node', {
   ...needs('geth'),
   ...FULL_SIZE_ONLY,
   timeout: scaled(300_000),

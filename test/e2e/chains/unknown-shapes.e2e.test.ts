@@ -1,4 +1,4 @@
-/** Takes generated blocks of unknown chains and forks from a client's responses to a replica's. */
+/** Takes generated blocks of unknown chains and forks from a node's responses to a replica's. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
@@ -81,7 +81,7 @@ const KNOWN: BlockShape = {
 const UNKNOWN_TRANSACTION = { ...TRANSACTION, kind: 'unknown type', receipt: 'extra fields' } as const
 const build = (shape: Partial<BlockShape> = {}) => buildBlock({ ...KNOWN, ...shape }, genesis.header)
 
-test('a replica responds as the client does for a block of any unknown shape, and undo returns its frame', async () => {
+test('a replica responds as the node does for a block of any unknown shape, and undo returns its frame', async () => {
   const manyGroups = Array.from({ length: GROUP_TRANSACTIONS + 1 }, () => UNKNOWN_TRANSACTION)
   await fc.assert(
     fc.asyncProperty(anyBlockShape, async (shape) => {
@@ -112,7 +112,7 @@ test('withdrawals of an unknown layout are served with every choice of optional 
   }
 })
 
-test('a client cannot add withdrawals of an unknown layout without naming their root', async () => {
+test('a node cannot add withdrawals of an unknown layout without naming their root', async () => {
   const client = build({ knownFields: [0], seal: 'signature', extraElements: [Uint8Array.of(1)] })
   const block = { ...client.block, withdrawals: build().block['withdrawals'] }
   const { frame, ignored } = await fetchFrom({ ...client, block })
@@ -120,7 +120,7 @@ test('a client cannot add withdrawals of an unknown layout without naming their 
   assert.equal(frame.clientJson?.lacksWithdrawals, undefined)
 })
 
-test('a block is forwarded if the client has another name for the root of its withdrawals', async () => {
+test('a block is forwarded if the node has another name for the root of its withdrawals', async () => {
   const renamed = <T extends JsonObject>({ withdrawalsRoot, ...rest }: T) => ({
     ...rest,
     creditsRoot: withdrawalsRoot,
@@ -177,7 +177,7 @@ test('a block of any unknown shape survives a snapshot, as a full restore and as
   )
 })
 
-test('a block in a known layout needs no client JSON, and is rebuilt from JSON if the client has no raw forms', async () => {
+test('a block in a known layout needs no node JSON, and is rebuilt from JSON if the node has no raw forms', async () => {
   const client = build()
   const frame = await frameOf({ block: client.block, receipts: client.receipts })
   assert.deepEqual(frame.clientJson, { block: {}, header: {}, logs: {}, transactions: [{}], receipts: [{}] })
@@ -258,7 +258,7 @@ test('hidden or added withdrawals, ommers and receipts are refused by a master a
     assert.match((overFeed({ ...frame, ...changed }) as { reason: string }).reason, new RegExp(`^${root} is`))
 })
 
-test('neither a client nor a frame can change or hide a proven field', async () => {
+test('neither a node nor a frame can change or hide a proven field', async () => {
   const client = build({ transactions: [{ ...TRANSACTION, receipt: 'extra fields' }] })
   const [transaction = {}, receipt = {}] = [client.block.transactions[0], client.receipts[0]]
   const [log = {}] = receipt['logs'] as object[]
@@ -332,7 +332,7 @@ test('of a block that a newer master has executed, a replica forwards only what 
   assert.equal(await ask('eth_getTransactionReceipt', hashes[0]), FORWARDED)
 })
 
-test('a client cannot shadow a proven field by another spelling or by an alias', async () => {
+test('a node cannot shadow a proven field by another spelling or by an alias', async () => {
   const deposit = { ...TRANSACTION, kind: 'deposit' } as const
   const client = build({ transactions: [TRANSACTION, deposit] })
   const shadows = (json: JsonObject, aliases: readonly string[]) => {
@@ -365,7 +365,7 @@ test('a client cannot shadow a proven field by another spelling or by an alias',
   await assertServed(build({ transactions: [{ ...TRANSACTION, transactionFields: { data: '0x' } }] }))
 })
 
-test('a client cannot rename a deposit, nor add withdrawals beside a body element', async () => {
+test('a node cannot rename a deposit, nor add withdrawals beside a body element', async () => {
   const client = build({
     knownFields: [0],
     transactions: [{ ...TRANSACTION, kind: 'deposit' }],

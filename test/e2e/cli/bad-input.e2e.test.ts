@@ -48,11 +48,11 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
   ['a missing required option', ['master'], 2, /--client is required/],
   ['an invalid number', ['gateway', '--replicas', 'a:1', '--port', 'x'], 2, /--port.*whole number/],
   ['a duration without a unit', ['dev', '--block-time', '5'], 2, /--block-time.*250ms/],
-  ['a genesis without its client', ['dev', '--genesis', 'genesis.json'], 2, /add --client/],
-  ['a chain without its client', ['dev', '--chain', 'mainnet'], 2, /--chain applies only.*add --client/],
-  ['a directory as the execution client socket', ['dev', '--client', `ipc:${dir}`], 2, /is not a socket/],
+  ['a genesis without its node', ['dev', '--genesis', 'genesis.json'], 2, /add --client/],
+  ['a chain without its node', ['dev', '--chain', 'mainnet'], 2, /--chain applies only.*add --client/],
+  ['a directory as the node socket', ['dev', '--client', `ipc:${dir}`], 2, /is not a socket/],
   [
-    'an execution client that is not running',
+    'a node that is not running',
     ['dev', '--client', 'ws://127.0.0.1:1/key'],
     2,
     /127.0.0.1:1.*connection refused/,
@@ -76,7 +76,7 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
     /--block-history .*a number of blocks/,
   ],
   [
-    'state sync without an execution client',
+    'state sync without a node',
     ['replica', ...replicaArgs({}), '--state=sync'],
     2,
     /add --masters or --state-sync-enode/,
@@ -338,7 +338,7 @@ test('a cluster rejects bad requests and mismatched chains', needs('anvil'), asy
       assert.match(output, /replica\/foreign-genesis/)
       assert.equal(code, 1)
     })
-    await t.test('a master whose execution client is on another chain is rejected', async () => {
+    await t.test('a master whose node is on another chain is rejected', async () => {
       const args = [
         '--client',
         anvil.webSocket,

@@ -90,8 +90,8 @@ test('the dashboard shows the timeline of each block, and the effects of its but
     )
 
     await click(page, 'Stop the node')
-    await waitForText(page, '#verdict h1', /^Execution client is down$/)
-    await assert.rejects(fetch(urlOf('client')))
+    await waitForText(page, '#verdict h1', /^Node is down$/)
+    await assert.rejects(fetch(urlOf('node')))
     await assertReadsGoOn(page, urlOf('g1'))
     const headText = `document.querySelector('#stats dd').textContent`
     const stoppedAt = Number(await page.evaluate(headText))

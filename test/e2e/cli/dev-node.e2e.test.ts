@@ -155,7 +155,7 @@ for (const whose of ['its own anvil', 'a running anvil'])
       await untilServing(gateway, 1)
       const client =
         running?.http ??
-        (await waitFor('the address', FOLLOWED_MS, () => /client +(http:\S+) /.exec(dev.log)?.[1]))
+        (await waitFor('the address', FOLLOWED_MS, () => /node +(http:\S+) /.exec(dev.log)?.[1]))
       const send = (more: object): Promise<unknown> =>
         result(client, 'eth_sendTransaction', [{ from: ALICE, ...more }])
       const expect = async (response: string, method: string, ...params: unknown[]): Promise<void> =>

@@ -113,10 +113,7 @@ test('a feed skips the blocks that the node has pruned since its master attached
   await waitFor('the master to reach the head', 150_000, async () => {
     await net.offer(pruned, head)
     await net.setHead(pruned, head.hash)
-    assert.match(
-      master.log,
-      /pruned history.*skipping the feed ahead.*following heads of execution client again/s,
-    )
+    assert.match(master.log, /pruned history.*skipping the feed ahead.*following heads of node again/s)
     return true
   })
 })

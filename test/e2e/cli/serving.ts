@@ -7,7 +7,7 @@ import { waitFor } from '#test/support/wait.ts'
 
 const SERVING_MS = 60_000
 
-/** Waits until the gateway has a head, can reach the execution client, and routes to this many replicas. */
+/** Waits until the gateway has a head, can reach the node, and routes to this many replicas. */
 export async function untilServing(gateway: string, replicas: number): Promise<void> {
   await waitFor('the cluster to serve', SERVING_MS, async () => {
     const status = await fetchStatus(gateway)

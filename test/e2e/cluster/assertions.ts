@@ -1,6 +1,6 @@
 /**
  * Assertions for a cluster after any fault: the head still advances, every block is on the feed, and the
- * replicas match the execution client exactly.
+ * replicas match the node exactly.
  */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
@@ -106,7 +106,7 @@ export async function assertStoresMatchFreshReplica(cluster: Cluster, genesisFil
       assert.deepEqual(one[table], expected[table], `${table} of ${names[i]}`)
 }
 
-/** Compares each replica's head and accounts with the execution client's. The chain must not be growing. */
+/** Compares each replica's head and accounts with the node's. The chain must not be growing. */
 export async function assertReplicasMatchClient(
   cluster: Cluster,
   client: { readonly http: string },

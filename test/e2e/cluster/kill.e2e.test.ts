@@ -64,7 +64,7 @@ test('a cluster survives SIGKILL of any process at any time', rigNeeds(), async 
         assert.ok(responses > 100, `only ${responses} responses`)
       }
     })
-    await t.test('every replica matches the execution client', () =>
+    await t.test('every replica matches the node', () =>
       assertReplicasMatchClient(cluster, rig.reference, rig.accounts),
     )
     await t.test('every block is on the feed, and no master published it twice', async () => {

@@ -1,5 +1,5 @@
 /**
- * `drover maintain` with real masters. A command runs only while the other execution client serves, two
+ * `drover maintain` with real masters. A command runs only while the other node serves, two
  * commands never run at once, and users notice nothing.
  */
 import assert from 'node:assert/strict'
@@ -24,7 +24,7 @@ test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
     blockTimeMs: 300,
     masters: 2,
     replicas: 1,
-    masterOptions: (id) => ['--client-id', `client of ${id}`],
+    masterOptions: (id) => ['--client-id', `node of ${id}`],
   })
   try {
     const { gateway, masters, operators } = rig.cluster
@@ -96,7 +96,7 @@ test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
     }
 
     await t.test(
-      'a command runs while the other execution client serves, and its exit code is passed through',
+      'a command runs while the other node serves, and its exit code is passed through',
       async () => {
         await bothServe()
         await during(3, () => waitForNewBlocks(gateway.url, 2))
@@ -128,7 +128,7 @@ test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
         })
       },
     )
-    await t.test('a lease without a holder ends when the execution client serves again', async () => {
+    await t.test('a lease without a holder ends when the node serves again', async () => {
       await bothServe()
       await begin('a reboot', 60_000)
       await masters[0]?.kill('SIGKILL')
@@ -137,7 +137,7 @@ test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
       await leasesAt(second, 0)
     })
     await t.test(
-      'maintenance is rejected with a reason if no other execution client serves, unless it is forced',
+      'maintenance is rejected with a reason if no other node serves, unless it is forced',
       async () => {
         await bothServe()
         await masters[1]?.kill('SIGKILL')
@@ -151,13 +151,13 @@ test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
       },
     )
     await t.test(
-      'the operator is warned if the other execution client fails, and an abandoned lease is released',
+      'the operator is warned if the other node fails, and an abandoned lease is released',
       async () => {
         await bothServe()
         const lease = await begin('a long one', 500)
         await fetch(`${first}/maintenance?lease=${lease}`) // the holder of a lease must keep polling its status
         await masters[1]?.kill('SIGKILL')
-        for (const alarm of ['too few execution clients are serving', 'longer than announced'])
+        for (const alarm of ['too few nodes are serving', 'longer than announced'])
           await masters[0]?.waitForLog(new RegExp(`${alarm}.*${lease}`))
         assert.equal((await maintain(first, '--release', lease)).code, 0)
         await leasesAt(first, 0)

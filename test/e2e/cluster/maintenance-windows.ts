@@ -1,5 +1,5 @@
 /**
- * Helpers for maintenance windows of real execution clients: stalls a client under a lease, and compares the
+ * Helpers for maintenance windows of real nodes: stalls a node under a lease, and compares the
  * stalls with the leases on the feed.
  */
 import { existsSync, readFileSync } from 'node:fs'
@@ -24,7 +24,7 @@ export interface WindowResult {
 }
 
 /**
- * Pauses the execution client of master `index` (zero-based) with SIGSTOP for a while, under a lease. The
+ * Pauses the node of master `index` (zero-based) with SIGSTOP for a while, under a lease. The
  * start and end are written to a file in the rig's directory.
  */
 export function stallUnderLease(
@@ -48,7 +48,7 @@ export function stallUnderLease(
   )
 }
 
-/** Waits until every master reports that its execution client serves the head. */
+/** Waits until every master reports that its node serves the head. */
 export async function waitUntilAllServe({ cluster }: KafkaRig, withinMs: number): Promise<void> {
   const url = `${cluster.operators[0]}/maintenance`
   let lastStatus = 'nothing'

@@ -48,7 +48,7 @@ export interface Rig {
   readonly dir: string
   readonly genesisFile: string
   readonly cluster: Cluster
-  /** An execution client that has every block, and that no test disturbs. */
+  /** A node that has every block, and that no test disturbs. */
   readonly reference: { readonly http: string }
   /** Accounts that the generated transactions change. */
   readonly accounts: readonly string[]
@@ -58,7 +58,7 @@ export interface Rig {
   close(): Promise<void>
 }
 
-/** A rig that also allows fault injection into its execution clients and brokers. */
+/** A rig that also allows fault injection into its nodes and brokers. */
 export interface KafkaRig extends Rig {
   readonly network: Network
   readonly brokers: readonly [KafkaBroker, ...KafkaBroker[]]
@@ -172,7 +172,7 @@ export async function openKafkaRig(options: KafkaRigOptions): Promise<KafkaRig> 
   })
 }
 
-/** Returns the master that published the newest frame, and its execution client. */
+/** Returns the master that published the newest frame, and its node. */
 export async function leaderOf({ cluster, network }: KafkaRig): Promise<{
   readonly name: string
   readonly master: DroverProcess

@@ -1,5 +1,5 @@
 /**
- * Two real masters follow one execution client. One of them publishes each block, and when the leader is
+ * Two real masters follow one node. One of them publishes each block, and when the leader is
  * killed, the other takes over.
  */
 import assert from 'node:assert/strict'

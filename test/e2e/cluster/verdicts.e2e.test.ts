@@ -58,7 +58,7 @@ test('the dashboard and drover status report each failure state', {
 })
 
 // With anvil a dispute stops nothing, so this case has its own cluster.
-test('the dashboard reports that an execution client lies to one of two masters', needs('geth'), async () => {
+test('the dashboard reports that a node lies to one of two masters', needs('geth'), async () => {
   await using stack = new AsyncDisposableStack()
   const world = stack.adopt(await startWorld(), ({ net }) => net.stop())
   const { nodes, genesisFile } = world.net
@@ -78,7 +78,7 @@ test('the dashboard reports that an execution client lies to one of two masters'
   await page.waitForVerdict(/^Masters disagree/)
 })
 
-test('in an attached cluster, reads that need the execution client fail while the masters are down', {
+test('in an attached cluster, reads that need the node fail while the masters are down', {
   ...needs('anvil'),
   timeout: scaled(600_000),
 }, async () => {
@@ -104,7 +104,7 @@ test('in an attached cluster, reads that need the execution client fail while th
     // A paused master would outlive its supervisor, and keep this process alive through the pipe of its log.
     using _ = { [Symbol.dispose]: () => void process.kill(pid, 'SIGCONT') }
     const { effect } = await verdict('Master is down')
-    assert.match(effect, /rejected, and so are reads that need the execution client\.$/)
+    assert.match(effect, /rejected, and so are reads that need the node\.$/)
     const { error } = await rpcCall(gateway, 'eth_getBalance', [`0x${'78'.repeat(20)}`, 'latest'])
     assert.equal(error?.code, -32002)
     assert.notEqual((await fetchStatus(gateway)).failedInLastMinute, 0)

@@ -1,5 +1,5 @@
 /**
- * Finds the block that a JSON-RPC call names, and what a client must have kept of it. This is written apart
+ * Finds the block that a JSON-RPC call names, and what a node must have kept of it. This is written apart
  * from Drover's method table, so that a mistake there cannot hide in the stand-ins too.
  */
 import type { Call } from '#test/support/rpc-server.ts'

@@ -1,4 +1,4 @@
-/** `drover doctor` and a running master beside a client whose flags change. */
+/** `drover doctor` and a running master beside a node whose flags change. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { Finding } from '#master/profile/findings.ts'
@@ -36,14 +36,14 @@ test('doctor finds nothing wrong with geth over IPC, except another chain', need
 })
 
 test(
-  'a master names the flag when its client stops serving witnesses, and resumes by itself',
+  'a master names the flag when its node stops serving witnesses, and resumes by itself',
   needs('geth'),
   async (t) => {
     await using stack = new AsyncDisposableStack()
     const net = await Devnet.start({ alloc: {} })
     t.after(() => net.stop())
     for (let i = 0; i < 3; i++) await net.produce()
-    // This client also refuses subscriptions on its socket.
+    // This node also refuses subscriptions on its socket.
     const missing = ['eth_subscribe']
     const proxy = await startProfileProxy(net.nodes[0] ?? assert.fail(), { ...PROFILES.reth, missing })
     stack.defer(() => proxy.stop())
@@ -62,7 +62,7 @@ test(
       )
     await untilLinked(gateway.url)
     await untilServed(await net.produce())
-    await waitFor("the client's ranges", WAIT_MS, async () => {
+    await waitFor("the node's ranges", WAIT_MS, async () => {
       const { state, stateproofs } = (await result(gateway.url, 'eth_capabilities')) as Record<
         string,
         { oldestBlock?: string }

@@ -65,7 +65,7 @@ test(`a cluster beside ${RETH_OR_STAND_IN} responds in geth's dialect`, {
     try {
       await t.test("cold and warm calls fail with geth's error", () => compareFailures(rig, cluster.url))
       await t.test("the proof of an absent account is geth's", () => compareProofs(rig, cluster.url))
-      await t.test("calls that clients read differently get geth's result", () =>
+      await t.test("calls that execution clients read differently get geth's result", () =>
         compareAmbiguous(rig, cluster.url),
       )
       await t.test('lenient requests get the canonical response', () => compareLenient(rig, cluster.url))
@@ -115,7 +115,7 @@ async function compareAmbiguous({ world, twin, client }: AttachedRig, url: strin
     assert.deepEqual(
       await rpcCall(client.node.http, method, toClientParams(method, given) as unknown[]),
       await rpcCall(twin, method, given),
-      `the client's own response to ${JSON.stringify(given)}`,
+      `the node's own response to ${JSON.stringify(given)}`,
     )
   const identity = `0x${'4'.padStart(40, '0')}`
   const gasPrice = `0x73${cold().slice(2)}313a5f5260205ff3`

@@ -1,7 +1,7 @@
 /**
- * Takes clusters through new blocks and reorgs under continuous reads. Several clusters, each on its own execution
- * client, share one chain. The chain moves only when all of them serve its head, so a slow machine makes the run
- * longer but does not leave a cluster outside its client's windows.
+ * Takes clusters through new blocks and reorgs under continuous reads. Several clusters, each on its own node,
+ * share one chain. The chain moves only when all of them serve its head, so a slow machine makes the run
+ * longer but does not leave a cluster outside its node's windows.
  */
 import assert from 'node:assert/strict'
 import type { AttachedRig } from '#test/e2e/geth/attached/rig.ts'
@@ -28,7 +28,7 @@ export interface Subject {
 
 export type Followed = PromiseSettledResult<Reads>
 
-/** Runs a cluster on each client, and returns their outcomes in order. One that fails does not stop the others. */
+/** Runs a cluster on each node, and returns their outcomes in order. One that fails does not stop the others. */
 export async function followThroughReorgs(
   rig: AttachedRig,
   subjects: readonly Subject[],

@@ -1,7 +1,7 @@
 /**
- * Clusters beside every known client profile, and beside random ones. There are only two acceptable outcomes, and
- * `drover doctor` must predict which: the cluster follows its client through reorgs without a failed read, or it is
- * refused at the start with a remedy. In neither case may it keep repeating calls that the client refuses.
+ * Clusters beside every known node profile, and beside random ones. There are only two acceptable outcomes, and
+ * `drover doctor` must predict which: the cluster follows its node through reorgs without a failed read, or it is
+ * refused at the start with a remedy. In neither case may it keep repeating calls that the node refuses.
  *
  * `DROVER_TEST_SEEDS=FIRST-LAST` runs only the random profiles of those seeds.
  */
@@ -55,7 +55,7 @@ const CASES: readonly Case[] = [
   })),
 ]
 
-test('each client profile is followed through reorgs, or refused at the start with a remedy', {
+test('each node profile is followed through reorgs, or refused at the start with a remedy', {
   ...needs('geth'),
   timeout: scaled(60_000 * (CASES.length + 2)),
 }, async (t) => {
@@ -102,7 +102,7 @@ async function checkFollowed(
   for (const [i, one] of group.entries())
     await t.test(`${one.name} is followed`, (part) =>
       describing(one, () => {
-        assert.ok(!Array.isArray(one.expected), 'drover doctor accepts a client that cannot work')
+        assert.ok(!Array.isArray(one.expected), 'drover doctor accepts a node that cannot work')
         const outcome = outcomes[i]
         if (outcome?.status !== 'fulfilled') throw outcome?.reason
         part.diagnostic(

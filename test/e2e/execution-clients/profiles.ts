@@ -1,8 +1,8 @@
 /**
- * Client profiles: what an execution client offers and how it refuses the rest, as data for the proxy
+ * Node profiles: what a node offers and how it refuses the rest, as data for the proxy
  * (proxy.ts). geth 1.17 and reth 2.5.1 were observed. Nethermind, Erigon 3 and Besu 26.8 are described from
  * their sources. Where those left a question open, the profile takes the answer that is harder on a master,
- * except that every client has `eth_config`, which came with Osaka.
+ * except that every execution client has `eth_config`, which came with Osaka.
  */
 import type { Reply, Transport } from '#test/support/rpc-server.ts'
 
@@ -36,7 +36,7 @@ export const CONFIG_FORMS = ['complete', 'untilPrague', 'noForks', 'noMerge', 'c
 export type ConfigForm = (typeof CONFIG_FORMS)[number]
 
 /**
- * A client's refusals. `$method`, `$namespace`, `$block` and `$number` in a message are filled in, and
+ * A node's refusals. `$method`, `$namespace`, `$block` and `$number` in a message are filled in, and
  * `$label` is `hash ` if the block was named by its hash.
  */
 export interface Dialect {
@@ -202,7 +202,7 @@ const besu: Profile = {
 
 const overDefaultHttp = { transport: 'http', namespaces: DEFAULT_NAMESPACES } as const
 
-/** Each client on its default flags, and with the flags that Drover recommends for it. */
+/** Each execution client on its default flags, and with the flags that Drover recommends for it. */
 export const PROFILES = {
   geth,
   'geth --http': { ...geth, ...overDefaultHttp },
@@ -239,7 +239,7 @@ export const PROFILES = {
   'besu with DEBUG and ADMIN': { ...besu, transport: 'ws', namespaces: ALL_NAMESPACES },
 } as const satisfies Readonly<Record<string, Profile>>
 
-/** Returns the reply to every call of a method that the client does not offer, or undefined if it does. */
+/** Returns the reply to every call of a method that the node does not offer, or undefined if it does. */
 export function refusalOf(profile: Profile, method: string): Reply | undefined {
   if (profile.missing.includes(method)) return profile.dialect.unknownMethod
   if (!profile.namespaces.includes(method.split('_')[0] ?? '')) return profile.dialect.namespaceOff

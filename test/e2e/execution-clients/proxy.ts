@@ -1,6 +1,6 @@
 /**
- * A proxy that makes an archive geth behave like the execution client that a profile describes (profiles.ts).
- * Blocks, proofs and trie nodes are geth's. The proxy withholds what that client would not serve, refuses in
+ * A proxy that makes an archive geth behave like the node that a profile describes (profiles.ts).
+ * Blocks, proofs and trie nodes are geth's. The proxy withholds what that node would not serve, refuses in
  * its words, reshapes the few results whose form differs, and counts every call.
  */
 import '#test/support/wasm.ts'
@@ -25,9 +25,9 @@ import { type ConfigForm, failure, type Profile, refusalOf } from './profiles.ts
 export interface ProfileProxy extends RpcServer {
   /** The number of calls so far, by method. */
   readonly calls: ReadonlyMap<string, number>
-  /** Those of `calls` that went to a method which the client does not offer, or not by block hash. */
+  /** Those of `calls` that went to a method which the node does not offer, or not by block hash. */
   readonly notOffered: ReadonlyMap<string, number>
-  /** Those of `calls` that named a block which the client does not serve. */
+  /** Those of `calls` that named a block which the node does not serve. */
   readonly outOfReach: ReadonlyMap<string, number>
 }
 
@@ -40,7 +40,7 @@ interface BlockId {
  * Starts the proxy.
  *
  * @param geth an archive node
- * @param enodeWithoutSnap the peer that a client without snap reports as itself. Default: a closed port.
+ * @param enodeWithoutSnap the peer that a node without snap reports as itself. Default: a closed port.
  */
 export async function startProfileProxy(
   geth: Pick<GethNode, 'http' | 'webSocket'>,
@@ -83,7 +83,7 @@ class ProfiledClient {
     this.#peerWithoutSnap = peerWithoutSnap
   }
 
-  /** Returns the client's reply if it does not serve this use of a block, and otherwise undefined. */
+  /** Returns the node's reply if it does not serve this use of a block, and otherwise undefined. */
   async withhold({ block, needs, isNullIfUnknown }: BlockUse): Promise<Reply | undefined> {
     const { windows, keepsSideChains, dialect } = this.#profile
     if (block === 'latest' || block === 'pending') return undefined
@@ -99,7 +99,7 @@ class ProfiledClient {
       return unknown
     if (head === undefined) return undefined
     const depth = head.number - found.number
-    // Clients keep the genesis block when they prune history.
+    // Nodes keep the genesis block when they prune history.
     if (needs === 'body')
       return depth > windows.history && found.number > 0 ? fillIn(dialect.prunedHistory, words) : undefined
     if (needs === 'proof' && depth > windows.proofs) return fillIn(dialect.beyondProofWindow, words)
@@ -166,7 +166,7 @@ class ProfiledClient {
   }
 }
 
-/** Returns the chain config in geth's `admin_nodeInfo`, in another client's form. */
+/** Returns the chain config in geth's `admin_nodeInfo`, in another execution client's form. */
 function configIn(form: ConfigForm, info: Json): Json {
   const { config } = (info['protocols'] as { eth: { config: Json } }).eth
   const without = (keys: RegExp): Json =>

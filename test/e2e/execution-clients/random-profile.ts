@@ -1,9 +1,9 @@
-/** Draws a client profile at random: any subset of methods, any way to refuse, any windows. */
+/** Draws a node profile at random: any subset of methods, any way to refuse, any windows. */
 import { createPrng, type Prng } from '#lib/prng.ts'
 import type { Reply } from '#test/support/rpc-server.ts'
 import { CONFIG_FORMS, failure, type Profile, PROFILES } from './profiles.ts'
 
-/** Methods that clients do differ in. */
+/** Methods that execution clients do differ in. */
 const OPTIONAL = [
   ...['web3_clientVersion', 'net_version', 'admin_nodeInfo', 'admin_addTrustedPeer', 'debug_chainConfig'],
   ...[
@@ -22,7 +22,7 @@ const OPTIONAL = [
   ],
   ...['eth_getHeaderByNumber', 'eth_getHeaderByHash', 'eth_getBlockReceipts', 'eth_getStorageValues'],
 ]
-/** Methods that every client has, but a provider's filter may not. */
+/** Methods that every execution client has, but a provider's filter may not. */
 const BASIC = [
   ...['eth_chainId', 'eth_blockNumber', 'eth_getBlockByNumber', 'eth_getBlockByHash'],
   ...['eth_getCode', 'eth_getBalance', 'eth_getStorageAt', 'eth_call'],
@@ -39,7 +39,7 @@ const MESSAGES = [
   'Internal error',
   '',
 ]
-/** Messages for a missing block or state that no known client has. */
+/** Messages for a missing block or state that no known execution client has. */
 const NO_DATA_MESSAGES = ['cannot resolve $block', 'no such entry', 'Internal error', '']
 const WINDOWS = [0, 1, 2, 5, 16, 31, 63, 64, 127, 256, Number.POSITIVE_INFINITY]
 

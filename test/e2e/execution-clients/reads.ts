@@ -47,7 +47,7 @@ export class Reader {
   readonly #reference: Pick<AttachedRig, 'world' | 'twin'>
   readonly #reads: typeof READS
 
-  /** @param isOffered whether the execution client has a method. A cluster need not serve one that it lacks. */
+  /** @param isOffered whether the node has a method. A cluster need not serve one that it lacks. */
   constructor(
     gateway: string,
     reference: Pick<AttachedRig, 'world' | 'twin'>,
@@ -58,7 +58,7 @@ export class Reader {
     this.#reads = READS.filter(([method]) => isOffered(method))
   }
 
-  /** Reads while the client takes a new head, and with new intensity from then until the gateway serves it. */
+  /** Reads while the node takes a new head, and with new intensity from then until the gateway serves it. */
   async readThrough(atClient: Promise<unknown>, untilServed: () => Promise<unknown>): Promise<void> {
     const served = atClient.then(untilServed)
     await Promise.all([served, this.#readUntil(atClient), atClient.then(() => this.#readUntil(served))])

@@ -1,4 +1,4 @@
-/** Checks that `drover doctor`, `drover master` and `drover dev` all refuse an execution client, and say what to do. */
+/** Checks that `drover doctor`, `drover master` and `drover dev` all refuse a node, and say what to do. */
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -13,7 +13,7 @@ export function runDoctor(client: string): Promise<ExitResult> {
 /**
  * Starts a master and a dev cluster, which must exit by themselves.
  *
- * @param remedy texts, such as the client's flags, that all three commands must print
+ * @param remedy texts, such as the node's flags, that all three commands must print
  */
 export async function assertRefused(
   client: string,
@@ -33,7 +33,7 @@ export async function assertRefused(
       ...args,
     )
   try {
-    // No feed is needed, because a master checks its client first.
+    // No feed is needed, because a master checks its node first.
     const master = await run(
       'master',
       '--id',

@@ -1,6 +1,6 @@
 /**
  * Two masters with `--master-quorum 2`, one on geth and one on reth, must derive the same state changes from their
- * clients' witnesses for every block of an adversarial chain.
+ * nodes' witnesses for every block of an adversarial chain.
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
@@ -65,7 +65,7 @@ test(`masters on geth and on ${RETH_OR_STAND_IN} agree on ${BLOCKS} adversarial 
   t.diagnostic(`${network.chain.length} blocks and ${reorgs} reorgs`)
 })
 
-/** Reads from the feed which state changes each client's master derived itself, by block hash. */
+/** Reads from the feed which state changes each node's master derived itself, by block hash. */
 async function deltaHashesByClient(cluster: Cluster): Promise<Map<string | undefined, Map<string, string>>> {
   const feed = await cluster.openFeed()
   const events = await bodiesOf(feed, 'headEvent')

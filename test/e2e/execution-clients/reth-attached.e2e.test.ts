@@ -69,7 +69,7 @@ test(`a cluster attached to ${RETH_OR_STAND_IN} responds like an archive geth`, 
     await compare(part)
   })
   await t.test(
-    'responses match after the client, the master and the replica restart',
+    'responses match after the node, the master and the replica restart',
     FULL_SIZE_ONLY,
     async (part) => {
       await Promise.all([rig.client.restart(), cluster.kill('m1'), cluster.kill('r1')])

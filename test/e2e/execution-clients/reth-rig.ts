@@ -1,5 +1,5 @@
 /**
- * The attached rig (geth/attached/rig.ts) with reth as the cluster's client. geth builds the blocks, and reth gets
+ * The attached rig (geth/attached/rig.ts) with reth as the cluster's node. geth builds the blocks, and reth gets
  * them through the Engine API. Without DROVER_RETH, a second geth behind the reth profile takes its place.
  */
 import { type AttachedRig, type AttachedRigOptions, startAttachedRig } from '#test/e2e/geth/attached/rig.ts'
@@ -28,7 +28,7 @@ export async function startRethRig(options: Omit<AttachedRigOptions, 'client'>):
   }
 }
 
-/** Starts a rig whose client is an archive geth, as proxies need. Its builder is a peer that serves no snap. */
+/** Starts a rig whose node is an archive geth, as proxies need. Its builder is a peer that serves no snap. */
 export async function startProxyRig(
   options: Omit<AttachedRigOptions, 'client'>,
 ): Promise<AttachedRig & { readonly enodeWithoutSnap: string }> {

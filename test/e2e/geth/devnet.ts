@@ -70,7 +70,7 @@ export function hasFork(fork: Fork, other: Fork): boolean {
 export const toHex = (n: number | bigint): Hex => `0x${n.toString(16)}`
 const sha256 = (text: string | Buffer): Hex => `0x${createHash('sha256').update(text).digest('hex')}`
 
-/** A block producer: a devnet, or a network that announces the blocks to its execution clients later. */
+/** A block producer: a devnet, or a network that announces the blocks to its nodes later. */
 export interface BlockProducer {
   readonly nodes: readonly GethNode[]
   produce(options: BuildOptions & Finality): Promise<BuiltBlock>

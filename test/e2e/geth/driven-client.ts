@@ -1,5 +1,5 @@
 /**
- * An execution client driven by a simulated consensus client. It receives blocks in order, after a delay that
+ * A node driven by a simulated consensus client. It receives blocks in order, after a delay that
  * the test sets, or not at all while it is held.
  *
  * A test may pause, stop or kill it at any moment. Once it responds again, it receives the blocks that it
@@ -18,19 +18,19 @@ export interface Tip {
   readonly finality: Finality
 }
 
-/** While a client catches up, its head is moved after this many blocks. */
+/** While a node catches up, its head is moved after this many blocks. */
 const HEAD_EVERY_BLOCKS = 16
 const RETRY_MS = 100
 
 export class DrivenClient {
   readonly node: GethNode
-  /** Delay from the network's announcement to this client. */
+  /** Delay from the network's announcement to this node. */
   delayMs = 0
-  /** `performance.now()` at which each block became the client's head. */
+  /** `performance.now()` at which each block became the node's head. */
   readonly headAtMs = new Map<Hex, number>()
   /** Number of times that it was wiped. */
   wipes = 0
-  /** Blocks that it rejected as invalid. That is a bug in the test or in the client. */
+  /** Blocks that it rejected as invalid. That is a bug in the test or in the node. */
   readonly rejected: string[] = []
   readonly #net: Devnet
   readonly #blocks: ReadonlyMap<Hex, BuiltBlock>
@@ -65,7 +65,7 @@ export class DrivenClient {
     this.#timers.add(timer)
   }
 
-  /** Stops its consensus client. The execution client still responds, but its head does not move. */
+  /** Stops its consensus client. The node still responds, but its head does not move. */
   hold(): void {
     this.#isHeld = true
   }
@@ -75,13 +75,13 @@ export class DrivenClient {
     this.#wakeUp.resolve()
   }
 
-  /** Restarts the client cleanly, without losing blocks. */
+  /** Restarts the node cleanly, without losing blocks. */
   async restart(): Promise<void> {
     await this.#restartAfter(() => this.node.stop('SIGINT'))
   }
 
   /**
-   * Kills and restarts the client, which may lose recent blocks.
+   * Kills and restarts the node, which may lose recent blocks.
    *
    * @param options.wipe restart with an empty data directory
    */
@@ -120,7 +120,7 @@ export class DrivenClient {
     await this.#following
   }
 
-  /** Runs restarts one at a time, because two at once would start two clients on one data directory. */
+  /** Runs restarts one at a time, because two at once would start two nodes on one data directory. */
   async #restartAfter(end: () => Promise<void>): Promise<void> {
     while (this.#restarting !== undefined) await this.#restarting.catch(() => {})
     this.#restarting = (async () => {
@@ -149,7 +149,7 @@ export class DrivenClient {
         await this.#restarting
         await this.#deliver(tip)
       } catch {
-        // The client is or was down, or has lost blocks. Query its blocks as soon as it responds.
+        // The node is or was down, or has lost blocks. Query its blocks as soon as it responds.
         await sleep(RETRY_MS)
         await this.#reloadKnownBlocks().catch(() => {})
       }
@@ -173,7 +173,7 @@ export class DrivenClient {
   }
 
   /**
-   * Finds the blocks that the client still has: its head with all ancestors, and perhaps more. If it accepts
+   * Finds the blocks that the node still has: its head with all ancestors, and perhaps more. If it accepts
    * no block on top of them, it is wiped and restarts at genesis. That happens when geth has a block without
    * its state.
    */
@@ -193,7 +193,7 @@ export class DrivenClient {
     }
   }
 
-  /** Returns the blocks up to `tip` that the client lacks, lowest first. */
+  /** Returns the blocks up to `tip` that the node lacks, lowest first. */
   #unknownUpTo(tip: BuiltBlock): BuiltBlock[] {
     const unknown: BuiltBlock[] = []
     for (let at = this.#blocks.get(tip.hash); at !== undefined && !this.#known.has(at.hash); ) {

@@ -69,18 +69,18 @@ test('a geth with the hash scheme is flushed under a lease, and never by itself'
     const byHash = start('m1', hash)
     const byPath = start('m2', path)
 
-    await t.test('the status reports the reason if the execution client rejects the call', async () => {
+    await t.test('the status reports the reason if the node rejects the call', async () => {
       const reason = await waitFor('the rejection', WAIT_MS, () => state(byPath))
       assert.equal(
         reason,
-        'not supported by the client: trie flush interval is undefined for path-based scheme',
+        'not supported by the node: trie flush interval is undefined for path-based scheme',
       )
     })
     await t.test('the master sets the long flush interval', async () => {
       await waitFor('it', WAIT_MS, async () => ((await interval(hash)) === LONG ? true : undefined))
     })
     const before = persisted(hash) // includes the flush of genesis
-    await t.test('a flush is requested under a lease while the other execution client serves', async () => {
+    await t.test('a flush is requested under a lease while the other node serves', async () => {
       await using _ = keepProducing(net)
       await waitFor('a lease of m1', WAIT_MS, () =>
         byPath.follower.maintenance.status().open.some((one) => one.holder === 'm1') ? true : undefined,
@@ -121,7 +121,7 @@ test('a geth with the hash scheme is flushed under a lease, and never by itself'
   }
 })
 
-test('flush control reports an execution client without the method only once', needs('anvil'), async () => {
+test('flush control reports a node without the method only once', needs('anvil'), async () => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-flush-'))
   const genesisText = JSON.stringify(devGenesis(1_700_000_000))
   const genesisFile = join(dir, 'genesis.json')
@@ -141,7 +141,7 @@ test('flush control reports an execution client without the method only once', n
   try {
     await anvil.mine()
     const reason = await waitFor('the state of flush control', WAIT_MS, () => state(master))
-    assert.match(reason, /^not supported by the client: /)
+    assert.match(reason, /^not supported by the node: /)
     assert.equal(logged.filter((message) => message === 'flush control').length, 1)
     await waitFor('the master to serve', WAIT_MS, () =>
       master.follower.phase() === 'serving' ? true : undefined,

@@ -62,8 +62,8 @@ test('a gateway beside geth can be compared, checked and drained', OPTIONS, asyn
         url,
       )
       assert.equal(code, 0, output)
-      assert.match(output, /^not compared: the client has this namespace.*\n {2}admin_\* /m)
-      assert.match(output, /^not compared: the client does not serve it\n.* eth_callMany\b/m)
+      assert.match(output, /^not compared: the node has this namespace.*\n {2}admin_\* /m)
+      assert.match(output, /^not compared: the node does not serve it\n.* eth_callMany\b/m)
     },
   )
   await t.test('a changed field is reported in every method and tracer', () => changeFields(rig, cluster))
@@ -84,7 +84,7 @@ test('a gateway beside geth can be compared, checked and drained', OPTIONS, asyn
   await t.test('the node is not compared with itself', async () => {
     const both = ['--client', `ipc:${rig.socket}`, '--gateway', rig.twin]
     const { code, output } = await DroverProcess.run('compare', ...both)
-    assert.match(output, /--gateway is the execution client "Geth/)
+    assert.match(output, /--gateway is the node "Geth/)
     assert.equal(code, 2)
   })
   await t.test(
@@ -370,7 +370,7 @@ test(
     })
     await waitFor('geth', WAIT_MS, () => existsSync(ipc) || undefined)
     await Promise.all([feed.start(), master.start()])
-    await master.waitForLog(/execution client is syncing.*genesis block of a public chain/)
+    await master.waitForLog(/node is syncing.*genesis block of a public chain/)
     const ready = await fetch(`http://127.0.0.1:${port}/ready`)
     assert.deepEqual([ready.status, (await ready.text()).includes('master/client-syncing')], [503, true])
     assert.doesNotMatch(master.log, /chose start block/)

@@ -1,5 +1,5 @@
 /**
- * Tests the `Network` fixture that other tests use. Its execution clients must follow it through delays,
+ * Tests the `Network` fixture that other tests use. Its nodes must follow it through delays,
  * pauses, restarts, kills, wipes and reorgs.
  */
 import assert from 'node:assert/strict'
@@ -13,7 +13,7 @@ import { Network } from './network.ts'
 const WAIT_MS = 60_000
 const PAUSE_MS = 300
 
-test('execution clients catch up with the test network after every kind of fault', {
+test('nodes catch up with the test network after every kind of fault', {
   ...needs('geth'),
   ...FULL_SIZE_ONLY,
   timeout: scaled(400_000),
@@ -35,11 +35,11 @@ test('execution clients catch up with the test network after every kind of fault
     for (let i = 0; i < count; i++) await network.block()
   }
   try {
-    await t.test('clients stay in sync without faults', async () => {
+    await t.test('nodes stay in sync without faults', async () => {
       await blocks(20)
       await bothAtHead()
     })
-    await t.test('a client catches up after being delayed and held', async () => {
+    await t.test('a node catches up after being delayed and held', async () => {
       second.delayMs = 200
       await blocks(2)
       await waitFor('the first', WAIT_MS, () => (first.isUpToDate ? true : undefined))
@@ -54,18 +54,18 @@ test('execution clients catch up with the test network after every kind of fault
       second.release()
       await bothAtHead()
     })
-    await t.test('clients follow a reorg', async () => {
+    await t.test('nodes follow a reorg', async () => {
       await network.reorg(3)
       await bothAtHead()
     })
-    await t.test('a client catches up after a pause while the chain grows', async () => {
+    await t.test('a node catches up after a pause while the chain grows', async () => {
       first.node.pause()
       await blocks(5)
       await new Promise((resolve) => setTimeout(resolve, PAUSE_MS))
       first.node.resume()
       await bothAtHead()
     })
-    await t.test('a client catches up after a restart, a kill and a wipe', async () => {
+    await t.test('a node catches up after a restart, a kill and a wipe', async () => {
       network.begin()
       await first.restart()
       await second.kill({ wipe: false })

@@ -1,6 +1,6 @@
 /**
- * Test fixture: a chain that grows independently of its execution clients. A dedicated node builds blocks at
- * a steady rate and announces them to the clients (driven-client.ts). A reorg replaces the newest blocks with a
+ * Test fixture: a chain that grows independently of its nodes. A dedicated node builds blocks at
+ * a steady rate and announces them to the nodes (driven-client.ts). A reorg replaces the newest blocks with a
  * branch that is one block longer, in a single head change.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -43,13 +43,13 @@ export class Network implements BlockProducer {
     readonly scenario?: Scenario
     /** Extra options for every node. */
     readonly args?: readonly string[]
-    /** Kind of the clients. The builder is always an archive. */
+    /** Kind of the nodes. The builder is always an archive. */
     readonly kind?: NodeSettings['kind']
-    /** The clients' binary, if it is not the builder's. */
+    /** The nodes' binary, if it is not the builder's. */
     readonly clientGeth?: string | undefined
-    /** Extra options for the clients, instead of `args`. */
+    /** Extra options for the nodes, instead of `args`. */
     readonly clientArgs?: readonly string[]
-    /** The simulated hosts of the builder and of each client. All data is in the first one's directory. */
+    /** The simulated hosts of the builder and of each node. All data is in the first one's directory. */
     readonly hosts?: readonly (NodeSettings['host'] & { readonly dir: string })[]
   }): Promise<Network> {
     const { scenario = createScenario(), args = [], kind = 'archive', clientArgs = args } = options
@@ -114,7 +114,7 @@ export class Network implements BlockProducer {
     return this.#make(() => this.#scenario.reorg(this, depth))
   }
 
-  /** Drops the records of the blocks below `number`, which every client must already have. */
+  /** Drops the records of the blocks below `number`, which every node must already have. */
   forgetBelow(number: number): void {
     for (const block of this.#blocks.values()) {
       if (block.number >= number) return

@@ -1,6 +1,6 @@
 /**
- * A cluster attached to an archive geth, or to reth if DROVER_RETH is set. What only the client can serve must
- * equal the client's own response at the served block, on both sides of the feed's first block.
+ * A cluster attached to an archive geth, or to reth if DROVER_RETH is set. What only the node can serve must
+ * equal the node's own response at the served block, on both sides of the feed's first block.
  */
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -70,9 +70,9 @@ for (const client of ['geth', 'reth'] as const)
     await untilServed(cluster, HISTORY + 1)
     const blocks = [await blockAt(rig, 3), await blockAt(rig, HISTORY + 1)] as const
     const stage = { rig, cluster, blocks }
-    await t.test("responses equal the client's", () => compareWithClient(stage, client))
-    await t.test("errors for unknown blocks equal the client's", () => compareUnknownBlocks(stage, client))
-    await t.test('replicas trace as geth does, whichever the client', () => compareReplicaTracers(stage))
+    await t.test("responses equal the node's", () => compareWithClient(stage, client))
+    await t.test("errors for unknown blocks equal the node's", () => compareUnknownBlocks(stage, client))
+    await t.test('replicas trace as geth does, whichever the node', () => compareReplicaTracers(stage))
     await t.test('what is off or forbidden is rejected', () => checkRejections(stage))
     await t.test('trace_* works before the feed', () => traceHistory(stage))
     await t.test("reth's methods work at every block", () => useRethMethods(stage, client))
@@ -269,7 +269,7 @@ async function traceHistory({ rig, cluster: { url }, blocks: [old, head] }: Stag
   assert.deepEqual(await result(url, 'trace_callMany', [[[READ_NUMBER, ['trace']]], old.number]), [traced])
 }
 
-/** The head's state is cold at first, and only the client has that of the old block and of `pending`. */
+/** The head's state is cold at first, and only the node has that of the old block and of `pending`. */
 async function useRethMethods(stage: Stage, client: 'geth' | 'reth'): Promise<void> {
   const [{ rig }, { url }, [old, head]] = [stage, stage.cluster, stage.blocks]
   const contract = '0x000f3df6d732807ef1319fb7b8bb8522d0beac02' // EIP-4788
@@ -315,7 +315,7 @@ async function useRethMethods(stage: Stage, client: 'geth' | 'reth'): Promise<vo
     if (client === 'reth') await assertSame(stage, call)
     else {
       const { error } = await rpcCall(url, call[0], call.slice(1))
-      assert.match(`${error?.code} ${error?.message}`, /^-32000 .* no execution client serves eth_callMany/)
+      assert.match(`${error?.code} ${error?.message}`, /^-32000 .* no node serves eth_callMany/)
     }
   }
 }

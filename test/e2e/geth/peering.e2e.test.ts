@@ -1,6 +1,6 @@
 /**
- * Masters connect their execution clients as peers. Two real geth nodes find each other through the feed,
- * even after a restart. A client without the `admin` namespace is reported.
+ * Masters connect their nodes as peers. Two real geth nodes find each other through the feed,
+ * even after a restart. A node without the `admin` namespace is reported.
  */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
@@ -21,7 +21,7 @@ const state = (master: RunningMaster): string | undefined =>
   master.follower.maintenance.status().clientCare.find(({ task }) => task === 'peering')?.state
 const peers = async (node: GethNode): Promise<number> => Number(await node.rpc('net_peerCount'))
 
-test('two masters connect their execution clients as peers', {
+test('two masters connect their nodes as peers', {
   ...needs('geth'),
   timeout: scaled(400_000),
 }, async (t) => {
@@ -51,17 +51,17 @@ test('two masters connect their execution clients as peers', {
         await waitFor('a peer', WAIT_MS, async () => ((await peers(node)) === 1 ? true : undefined))
       for (const master of [m1, m2])
         await waitFor('the peering status', WAIT_MS, () =>
-          state(master) === 'on: connected to 1 of 1 other clients' ? true : undefined,
+          state(master) === 'on: connected to 1 of 1 other nodes' ? true : undefined,
         )
     }
 
-    await t.test('the clients are connected, and the status reports it', connected)
-    await t.test('a client without the admin namespace is reported and gets no peers', async () => {
+    await t.test('the nodes are connected, and the status reports it', connected)
+    await t.test('a node without the admin namespace is reported and gets no peers', async () => {
       const reason = await waitFor('why', WAIT_MS, () => state(m3))
-      assert.match(reason, /^not supported by the client: .*admin_nodeInfo does not exist/)
+      assert.match(reason, /^not supported by the node: .*admin_nodeInfo does not exist/)
       assert.equal(await peers(third), 0)
     })
-    await t.test('a client that restarts at another address is found again', FULL_SIZE_ONLY, async () => {
+    await t.test('a node that restarts at another address is found again', FULL_SIZE_ONLY, async () => {
       await second.stop()
       await second.start() // with port 0 it gets a different port
       await connected()

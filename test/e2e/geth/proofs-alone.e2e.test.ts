@@ -42,7 +42,9 @@ import { Wallet } from './wallet.ts'
 const BLOCKS = sized(30, 60)
 const DEFAULT_NAMESPACES = /^(eth|net|web3)_/
 
-/** Wraps a client so that it rejects other namespaces with geth's error, and counts the requested keys. */
+/**
+ * Wraps the connection to a node so that it rejects other namespaces with geth's error, and counts the requested keys.
+ */
 function onDefaultFlags(client: ExecutionClient, count: { keys: number }): ExecutionClient {
   const request: ExecutionClient['request'] = async (method, params) => {
     if (!DEFAULT_NAMESPACES.test(method))
@@ -142,8 +144,8 @@ for (const fork of ['osaka', 'amsterdam'] as const)
         const { hash } = (await client.call('eth_getBlockByNumber', [`0x${number.toString(16)}`, false])) as {
           hash: never
         }
-        const fetched = (await prover.fetch(hash)) ?? assert.fail('the client lacks the block')
-        assert('block' in fetched, 'the client lacks the state')
+        const fetched = (await prover.fetch(hash)) ?? assert.fail('the node lacks the block')
+        assert('block' in fetched, 'the node lacks the state')
         const { block } = fetched
         assert(!('rlp' in block), 'a block that needs proofs is decoded')
         const executed = executeBlock(block, genesis.config.rulesAt(number, block.header.timestamp), whole)

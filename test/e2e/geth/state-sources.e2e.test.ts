@@ -1,7 +1,7 @@
 /**
- * A cluster beside a client that serves no snap/1 gets the full state from a dump and from another node. With
- * DROVER_RETH, that client is reth and the dump is made as docs/operations/full-state.md describes. Otherwise it is a geth
- * with snap turned off, and the dump is read from an archive node.
+ * A cluster beside a node that serves no snap/1 gets the full state from a dump and from another node. With
+ * DROVER_RETH, that node is reth and the dump is made as docs/operations/full-state.md describes. Otherwise it
+ * is a geth with snap turned off, and the dump is read from an archive node.
  */
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
@@ -39,7 +39,7 @@ const FINALITY_LAG = 9
 const UNPERSISTED_BLOCKS = 8
 
 test(
-  'a cluster beside a client without snap says so, and gets the state from a dump or a peer',
+  'a cluster beside a node without snap says so, and gets the state from a dump or a peer',
   needs('geth'),
   async (t) => {
     await using stack = new AsyncDisposableStack()

@@ -1,6 +1,6 @@
 /**
  * A whole cluster on a Kafka feed: two geth nodes with the same chain, a master for each, some replicas and a
- * gateway. The broker, the leading master, its client and a replica fail in turn, and users notice nothing.
+ * gateway. The broker, the leading master, its node and a replica fail in turn, and users notice nothing.
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
@@ -37,10 +37,7 @@ test('a cluster on Kafka keeps serving through the failure of each component', {
   const { cluster, network, feedServer } = rig
   const { gateway, masters, replicas } = cluster
   const hammers = Array.from({ length: CLIENTS }, () => new ConsistencyProbe(gateway.url, REQUEST_EVERY_MS))
-  /**
-   * Runs a step. If it fails, the logs of masters and clients are printed: a rare failure is hard to
-   * reproduce.
-   */
+  /** Runs a step. If it fails, the logs of masters and nodes are printed: a rare failure is hard to reproduce. */
   const step = (what: string, work: () => Promise<void>, options = {}): Promise<void> =>
     t.test(what, options, async (part) => {
       try {
@@ -52,7 +49,7 @@ test('a cluster on Kafka keeps serving through the failure of each component', {
       }
     })
   try {
-    await step("serves the clients' blocks", () => waitForNewBlocks(gateway.url, BLOCKS))
+    await step("serves the nodes' blocks", () => waitForNewBlocks(gateway.url, BLOCKS))
     await step('recovers after a kill of the broker', async () => {
       await feedServer.kill()
       await feedServer.start()
@@ -70,7 +67,7 @@ test('a cluster on Kafka keeps serving through the failure of each component', {
       await waitForNewBlocks(gateway.url, BLOCKS)
     })
     await step(
-      "continues while the leader's client is paused, late or wiped",
+      "continues while the leader's node is paused, late or wiped",
       async () => {
         const { client } = await leaderOf(rig)
         client.node.pause()
@@ -82,13 +79,13 @@ test('a cluster on Kafka keeps serving through the failure of each component', {
         await Promise.all([client.kill({ wipe: true }), waitForNewBlocks(gateway.url, BLOCKS)])
         // On a busy machine, it imports blocks hardly faster than the chain grows.
         await network.quiet()
-        await waitFor('the wiped client to catch up', 3 * WAIT_MS, () => client.isUpToDate || undefined)
+        await waitFor('the wiped node to catch up', 3 * WAIT_MS, () => client.isUpToDate || undefined)
         network.begin()
       },
       FULL_SIZE_ONLY,
     )
     await step(
-      'two execution clients under maintenance stall one after the other, and users notice neither',
+      'two nodes under maintenance stall one after the other, and users notice neither',
       async () => {
         const both = [0, 1].map((index) =>
           stallUnderLease(rig, index, { stallMs: STALL_MS, waitMs: WAIT_MS }),
@@ -124,7 +121,7 @@ test('a cluster on Kafka keeps serving through the failure of each component', {
         assert.ok(responses > 0)
       }
     })
-    await t.test('every block is on the feed, and replicas match the execution client exactly', async () => {
+    await t.test('every block is on the feed, and replicas match the node exactly', async () => {
       await assertReplicasMatchClient(cluster, rig.reference, rig.accounts)
       const frames = await countFrames(cluster)
       const repeated = [...frames.values()].filter((times) => times > 1).length

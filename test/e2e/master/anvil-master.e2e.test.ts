@@ -300,7 +300,7 @@ test('a restarted master publishes a block that it had executed but not publishe
   await world.eachBlockOnce()
 })
 
-test('a master resumes after its client is killed and restarted with the same chain', skip, async () => {
+test('a master resumes after its node is killed and restarted with the same chain', skip, async () => {
   await using world = await World.open()
   const master = world.startMaster()
   await world.send()
@@ -319,7 +319,7 @@ test('a master resumes after its client is killed and restarted with the same ch
   await world.eachBlockOnce()
 })
 
-test('a master does not rewind when its client loses its newest blocks', skip, async () => {
+test('a master does not rewind when its node loses its newest blocks', skip, async () => {
   await using world = await World.open()
   const master = world.startMaster()
   await world.anvil.mine(2)
@@ -371,7 +371,7 @@ test('two masters on an empty feed agree on the first generation', skip, async (
   assert.equal(new Set(clusters).size, 1)
 })
 
-test('a master rejects a client of another chain and names both chains', skip, async () => {
+test('a master rejects a node of another chain and names both chains', skip, async () => {
   await using world = await World.open()
   const other = JSON.stringify(devGenesis(1_600_000_000))
   const master = world.startMaster({ genesisText: other })

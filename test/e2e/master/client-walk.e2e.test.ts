@@ -1,5 +1,5 @@
 /**
- * Tests a master's client layer against a real anvil: chain identification, fetching blocks by hash, and the
+ * Tests a master's calls to a real anvil: chain identification, fetching blocks by hash, and the
  * chain walker. The executor is a fake that does not verify blocks.
  */
 import '#test/support/wasm.ts'
@@ -208,7 +208,7 @@ test(
     ),
 )
 
-test('identify rejects a client of another chain and names both chains', skip, () =>
+test('identify rejects a node of another chain and names both chains', skip, () =>
   withClient(
     (anvil) => anvil.webSocket,
     async (_anvil, client) => {

@@ -1,6 +1,4 @@
-/**
- * Tests a master against a real anvil that offers only plain HTTP, like many hosted or restricted clients.
- */
+/** Tests a master against a real anvil that offers only plain HTTP, like many hosted or restricted nodes. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -41,7 +39,7 @@ async function startHttpOnlyProxy(target: string): Promise<{ server: Server; url
 }
 
 test(
-  'a master polls an HTTP-only client through new blocks, a reorg and an outage',
+  'a master polls an HTTP-only node through new blocks, a reorg and an outage',
   needs('anvil'),
   async () => {
     const dir = mkdtempSync(join(tmpdir(), 'drover-http-'))

@@ -111,7 +111,7 @@ function causesAt({ hash, parentHash, timestamp }: BuiltBlock): Record<string, C
       refuses: isProofBefore,
       withoutRules: [2],
     },
-    'a client that serves only the walk': {
+    'a node that serves only the walk': {
       kinds: ['witness'],
       refuses: ({ method }) => /^debug_|^eth_getProof/.test(method),
       withoutRules: [1, 2, 3],

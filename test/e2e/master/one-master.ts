@@ -1,5 +1,5 @@
 /**
- * Runs a master in this process. Client and chain are real, and the rest is in memory, so a test can stop the
+ * Runs a master in this process. The node and chain are real, and the rest is in memory, so a test can stop the
  * master at any append.
  */
 import '#test/support/wasm.ts'

@@ -1,6 +1,4 @@
-/**
- * Tests the pending transaction listener against real execution clients, over each transport that they offer.
- */
+/** Tests the pending transaction listener against real nodes, over each transport that they offer. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createSocketClient } from '#runtime/client-address.ts'
@@ -20,10 +18,10 @@ import { Anvil } from '#test/support/anvil.ts'
 
 const WAIT_MS = 30_000
 const noSocket: WebSocketClient = {
-  connect: () => Promise.reject(new Fault('net/unreachable', 'this client has no WebSocket')),
+  connect: () => Promise.reject(new Fault('net/unreachable', 'this node has no WebSocket')),
 }
 
-/** Collects the announcements of the client at this address. */
+/** Collects the announcements of the node at this address. */
 async function listenTo(url: string, webSocket = createSocketClient()) {
   const [clock, random, http] = [createClock(), createRandom(), createHttpClient()]
   const deps = { clock, random, http, webSocket, log: silent }

@@ -1,6 +1,6 @@
 /**
  * A real Prometheus with the rules and scrape jobs from deploy/ monitors a small cluster, and fires an alert
- * when the execution client stops.
+ * when the node stops.
  */
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
@@ -88,7 +88,7 @@ async function startPrometheus(dir: string, config: string) {
   }
 }
 
-test('Prometheus fires no alert for a healthy cluster, and fires one when the execution client is down', {
+test('Prometheus fires no alert for a healthy cluster, and fires one when the node is down', {
   ...needs('anvil', 'prometheus'),
   timeout: scaled(400_000),
 }, async () => {
@@ -113,7 +113,7 @@ test('Prometheus fires no alert for a healthy cluster, and fires one when the ex
         ({ state, labels }) => state === 'firing' && labels['alertname'] === 'DroverClientDown',
       ),
     )
-    assert.equal(annotations['summary'], 'Execution client is down')
+    assert.equal(annotations['summary'], 'Node is down')
     assert.match(annotations['description'] ?? '', /^Reads are served at block \d+\. No new blocks arrive/)
   } finally {
     await prometheus?.stop()

@@ -99,7 +99,7 @@ const CASES: readonly (readonly [what: string, changes: readonly Change[], firin
     'AllMastersDown',
   ],
   [
-    'the execution client of all masters is down',
+    'the node of all masters is down',
     [
       withValues('master/client-unreachable', '1'),
       withValues('chain/stalled', '1'),

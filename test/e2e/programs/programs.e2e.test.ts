@@ -86,7 +86,7 @@ async function compare(t: TestContext, program: Program, chain: Chain): Promise<
 }
 
 /**
- * Returns true for a call with which a master watches its client. Only a connection that has nothing else is left out,
+ * Returns true for a call with which a master watches its node. Only a connection that has nothing else is left out,
  * because the master may also read the head for a forwarded call.
  */
 function isHeadPoll({ method, first }: RecordedCall): boolean {

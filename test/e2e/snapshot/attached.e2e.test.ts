@@ -172,7 +172,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
     },
   )
   await t.test(
-    'a replica executes a block for a master whose client has pruned the state',
+    'a replica executes a block for a master whose node has pruned the state',
     async ({ signal }) => {
       const deps = { transport: transportFor(NO_SECURITY), clock: createClock(), random: createRandom() }
       const request = createStateRequester(

@@ -34,7 +34,7 @@ async function copied(t: TestContext) {
   return { from, to, copy, parts, objects, restore }
 }
 
-test('a client backup excludes private files and follows no symlink', async (t) => {
+test('a node backup excludes private files and follows no symlink', async (t) => {
   const { from, copy, parts } = await copied(t)
   assert.deepEqual(
     copy.files.map(({ path }) => path),
@@ -44,7 +44,7 @@ test('a client backup excludes private files and follows no symlink', async (t) 
   await assert.rejects(backUpClient(from, parts), { message: /is a symbolic link/ })
 })
 
-test('a killed restore keeps its downloaded pieces, and starting the client is retried until it succeeds once', async (t) => {
+test('a killed restore keeps its downloaded pieces, and starting the node is retried until it succeeds once', async (t) => {
   const { to, copy, parts, objects, restore } = await copied(t)
   await assert.rejects(restore({ step: fail }))
   await assert.rejects(backUpClient(to, parts), { message: /interrupted/ })

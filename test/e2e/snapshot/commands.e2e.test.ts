@@ -1,7 +1,4 @@
-/**
- * Runs the snapshot commands and a replica as processes, on a feed of synthetic blocks. No execution client
- * is needed.
- */
+/** Runs the snapshot commands and a replica as processes, on a feed of synthetic blocks. No node is needed. */
 import assert from 'node:assert/strict'
 import { existsSync, mkdtempSync, readdirSync, renameSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

@@ -10,7 +10,7 @@ import { memoryRepository } from './memory-objects.ts'
 
 const HOUR_MS = 3_600_000
 
-test('the feed is retained back to the newest client backup that has all its chunks', async () => {
+test('the feed is retained back to the newest node backup that has all its chunks', async () => {
   const [feed, { repository, objects }] = [createMemoryRecordLog(), memoryRepository()]
   const envelope = {
     schema: RECORD_VERSIONS_WRITTEN.to,

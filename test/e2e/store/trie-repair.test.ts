@@ -70,7 +70,7 @@ const CORRUPTIONS: Record<string, Corruption> = {
   'only wrong values': (all) => all.map(({ account, slot }) => extra(account, slot)),
 }
 
-/** Returns a world whose client responds quickly, and a replica that has a complete copy but no trie yet. */
+/** Returns a world whose node responds quickly, and a replica that has a complete copy but no trie yet. */
 async function synced(): Promise<{ world: World; r1: Replica }> {
   const world = new World(0, { finality: 2, kept: 100 })
   Object.assign(world.node, { pageSize: () => 200, delayMs: () => 50 })
@@ -149,7 +149,7 @@ test('without proofs a replica copies the state again, but only once if its sour
   assert.equal(r2.warnings.filter((message) => message.startsWith('discarding')).length, 1)
   assert.match(r2.warnings.join(), /cannot repair the copy/)
   r2.compare()
-  sources.push(r2.peer('the client', world.node))
+  sources.push(r2.peer('the node', world.node))
   await world.clock.advance(70_000)
   assert.ok(r2.store.keepsTrie())
 })

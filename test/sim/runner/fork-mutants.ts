@@ -63,14 +63,14 @@ const bugs: readonly Omit<Mutant, 'scenario'>[] = [
     caughtBy: ['P2'],
   },
   {
-    name: "the client's sender replaces the recovered one",
+    name: "the node's sender replaces the recovered one",
     file: 'src/rpc/fetch-opaque-block.ts',
     find: "recovered ?? claimed('from', 20)",
     replace: "claimed('from', 20) ?? recovered",
     caughtBy: ['P2'],
   },
   {
-    name: "the client's JSON overrides a proven field",
+    name: "the node's JSON overrides a proven field",
     file: 'src/rpc/encode/opaque-json.ts',
     find: 'if (unproven?.includes(name)) return true',
     replace: 'if (value !== undefined) return true',

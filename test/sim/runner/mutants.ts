@@ -86,7 +86,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'dishonest-master',
   },
   {
-    name: 'trust: one execution client votes twice',
+    name: 'trust: one node votes twice',
     file: 'src/feed/fork-choice/disputes/agreement.ts',
     find: 'vote.client === client || ',
     replace: '',
@@ -284,7 +284,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'reorgs',
   },
   {
-    name: 'an execution client that lost its state rewinds the cluster',
+    name: 'a node that lost its state rewinds the cluster',
     file: 'src/feed/fork-choice/head-selection.ts',
     find: 'if (!state.allowRewind || id !== state.leader) return false',
     replace: 'if (id !== state.leader) return false',
@@ -465,7 +465,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'crashes',
   },
   {
-    name: 'a transaction that the execution client already knows is rejected',
+    name: 'a transaction that the node already knows is rejected',
     file: 'src/gateway/transactions/submit.ts',
     find: "errorKind === 'alreadyKnown'",
     replace: 'false',
@@ -473,7 +473,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'calm',
   },
   {
-    name: 'a read of a block that the execution client has dropped is not held',
+    name: 'a read of a block that the node has dropped is not held',
     file: 'src/gateway/batch-order.ts',
     find: 'let tried = execution.staleHead',
     replace: 'let tried',
@@ -481,7 +481,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'dropped-blocks',
   },
   {
-    name: "order: a response is not held until the execution client's head is served",
+    name: "order: a response is not held until the node's head is served",
     file: 'src/gateway/forward/hold.ts',
     find: "return { kind: 'answer', value, reveals }",
     replace: "return { kind: 'answer', value }",
@@ -490,18 +490,18 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     seedsMin: 200,
   },
   {
-    name: "history: a client's finalized blocks are believed although they are not the feed's",
+    name: "history: a node's finalized blocks are believed although they are not the feed's",
     file: 'src/master/session/shared-finality.ts',
     find: 'if (own && !this.hasConflict) this.#confirmed = wanted',
     replace: 'if (wanted) this.#confirmed = wanted',
-    test: ['src/gateway/history.e2e.test.ts', 'while clients reorg'],
+    test: ['src/gateway/history.e2e.test.ts', 'while nodes reorg'],
   },
   {
-    name: "history: a pruned client's logs are returned while the client that has them is unavailable",
+    name: "history: a pruned node's logs are returned while the node that has them is unavailable",
     file: 'src/gateway/forward/forward.ts',
     find: "if (response.isIncomplete) return 'partial'",
     replace: "if (response.isIncomplete) return 'lacks'",
-    test: ['src/gateway/history.e2e.test.ts', 'only if no client has more'],
+    test: ['src/gateway/history.e2e.test.ts', 'only if no node has more'],
   },
   {
     name: 'order: a held response is released at another block of its height',
@@ -511,7 +511,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     test: ['src/gateway/batch-order.test.ts', 'is sent again if'],
   },
   {
-    name: "order: a call shares a read of the client's head that started before its response",
+    name: "order: a call shares a read of the node's head that started before its response",
     file: 'src/lib/fresh-read.ts',
     find: '    next = undefined\n    return read()',
     replace: 'return read().finally(() => (next = undefined))',
@@ -588,7 +588,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     test: ['src/gateway/batch-order.test.ts', 'the reads of a batch move'],
   },
   {
-    name: 'order: a transaction overtakes an earlier one at a slow client',
+    name: 'order: a transaction overtakes an earlier one at a slow node',
     file: 'src/gateway/transactions/delivery-order.ts',
     find: 'this.#unfinished.get(batch)?.get(server)?.then(request) ?? request()',
     replace: 'request()',
@@ -759,7 +759,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'attached',
   },
   {
-    name: "a call for a client is not pinned to the request's block",
+    name: "a call for a node is not pinned to the request's block",
     file: 'src/gateway/forward/pin.ts',
     find: 'hash === undefined ? quantityText(only.number) : { blockHash: hash }',
     replace: "hash === undefined ? quantityText(only.number) : 'latest'",

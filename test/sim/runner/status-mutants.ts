@@ -6,7 +6,7 @@ const GATEWAYS = 'src/dashboard/model/gateways.ts'
 
 const BUGS = [
   [
-    'a rewound client is behind only while its master serves',
+    'a rewound node is behind only while its master serves',
     'rewind-one-client',
     'src/master/session/health.ts',
     '= clientLag(session)',

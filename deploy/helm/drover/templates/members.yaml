@@ -25,7 +25,7 @@ kind: PodDisruptionBudget
 metadata: {{- include "drover.metadata" $member | nindent 2 }}
 spec:
   maxUnavailable: 1
-  # A master whose execution client is down must not keep a Kubernetes node from draining.
+  # A master whose Ethereum node is down must not keep a Kubernetes node from draining.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {{- include "drover.selector" $member | nindent 6 }}

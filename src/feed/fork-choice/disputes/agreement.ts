@@ -1,7 +1,6 @@
 /**
- * Quorum of masters (`--master-quorum N`): a block joins the chain only after N masters on N different execution
- * clients have derived the delta in its frame. The blocks that a head event lists as checked are its master's
- * votes.
+ * Quorum of masters (`--master-quorum N`): a block joins the chain only after N masters on N different nodes
+ * have derived the delta in its frame. The blocks that a head event lists as checked are its master's votes.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { HeadEvent, Rebase } from '#feed/records/records.ts'
@@ -29,7 +28,7 @@ export function blocksAwaitingVotes({ firstFrames }: FeedState): ReadonlySet<Blo
 }
 
 /**
- * Counts a rebase as a vote, so that a single client cannot move the head by claiming a gap. Returns true if
+ * Counts a rebase as a vote, so that a single node cannot move the head by claiming a gap. Returns true if
  * the proposed base has enough votes.
  */
 export function voteForBase(state: FeedState, id: string, { after, base, client }: Rebase): boolean {

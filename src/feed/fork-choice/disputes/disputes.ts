@@ -1,6 +1,6 @@
 /**
  * Detects disputes between masters. Each delta hash that a producer reports for a block is compared with the
- * block's first complete frame. Honest masters derive the same delta, even with different clients and
+ * block's first complete frame. Honest masters derive the same delta, even with different nodes and
  * sources. The feed cannot determine which master is right, so a dispute halts the head until a fence
  * resolves it.
  */

@@ -3,9 +3,9 @@
  * commands of history.ts, and the master reads them back immediately. Additional commands:
  * - `self ID` and `grace MS`
  * - `at MS`: advances the time
- * - `proven BLOCK PARENT [delta=D] [passed]`: the block also becomes the client's head, unless `passed` is
+ * - `proven BLOCK PARENT [delta=D] [passed]`: the block also becomes the node's head, unless `passed` is
  *   given
- * - `client-head BLOCK` and `finality SAFE FINALIZED`: set the client's head, safe and finalized blocks
+ * - `client-head BLOCK` and `finality SAFE FINALIZED`: set the node's head, safe and finalized blocks
  * - `unread RECORD`: the record is on the feed, but is not read back until the master catches up
  * - `lose append N`: the first N records are written, but the connection is lost before the response
  * - `feed lost` and `feed restored`

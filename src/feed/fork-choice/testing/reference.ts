@@ -168,10 +168,7 @@ function compare(
   }
 }
 
-/**
- * Returns the first frame of each block, if enough masters and clients have confirmed it since it was
- * completed.
- */
+/** Returns the first frame of each block, if enough masters and nodes have confirmed it since it was completed. */
 function agreedFrames({ agree, kept }: ReferenceState, accepted: AcceptedRecords): FramePart[] {
   const frames = completeFrames(accepted)
   const isAgreed = (frame: (typeof frames)[number]): boolean => {
@@ -275,7 +272,7 @@ function evaluateSlowly(
   accepted: AcceptedRecords,
 ): void {
   const [base] = path
-  // The client is trusted for blocks below the base.
+  // The node is trusted for blocks below the base.
   const on = (chain: readonly BlockRef[], block: BlockRef): boolean =>
     block.number < (base as BlockRef).number || chain.some((each) => sameBlock(each, block))
   const isKnown = on(old, event.head)

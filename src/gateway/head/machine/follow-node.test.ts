@@ -130,7 +130,7 @@ const CASES: Readonly<Record<string, readonly Phase[]>> = {
     { nodes: [chainAt(111)], isDisputed: true, forMs: LONG, serves: 'feed 105' },
     { isDisputed: false, forMs: 100, serves: 'node 111' },
   ],
-  'a quorum counts different clients that have the block': [
+  'a quorum counts different nodes that have the block': [
     { nodes: [chainAt(110, { quorum: 2 }), chainAt(110, { quorum: 2 })], forMs: LONG, serves: 'feed 105' },
     {
       nodes: [chainAt(110, { quorum: 2 }), chainAt(110, { ...B, fork: 106 })],

@@ -1,6 +1,6 @@
 /**
  * Chooses between the head that the replicas have and the head that the nodes have (rules N1 to N7 in README.md). A
- * *node head* comes from the masters' polls of their execution clients, and nothing has proven it.
+ * *node head* comes from the masters' polls of their nodes, and nothing has proven it.
  *
  * Invariant: every head that is returned may follow the served one (`mayFollowNodeHead`).
  */
@@ -63,13 +63,13 @@ export class FollowNode {
   readonly #policy: FollowPolicy
   #view: NodesView = { nodes: [], isComplete: false, read: { position: 0, number: 0 }, nowMs: 0 }
   #available: readonly Node[] = []
-  /** By client. They outlast their masters, which forget them in a restart. */
+  /** By node. They outlast their masters, which forget them in a restart. */
   readonly #vetoes = new Map<string, Node>()
   /** When each block that the nodes now report was first reported. */
   #seenMs = new Map<string, number>()
   #heads = ''
   #wasFollowing = false
-  /** By client: the last reported chain that had the served head. */
+  /** By node: the last reported chain that had the served head. */
   readonly #servedChains = new Map<string, Node>()
   /** A node's block that is not served yet, and since when. */
   #unserved: { readonly block: BlockRef; readonly sinceMs: number } | undefined

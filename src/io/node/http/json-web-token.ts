@@ -4,7 +4,7 @@ import { createHmac } from 'node:crypto'
 /**
  * Creates an HS256 token with an `iat` claim.
  *
- * @param secret the 32 bytes shared with the execution client
+ * @param secret the 32 bytes shared with the node
  */
 export function jsonWebToken(secret: Uint8Array, issuedAtSeconds: number): string {
   const part = (value: object): string => Buffer.from(JSON.stringify(value)).toString('base64url')

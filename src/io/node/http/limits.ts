@@ -25,7 +25,7 @@ export const httpLimits = {
     value: 250, // as in geth
     unit: 'requests',
     what: 'concurrent requests on one HTTP/2 connection',
-    over: 'the client waits, or opens another connection',
+    over: 'the caller waits, or opens another connection',
   },
   headBytesMax: {
     value: 65_536,

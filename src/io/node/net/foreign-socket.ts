@@ -1,5 +1,5 @@
 /**
- * Detects dead connections to servers that are not Drover's: execution clients, upstreams and relays
+ * Detects dead connections to servers that are not Drover's: nodes, upstreams and relays
  * (docs/internals/connections.md). They send no heartbeats, and a slow response looks like a dead connection. So when a socket
  * is silent, new connections to the same IP address check whether the host is still there.
  */

@@ -84,7 +84,7 @@ test('the IPC client explains why a socket cannot be opened', async () => {
   const code = 'net/unreachable'
   await assert.rejects(client.connect('ipc:/nowhere/geth.ipc', limits), {
     code,
-    message: /Start the execution client/,
+    message: /Start the node/,
   })
   const file = join(folder, 'file')
   writeFileSync(file, '')

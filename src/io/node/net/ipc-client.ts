@@ -1,5 +1,5 @@
 /**
- * The WebSocketClient implementation for an execution client's IPC socket (`geth.ipc`). Both sides send
+ * The WebSocketClient implementation for a node's IPC socket (`geth.ipc`). Both sides send
  * newline-delimited JSON.
  */
 import { connect, type Socket } from 'node:net'
@@ -88,8 +88,8 @@ function unreachable(path: string, cause: NodeJS.ErrnoException): Fault {
 }
 
 const REASONS: Readonly<Record<string, string>> = {
-  ENOENT: 'no such file. Start the execution client and use the IPC path that it logs',
-  EACCES: "permission denied. Run this process as the execution client's user, which owns the socket",
-  ECONNREFUSED: 'no process is listening. The execution client has exited or is still starting',
+  ENOENT: 'no such file. Start the node and use the IPC path that it logs',
+  EACCES: "permission denied. Run this process as the node's user, which owns the socket",
+  ECONNREFUSED: 'no process is listening. The node has exited or is still starting',
   ENOTSOCK: 'not a socket',
 }

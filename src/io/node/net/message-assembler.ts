@@ -1,5 +1,5 @@
 /**
- * Reassembles the fragments of the messages that an execution client sends on one connection. A witness is
+ * Reassembles the fragments of the messages that a node sends on one connection. A witness is
  * many megabytes long, so the fragments are concatenated only once, at the end.
  *
  * An oversized message goes to a sink instead. If none takes it, it is skipped and replaced by geth's "response too

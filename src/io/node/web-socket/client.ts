@@ -16,7 +16,7 @@ import { createMessageAssembler } from '#io/node/net/message-assembler.ts'
 import { splitTextFrames } from './text-frames.ts'
 import type { MessageSink } from '#io/net/http.ts'
 
-/** Time without any data, not even a pong, before reconnecting to an execution client whose host is reachable. */
+/** Time without any data, not even a pong, before reconnecting to a node whose host is reachable. */
 const IDLE_TIMEOUT_MS = 60_000
 /** The interval at which a silent connection is compared with a new one, as between Drover's processes. */
 const COMPARE_MS = 5_000

@@ -1,6 +1,6 @@
 /**
- * The interface of a change source, which gets a block's state changes from the execution client without executing
- * the block. The client is not trusted: a source returns changes only if they turn the parent's state root into the
+ * The interface of a change source, which gets a block's state changes from the node without executing
+ * the block. The node is not trusted: a source returns changes only if they turn the parent's state root into the
  * block's.
  */
 import type { SenderlessBlock } from '#chain/block/block-rlp.ts'
@@ -15,7 +15,7 @@ export interface ChangeSource {
   /**
    * Returns the block's changes, proven complete against both headers' state roots.
    *
-   * @returns `gap` if the client has pruned the state that the proof needs
+   * @returns `gap` if the node has pruned the state that the proof needs
    * @throws Fault master/client-lost, master/client-busy, and the signal's reason
    */
   fetch(block: BlockWithParent, signal: AbortSignal): Promise<ProvenChanges | Unavailable | 'gap'>
@@ -34,7 +34,7 @@ export interface ProvenChanges {
 
 /** The source cannot prove this block, so the master tries the next one. */
 export interface Unavailable {
-  /** The reason, for operators: the client does not offer the source, or its response is incomplete or wrong. */
+  /** The reason, for operators: the node does not offer the source, or its response is incomplete or wrong. */
   readonly unavailable: string
 }
 

@@ -1,5 +1,5 @@
 /**
- * Proves random changes through a simulated client, whose responses have the form of reth's.
+ * Proves random changes through a simulated node, whose responses have the form of reth's.
  * test/e2e/geth/adversarial does so with a real geth and reth.
  */
 import assert from 'node:assert/strict'
@@ -301,7 +301,7 @@ test('claims are refused if they list an account twice, or code that does not ma
   assert.match(JSON.stringify(await fetch(outcome)), /the new code of 0x0+7 does not match its hash/)
 })
 
-test('a source names what the client refused, but throws if the client is lost', async () => {
+test('a source names what the node refused, but throws if the node is lost', async () => {
   const { claims, fetch } = createScene(1, 'eth_getBlockAccessList', 'witness')
   assert.match(JSON.stringify(await fetch(null)), /eth_getBlockAccessList: .* null; debug_getRaw.*not found/)
   const list = FORMS.eth_getBlockAccessList(claims)

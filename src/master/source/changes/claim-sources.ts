@@ -1,6 +1,7 @@
 /**
- * The change sources whose client lists a block's changes under their plain keys: `bal`, the block access list, and
- * `outcome`, reth's execution outcome. The list is only a claim, which is proven on the parent's trie (prove-claims.ts).
+ * The change sources for which the node lists a block's changes under their plain keys: `bal`, the block access
+ * list, and `outcome`, reth's execution outcome. The list is only a claim, which is proven on the parent's trie
+ * (prove-claims.ts).
  *
  * The trie nodes come from the block's witness or from `eth_getProof`, and each completes the other. A witness is
  * preferred, because it is one call and reth serves proofs only at its head by default.
@@ -34,7 +35,7 @@ export interface ClaimSourceDeps {
   readonly profile: { now(): Pick<ClientProfile, 'witness'> }
   /** A dedicated connection for large responses, so that small calls do not queue behind megabytes. */
   readonly heavy?: ExecutionClient | undefined
-  /** The client's Engine API, on which geth serves access lists. */
+  /** The node's Engine API, on which geth serves access lists. */
   readonly engine?: EngineClient | undefined
 }
 
@@ -75,7 +76,7 @@ export function createClaimSources(
   }
 }
 
-/** Proves claims, and adds nodes for as long as some are missing. Each fetcher is used at most once. */
+/** Proves claims, and adds trie nodes for as long as some are missing. Each fetcher is used at most once. */
 async function prove(
   claims: readonly AccountClaim[],
   { header, parent }: BlockWithParent,
@@ -126,10 +127,7 @@ function nodeFetchers(
       'method' in support ? support.method : undefined,
     )
     if ('witness' in outcome) return outcome.witness
-    throw new Fault(
-      'master/client-error',
-      `the execution client returned no witness: ${outcome.error.message}`,
-    )
+    throw new Fault('master/client-error', `the node returned no witness: ${outcome.error.message}`)
   }
   const paths: NodeFetcher = (verdict) =>
     verdict.kind === 'missingPaths'
@@ -139,6 +137,6 @@ function nodeFetchers(
     verdict.kind === 'missingSiblings'
       ? fetchProofs(client, verdict.keys, header.hash).then(({ nodes }) => nodes.flatMap(nodesBeforeCollapse))
       : undefined
-  // A master that starts from the genesis does not probe witnesses, so its client may serve them after all.
+  // A master that starts from the genesis does not probe witnesses, so its node may serve them after all.
   return support.kind === 'refused' ? [paths, siblings, witness] : [witness, paths, siblings]
 }

@@ -169,13 +169,12 @@ class StateDiff {
       if (round > this.#limits.roundsMax) throw tooLarge(`${this.#limits.roundsMax} rounds of requests`)
       await this.#deps.source.nodes(missing, this.#received)
       const [lacking] = this.#received.lacking(missing)
-      if (lacking !== undefined)
-        throw incomplete(`the execution client did not return ${describeNode(lacking)}`)
+      if (lacking !== undefined) throw incomplete(`the node did not return ${describeNode(lacking)}`)
       tasks = blocked
     }
   }
 
-  /** Descends as far as the known nodes allow. It keeps the tasks in key order, which a client serves fastest. */
+  /** Descends as far as the known trie nodes allow. It keeps the tasks in key order, which a node serves fastest. */
   async #advance(tasks: readonly Task[]): Promise<{ blocked: Task[]; missing: MissingNode[] }> {
     const { slices, cache } = this.#deps
     const blocked: Task[] = []
@@ -234,7 +233,7 @@ class StateDiff {
     if (missing.length > 0) await this.#deps.source.codes(missing, this.#received)
     const [lacking] = this.#received.lacking(missing)
     if (lacking !== undefined)
-      throw incomplete(`the execution client did not return the code with hash ${toHex(lacking.hash)}`)
+      throw incomplete(`the node did not return the code with hash ${toHex(lacking.hash)}`)
     return this.#accounts.map((account) => {
       const hash = codeHashOf(account)
       return hash === undefined ? account : { ...account, code: this.#received.get(hash) }
@@ -266,7 +265,7 @@ export function pathOf({ path, depth }: MissingNode): string {
 export function describeNode(node: MissingNode): string {
   const trie =
     node.owner === undefined ? 'state trie' : `storage trie of the account with hash ${toHex(node.owner)}`
-  return `the ${node.depth === 0 ? 'root' : `node at ${pathOf(node)}`} of the ${trie} ${node.side} the block`
+  return `the ${node.depth === 0 ? 'root' : `trie node at ${pathOf(node)}`} of the ${trie} ${node.side} the block`
 }
 
 export function incomplete(message: string): Fault<'master/changes-incomplete'> {

@@ -1,7 +1,7 @@
 /**
- * Asks the execution client which keys a block may have changed. The answers are only hints: a wrong key costs a
+ * Asks the node which keys a block may have changed. The answers are only hints: a wrong key costs a
  * proof, and a missing one is noticed when the tries are compared. So responses are read leniently, and a call that
- * the client refuses yields no keys.
+ * the node refuses yields no keys.
  */
 import { KeySet, type StateKeys } from '#chain/proof/state-keys.ts'
 import { systemTypeOf } from '#chain/transaction/system-types.ts'
@@ -23,7 +23,7 @@ const ADDRESS_PADDING = '0'.repeat(24)
 
 export interface LikelyKeys {
   readonly keys: StateKeys
-  /** False if the client has no tracer, or could not trace the block. */
+  /** False if the node has no tracer, or could not trace the block. */
   readonly isTraced: boolean
 }
 
@@ -81,7 +81,7 @@ export async function* fetchFurtherKeys(
   yield keysIn(await ask(client, 'eth_getBlockReceipts', hash))
   // Accounts that the chain's rules name: recipients of fees, and contracts that a fork replaces.
   yield keysIn((await ask(client, 'debug_chainConfig')) ?? (await ask(client, 'admin_nodeInfo')))
-  // The calls of system transactions, which a client may leave out of a block's trace.
+  // The calls of system transactions, which a node may leave out of a block's trace.
   const calls = body.transactions.flatMap(({ type, raw }) => systemTypeOf(type)?.innerCalls?.(raw) ?? [])
   for (const call of calls.slice(0, INNER_CALLS_MAX)) {
     const options = { tracer: 'prestateTracer', tracerConfig: { disableCode: true } }
@@ -119,7 +119,7 @@ function trace(
   return ask(client, 'debug_traceBlockByHash', hash, { tracer: 'prestateTracer', tracerConfig })
 }
 
-/** Returns a call's result, or undefined if the client refuses the call or the call is too heavy. */
+/** Returns a call's result, or undefined if the node refuses the call or the call is too heavy. */
 async function ask(client: ExecutionClient, method: string, ...params: unknown[]): Promise<unknown> {
   try {
     const outcome = await client.request(method, params)

@@ -1,6 +1,6 @@
 /**
  * Fetches trie nodes with `eth_getProof`, and code with `eth_getCode`. Both calls need plain keys, and the proof of
- * any key below a node includes that node. For each missing node, this source therefore tries in turn:
+ * any key below a trie node includes it. For each missing one, this source therefore tries in turn:
  *
  * 1. the keys below it that the block has probably changed, all at once;
  * 2. one key below it from those that recent blocks changed, or from the usual keys of system contracts;
@@ -29,7 +29,7 @@ import { fetchFurtherKeys, fetchLikelyKeys } from './fetch-hints.ts'
 import { KeyIndex } from './key-index.ts'
 import type { TimeSlices } from './time-slices.ts'
 
-/** Accounts per batch of proofs. Both sides of eight blocks are fetched at once, and the client's queue holds 1,024. */
+/** Accounts per batch of proofs. Both sides of eight blocks are fetched at once, and the node's queue holds 1,024. */
 const PROOF_BATCH_ACCOUNTS = 48
 /** Recent keys per generation, of which there are two. */
 const RECENT_KEYS_MAX = 16_384
@@ -85,7 +85,7 @@ interface HintDeps {
   readonly slices: TimeSlices
 }
 
-/** The source for one block. Its methods throw Fault master/changes-incomplete and the errors of the client. */
+/** The source for one block. Its methods throw Fault master/changes-incomplete and the errors of the node. */
 export class HintedNodes implements NodeSource {
   readonly #block: BlockWithParent
   readonly #deps: HintDeps
@@ -122,8 +122,8 @@ export class HintedNodes implements NodeSource {
     if (lacking[0] === undefined) return
     const problem =
       keyless === undefined
-        ? `the client's proofs lack ${describeNode(lacking[0])}`
-        : `no hint names a key below ${describeNode(keyless)}${this.#isTraced ? '' : ', because the client did not trace the block (debug_traceBlockByHash)'}`
+        ? `the node's proofs lack ${describeNode(lacking[0])}`
+        : `no hint names a key below ${describeNode(keyless)}${this.#isTraced ? '' : ', because the node did not trace the block (debug_traceBlockByHash)'}`
     await explained(fallback.nodes(lacking, received), problem)
   }
 
@@ -182,7 +182,7 @@ export class HintedNodes implements NodeSource {
     }
   }
 
-  /** Adds keys whose proofs include the node. Returns false if none is known. */
+  /** Adds keys whose proofs include the trie node. Returns false if none is known. */
   async #addKeysBelow(node: MissingNode, keys: KeySet): Promise<boolean> {
     const path = pathOf(node)
     if (node.owner === undefined) {

@@ -1,5 +1,5 @@
 /**
- * Fetches trie nodes and code over snap/1, with GetTrieNodes and GetByteCodes (devp2p, caps/snap.md). A client may
+ * Fetches trie nodes and code over snap/1, with GetTrieNodes and GetByteCodes (devp2p, caps/snap.md). A node may
  * cut a response short or skip items, so responses are matched by hash, and the rest is requested again.
  */
 import type { RlpItem } from '#chain/codec/rlp.ts'
@@ -8,7 +8,7 @@ import { hexPrefix, nibblesOf } from '#chain/trie/nibbles.ts'
 import type { SnapRequester } from '#devp2p/peer.ts'
 import type { NodeSource, MissingNode, Received, Side } from './diff-states.ts'
 
-/** geth stops after 1,024 reads, which include the nodes above the requested ones. */
+/** geth stops after 1,024 reads, which include the trie nodes above the requested ones. */
 const ITEMS_MAX = 512
 /** geth's own limit for a response. */
 const RESPONSE_BYTES = rlpOf(2 * 2 ** 20)

@@ -1,4 +1,4 @@
-/** Compares random states through a simulated client. test/e2e/geth/adversarial does so with a real geth. */
+/** Compares random states through a simulated node. test/e2e/geth/adversarial does so with a real geth. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
@@ -122,7 +122,7 @@ function expectedChanges(before: Served, after: Served) {
   )
 }
 
-/** A client with a block and its parent. */
+/** A node with a block and its parent. */
 class World {
   readonly clock = createVirtualClock()
   readonly calls: string[] = []
@@ -341,7 +341,7 @@ const REFUSALS: Record<string, [RegExp, (world: World) => unknown]> = {
   'serves other code': [/did not return the code/, ({ node }) => (node.codeOf = () => word(3))],
 }
 for (const [name, [reason, arrange]] of Object.entries(REFUSALS))
-  test(`walk is unavailable if the client ${name}`, async () => {
+  test(`walk is unavailable if the node ${name}`, async () => {
     const world = new World(...TRANSFER)
     arrange(world)
     assert.match(await world.fetch(world.sources('with a peer').walk, 61_000), reason)
@@ -355,7 +355,7 @@ test('walk refuses accounts with further fields', async () => {
   )
 })
 
-test('walk dials when it is needed, redials a client that has restarted, and closes an idle connection', async () => {
+test('walk dials when it is needed, redials a node that has restarted, and closes an idle connection', async () => {
   const world = new World(...TRANSFER)
   const { walk } = world.sources('with a peer')
   assert.deepEqual([world.calls, world.connections], [[], []])
@@ -373,7 +373,7 @@ test('walk dials when it is needed, redials a client that has restarted, and clo
   assert.equal(await world.fetch(walk), 'hashed')
 })
 
-test('walk gets into a full client that accepts one connection in 30 s, without dialling for every block', async () => {
+test('walk gets into a full node that accepts one connection in 30 s, without dialling for every block', async () => {
   const world = new World(...TRANSFER)
   let [isTrusted, throttledUntilMs] = [false, 0]
   world.methods['admin_addTrustedPeer'] = () => (isTrusted = true)
@@ -469,13 +469,13 @@ test('hints notice each key that the tracer hides, and the peer supplies what is
     world.methods['debug_traceBlockByHash'] = () => [{ result: { post } }]
     assert.match(
       await world.fetch(world.sources('without a peer').hints),
-      /^no hint names a key below the node/,
+      /^no hint names a key below the trie node/,
     )
     assert.equal(await world.fetch(world.sources('with a peer').hints), 'hashed')
   }
 })
 
-test('hints go on after a call that is too heavy, but not without the client', async () => {
+test('hints go on after a call that is too heavy, but not without the node', async () => {
   const world = new World(...TRANSFER)
   const failWith = (code: string) => () => {
     throw new Fault(code, code)

@@ -1,6 +1,6 @@
 /**
  * The change sources that compare a block's tries with its parent's (diff-states.ts). They differ in how they fetch
- * the nodes: `walk` by path from the client's P2P port, and `hints` as the proofs of keys that the client suggests.
+ * trie nodes: `walk` by path from the node's P2P port, and `hints` as the proofs of keys that the node suggests.
  * Neither knows a rule of the chain.
  */
 import type { Source } from '#chain/block/frame.ts'
@@ -16,7 +16,10 @@ import { HintedNodes, KnownKeys } from './hinted-nodes.ts'
 import { snapNodes } from './snap-nodes.ts'
 import { TimeSlices } from './time-slices.ts'
 
-/** Time for one source to prove one block. It starts again while nodes keep arriving, or a large block would never prove. */
+/**
+ * Time for one source to prove one block. It restarts while trie nodes keep arriving, or a large block would
+ * never prove.
+ */
 const TIMEOUT_MS = 60_000
 
 export interface TrieSourceDeps {
@@ -34,7 +37,7 @@ interface Attempt {
 }
 
 /**
- * Creates the sources `hints` and `walk`, which share a cache of trie nodes and a connection to the client's P2P
+ * Creates the sources `hints` and `walk`, which share a cache of trie nodes and a connection to the node's P2P
  * port. They never report a gap, because snap/1 does not say why it returns nothing.
  *
  * @param lifetime closes that connection

@@ -62,7 +62,7 @@ test('fetchAccessListKeys returns undefined for a missing or malformed list', as
     assert.equal(await keysFrom({ engine_getPayloadBodiesByHashV2 }), undefined)
 })
 
-test('fetchAccessListKeys does without an unreachable Engine API, but not without the client', async () => {
+test('fetchAccessListKeys does without an unreachable Engine API, but not without the node', async () => {
   const refusing = { request: async () => ({ error: { code: -32601, message: 'no such method' } }) }
   const down = { request: () => Promise.reject(new Fault('net/unreachable', 'connection refused')) }
   const fetch = (client: object) =>

@@ -8,7 +8,7 @@ import { toHex } from '#lib/bytes.ts'
 import { type AccessListSource, fetchAccessList } from '#master/client/fetch-access-list.ts'
 
 /**
- * Returns the keys in a block's access list, or undefined before Amsterdam or if the client serves no valid list.
+ * Returns the keys in a block's access list, or undefined before Amsterdam or if the node serves no valid list.
  *
  * @throws the errors of `fetchAccessList`
  */

@@ -1,6 +1,4 @@
-/**
- * Fetches accounts, storage slots and code from the execution client with plain RPC calls, without proofs.
- */
+/** Fetches accounts, storage slots and code from the node with plain RPC calls, without proofs. */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { jsonBigint, jsonBytes } from '#chain/codec/json-fields.ts'
 import type { StateKeys } from '#chain/proof/state-keys.ts'

@@ -4,7 +4,7 @@
  *
  * The first proofs cover the block access list. Without one, they cover the keys that appear in the block and
  * those that each transaction reads when run alone. The executor then reports any keys that are still
- * missing, usually none. The client can fail but cannot lie: a forged trie node has a different hash and is
+ * missing, usually none. The node can fail but cannot lie: a forged trie node has a different hash and is
  * never looked up.
  */
 import type { Block } from '#chain/block/frame.ts'
@@ -32,14 +32,14 @@ const ZERO_HASH = `0x${'00'.repeat(32)}`
 export interface ProofDeps extends Omit<RoundDeps, 'executor'> {
   /** For `eth_createAccessList`, which never completes for some transactions. */
   readonly bestEffortCalls: BestEffortCalls
-  /** The client's Engine API, for block access lists. */
+  /** The node's Engine API, for block access lists. */
   readonly engine?: EngineClient | undefined
 }
 
 /**
  * Creates the prover.
  *
- * @param source `bal` if the client serves access lists for its newest blocks
+ * @param source `bal` if the node serves access lists for its newest blocks
  */
 export function proofsProver(
   client: ExecutionClient,

@@ -59,7 +59,7 @@ test('one replica with the full state is enough to fill a gap', async () => {
   )
 })
 
-test('a master does not wait for replicas in state sync, whose client has pruned that state too', async () => {
+test('a master does not wait for replicas in state sync, whose node has pruned that state too', async () => {
   assert.equal(await (await withReplicas(SYNCING, SYNCING)).request(first, 0), undefined)
 })
 
@@ -71,7 +71,7 @@ test('each block waits a limited time for an unreachable replica', async () => {
   await assert.rejects(request(second, 0), { code: 'master/no-replica' })
 })
 
-test('replicaProver recovers the senders from signatures instead of trusting the client', async () => {
+test('replicaProver recovers the senders from signatures instead of trusting the node', async () => {
   const signer = privateKeyToAccount(`0x${'11'.repeat(32)}`)
   const signed = decodeTransaction(fromHex(await signer.signTransaction({ chainId: 1, type: 'eip1559' })))
   const block = { ...first.block, transactions: [signed], senders: [new Uint8Array(20)] }

@@ -1,5 +1,5 @@
 /**
- * Fills a gap from a replica: blocks whose parent state the execution client has pruned are executed on a
+ * Fills a gap from a replica: blocks whose parent state the node has pruned are executed on a
  * replica's full state. A replica has no trie, so these frames have the level `receipts`. Otherwise the feed
  * would skip the gap and every replica would lose its synced state, so a master waits some time for an
  * unreachable replica.
@@ -22,8 +22,7 @@ import type { DecodedInput } from '#master/execute/messages.ts'
 import { createStateRequester } from '#link/codec/state-sync.ts'
 import { attemptOf, PRUNED, type Prover } from '#master/source/prover.ts'
 
-const FILLING_GAP =
-  "execution client has pruned the state for the next blocks; executing them on a replica's state"
+const FILLING_GAP = "node has pruned the state for the next blocks; executing them on a replica's state"
 
 /**
  * Fetches the state that a block reads from a replica. Resolves with undefined if no replica has the full
@@ -70,8 +69,7 @@ export function replicaProver(
 }
 
 /**
- * Recovers the senders from the signatures, because no state root will verify the ones that the client
- * reports.
+ * Recovers the senders from the signatures, because no state root will verify the ones that the node reports.
  *
  * @throws Fault master/client-bad-response
  */

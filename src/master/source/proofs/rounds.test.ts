@@ -27,6 +27,6 @@ test('executeInRounds completes a block that follows a linked list of 100 slots'
   })
 })
 
-test('executeInRounds gives up if the client never returns a slot', async () => {
+test('executeInRounds gives up if the node never returns a slot', async () => {
   await assert.rejects(lacking(Array(100).fill(7)), { code: 'master/client-timeout' })
 })

@@ -48,7 +48,7 @@ export async function executeInRounds(
   }
   throw new Fault(
     'master/client-timeout',
-    `the execution client did not return all state that block ${number} reads within ${PROOF_TIMEOUT_MS} ms, or in ${PROOF_RETRIES_MAX} attempts for the same keys: a witness avoids these rounds, and drover doctor shows how to enable witnesses`,
+    `the node did not return all state that block ${number} reads within ${PROOF_TIMEOUT_MS} ms, or in ${PROOF_RETRIES_MAX} attempts for the same keys: a witness avoids these rounds, and drover doctor shows how to enable witnesses`,
     { block: number },
   )
 }

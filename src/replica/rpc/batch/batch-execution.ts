@@ -112,7 +112,7 @@ export interface RequestContext {
    * default the permit is released as soon as the response is ready.
    */
   readonly holdPermit?: (leave: () => void) => void
-  /** Reports the cost of a call to an execution client, as it is made. */
+  /** Reports the cost of a call to a node, as it is made. */
   onFetch?(units: number): void
 }
 

@@ -132,7 +132,7 @@ test('state written since the start block is served locally, and other state is 
 test('a tracer that replicas lack is forwarded with its block', async () => {
   const { request, head } = replica()
   const known = await request('debug_traceCall', { to: MISSING }, 'latest', { tracer: 'callTracer' })
-  assert.equal(known.otherwise.error.code, -32005, 'an execution client has the state')
+  assert.equal(known.otherwise.error.code, -32005, 'a node has the state')
   for (const config of [{ tracer: '{}' }, { tracer: 'muxTracer', tracerConfig: { '{}': {} } }]) {
     const questions: [string, ...unknown[]][] = [
       ['debug_traceBlockByNumber', '0x65', config],
@@ -141,12 +141,12 @@ test('a tracer that replicas lack is forwarded with its block', async () => {
     for (const question of questions) {
       const { requested, otherwise } = await request(...question)
       assert.deepEqual(requested.slice(-2), [question.length > 3 ? { blockHash: head } : '0x65', config])
-      assert.match(otherwise.error.message, /^a JavaScript tracer needs an execution client/)
+      assert.match(otherwise.error.message, /^a JavaScript tracer needs a node/)
     }
   }
 })
 
-test('state missing at an old block is fetched at the head, which execution clients have not pruned', async () => {
+test('state missing at an old block is fetched at the head, which nodes have not pruned', async () => {
   const { request, missed, head } = replica({ isFurther: true })
   await request('eth_getBalance', MISSING, '0x65')
   assert.deepEqual(
@@ -219,7 +219,7 @@ test('a cleared slot is zero from that block on, and is fetched at an earlier bl
   )
   const { requested, otherwise } = await request('eth_getStorageAt', MISSING, '0x0', '0x65')
   assert.deepEqual(requested.at(-1), { blockHash: paidAt })
-  assert.equal(otherwise.error.code, -32000, 'no retry helps once the client has pruned that block')
+  assert.equal(otherwise.error.code, -32000, 'no retry helps once the node has pruned that block')
   assert.deepEqual(
     missed.map(({ block }) => block),
     [paidAt],

@@ -127,7 +127,7 @@ function textOf(item: Item): string {
       : assert.fail(item.kind)
 }
 
-/** Checks that a call is forwarded for its unknown block hash, and returns the response if no client has it. */
+/** Checks that a call is forwarded for its unknown block hash, and returns the response if no node has it. */
 function ifUnknown(item: Item | undefined): Item {
   assert.ok(item?.kind === 'forward' && item.reason === 'unknown_block', item?.kind)
   return { kind: 'responded', json: item.otherwise }
@@ -472,7 +472,7 @@ test('requests fail as not ready until the replica reaches the end of the feed',
   assert.equal(error(response.items[1]).code, -32600)
 })
 
-test('calls that need an execution client are forwarded with a fallback response', async () => {
+test('calls that need a node are forwarded with a fallback response', async () => {
   const { add, items, write } = replica()
   const frames = Array.from({ length: 5 }, () => add())
   const blockHash = frames[1]?.block.header.hash
@@ -492,7 +492,7 @@ test('calls that need an execution client are forwarded with a fallback response
     ],
     [
       call('eth_sendRawTransaction', '0x00'),
-      serverError('this request needs an execution client: send it to a gateway that has --masters'),
+      serverError('this request needs a node: send it to a gateway that has --masters'),
     ],
   ]
   const responses = await items(expected.map(([question]) => question))
@@ -599,7 +599,7 @@ test("eth_getLogs rejects too many results with a suggested range in Infura's fo
   assert.equal((result(fitting) as unknown[]).length, 10_000)
 })
 
-test("eth_getLogs limits its range by the operator's option, else by the client's limit, else not at all", async () => {
+test("eth_getLogs limits its range by the operator's option, else by the node's limit, else not at all", async () => {
   const cases = [
     [{}, {}, undefined],
     [{}, { logRangeLimit: 4 }, undefined],

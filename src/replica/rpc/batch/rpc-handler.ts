@@ -1,8 +1,8 @@
 /**
  * The replica's JSON-RPC handler: serves request bodies from the store, for both HTTP and the gateway link.
  *
- * A call for a block that is announced but not served yet waits for a limited time. A call that needs an
- * execution client is marked for forwarding, and unknown data is never reported as absent. A gateway's
+ * A call for a block that is announced but not served yet waits for a limited time. A call that needs a
+ * node is marked for forwarding, and unknown data is never reported as absent. A gateway's
  * request is served at exactly the head that it specifies, or not at all. Until the replica is ready, only
  * reads of finalized blocks are served.
  */

@@ -197,8 +197,8 @@ function storedBlocks(blocks: Need['blocks'], { head, snapshot }: RpcContext): F
 }
 
 /**
- * Forwards a call that only an execution client can serve, unless it must wait for a block that a master has
- * announced. `error` is the response if no client serves it.
+ * Forwards a call that only a node can serve, unless it must wait for a block that a master has
+ * announced. `error` is the response if no node serves it.
  */
 function passThrough(call: Call, error: RpcError, context: RpcContext): CallAttempt {
   const { blocks } = needAt(call, context)
@@ -208,7 +208,7 @@ function passThrough(call: Call, error: RpcError, context: RpcContext): CallAtte
   return forward(call, { reason: 'pass_through', error }, context, { blocks })
 }
 
-/** Forwards a call for a block hash that this replica does not know. `notFound` is the response if no client does. */
+/** Forwards a call for a block hash that this replica does not know. `notFound` is the response if no node does. */
 function forwardUnknownBlock(call: Call, notFound: CallAttempt): CallAttempt {
   if (notFound instanceof Error || notFound.item.kind !== 'responded') return notFound
   if (methodOf(call.method)?.forwarded === false) return notFound
@@ -254,7 +254,7 @@ function handleNonLocal(call: Call, context: RpcContext): CallAttempt {
   const method = methodOf(call.method)
   if (method === undefined) return failure(call, unknownMethod(call))
   if (method.where === 'filter') return failure(call, FILTERS_UNSUPPORTED)
-  // All other methods in the table need an execution client, which the gateway may reach through a master.
+  // All other methods in the table need a node, which the gateway may reach through a master.
   return forward(call, { reason: 'pending', error: NO_CLIENT }, context, { blocks: [] })
 }
 
@@ -347,7 +347,7 @@ function forward(
 
 /**
  * Returns the error message for a trace whose block or transaction is not at or below the served head.
- * A replica that stores only state or only the index (`--serve`) leaves traces to an execution client, which
+ * A replica that stores only state or only the index (`--serve`) leaves traces to a node, which
  * may be ahead of that head.
  *
  * @throws RpcFailure, BlockNotYetServed, ForwardRequired

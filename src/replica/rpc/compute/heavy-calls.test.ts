@@ -504,7 +504,7 @@ test('offloaded results count towards the batch response limit', async () => {
   )
 })
 
-test('a compute-only method waits for an announced block, and is forwarded if it needs an execution client', async () => {
+test('a compute-only method waits for an announced block, and is forwarded if it needs a node', async () => {
   const { add, request, sharedStatus } = replica(undefined, (params, context) => {
     const selector = params === 'pending' ? ({ kind: 'tag', tag: params } as const) : TWO
     return findNumber(context, selector) ?? null

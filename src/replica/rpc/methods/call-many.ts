@@ -1,6 +1,6 @@
 /**
  * eth_callMany, with reth's results. geth lacks the method, so a forwarded call may find nobody to serve it. Calls
- * after a whole block therefore get their state as those of trace_callMany do, from the client if the store lacks it.
+ * after a whole block therefore get their state as those of trace_callMany do, from the node if the store lacks it.
  */
 import { type BundleCallResult, callMany } from '#evm/call/call-many.ts'
 import { stateBeforeTransaction } from '#evm/trace/block-session.ts'
@@ -102,11 +102,11 @@ function resultJson(result: BundleCallResult): Json {
     : { error: rethRevertMessage(result.output) }
 }
 
-/** Replaces the error that a caller gets if no execution client has the method. */
+/** Replaces the error that a caller gets if no node has the method. */
 function withOwnFallback(forward: ForwardRequired, { snapshot, head }: RpcContext): ForwardRequired {
   const { reason } = forward.fallback
   if (reason !== 'pending' && reason !== 'old_block' && reason !== 'old_state') return forward
   const range = `${snapshot.historyFrom} to ${head.head.number}`
-  const message = `state is not available: this replica has that of blocks ${range}, and no execution client serves eth_callMany at the requested one`
+  const message = `state is not available: this replica has that of blocks ${range}, and no node serves eth_callMany at the requested one`
   return new ForwardRequired({ reason, error: { code: CODE.server, message } }, forward.need)
 }

@@ -19,7 +19,7 @@ import type { Handlers } from '#replica/rpc/call/handler.ts'
 export const configMethods = {
   eth_config: (params, context) => {
     readParams(params)
-    // A client without this method must be able to say so.
+    // A node without this method must be able to say so.
     if (context.snapshot.isWithoutRules(context.head.head.number))
       throw needsExecutionClient('the current rules')
     forwardByRules(context, 'eth_config')

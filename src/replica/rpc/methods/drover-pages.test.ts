@@ -230,7 +230,7 @@ test('slots without preimages are named by hash in a delta, and fail a storage r
   }
 })
 
-test('drover_getLogs without a client rejects a cursor inside the start block, and accepts one after it', () => {
+test('drover_getLogs without a node rejects a cursor inside the start block, and accepts one after it', () => {
   const whole = replica()
   whole.add(logs(3))
   const joined = replica(whole.chain[0])

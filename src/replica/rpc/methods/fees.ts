@@ -1,5 +1,5 @@
 /**
- * Fee methods. The suggested priority fee is the execution client's, which masters announce for each head. Without
+ * Fee methods. The suggested priority fee is the node's, which masters announce for each head. Without
  * one, it comes from geth's gas price oracle (eth/gasprice) with its default settings. The fees of the next block are
  * computed from stored blocks.
  */

@@ -1,7 +1,7 @@
 /**
  * eth_fillTransaction: fills in the missing fields of a transaction for a wallet to sign. The call is
  * forwarded if it has no nonce or carries blobs, because only a transaction pool knows the sender's next
- * nonce, and only an execution client computes blob commitments.
+ * nonce, and only a node computes blob commitments.
  */
 import type { CallRunner } from '#evm/call/call.ts'
 import { fillFees } from '#evm/fill-fees.ts'

@@ -217,7 +217,7 @@ function rangeOf(filter: LogFilter, context: RpcContext): BlockRange {
   return { from, to }
 }
 
-/** Leaves a range with `pending` to the execution client, which may have flashblocks. geth rejects it with this error. */
+/** Leaves a range with `pending` to the node, which may have flashblocks. geth rejects it with this error. */
 function forwardPending(begin: NumberSelector, context: RpcContext): never {
   const refusal = failed('invalidParams', 'pending logs are not supported')
   if (isUnsetFinalityTag(context, begin)) throw refusal

@@ -80,7 +80,7 @@ function createHandlers(clientVersion: string): Record<LocalMethod, Handler> {
     }),
     eth_capabilities: withoutParams(capabilities),
     rpc_modules: withoutParams(() => {
-      throw new ForwardRequired({ reason: 'client_only', result: MODULES }) // a gateway adds the client's
+      throw new ForwardRequired({ reason: 'client_only', result: MODULES }) // a gateway adds the node's
     }),
     'rpc.discover': withoutParams(() => document),
   } satisfies Handlers
@@ -115,7 +115,7 @@ function withoutParams(compute: (context: RpcContext) => Json): Handler {
 
 /**
  * eth_capabilities: reports the blocks for which this replica has each kind of data. A gateway adds what the
- * execution clients have.
+ * nodes have.
  */
 function capabilities({ head, snapshot }: RpcContext): never {
   const from = (oldest: number): Json => ({ disabled: false, oldestBlock: quantityText(oldest) })

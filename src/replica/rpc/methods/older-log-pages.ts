@@ -1,5 +1,5 @@
 /**
- * The pages of drover_getLogs for blocks that are older than the store. They are cut from the execution client's
+ * The pages of drover_getLogs for blocks that are older than the store. They are cut from the node's
  * eth_getLogs. Such blocks are final, so a page never has removed logs.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
@@ -10,7 +10,7 @@ import { type Cursor, cursorAt, cursorText, unknownCursor } from '#rpc/subscript
 import { ClientCalls } from '#replica/rpc/trace-state/client-calls.ts'
 import { ForwardRequired, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
 
-/** The blocks that one page covers. A narrower range is tried if the client rejects one, or its response is too large. */
+/** The blocks that one page covers. A narrower range is tried if the node rejects one, or its response is too large. */
 const PAGE_BLOCKS = [1_024, 32, 1]
 
 export interface OlderPage {
@@ -31,14 +31,14 @@ type ClientLog = Readonly<Record<'blockNumber' | 'blockHash' | 'logIndex', strin
 /**
  * Returns `{ logs, cursor, more }`.
  *
- * @throws OffloadRequired and ForwardRequired, to call the client, or to try another replica if no client has the blocks
+ * @throws OffloadRequired and ForwardRequired, to call the node, or to try another replica if no node has the blocks
  */
 export function olderLogPage(
   context: RpcContext,
   { filter, after, from, end, limit, bytesMax, blocksMax }: OlderPage,
 ): Json {
   const { snapshot, head } = context
-  const message = `this replica has logs only from block ${snapshot.chainFrom}, and no execution client has served older ones: use eth_getLogs`
+  const message = `this replica has logs only from block ${snapshot.chainFrom}, and no node has served older ones: use eth_getLogs`
   const unavailable = () =>
     new ForwardRequired({ reason: 'old_block', error: { code: CODE.pruned, message } })
   context.offloadNow?.()

@@ -1,6 +1,6 @@
 /**
  * Encodes the headers, blocks, transactions and receipts of a block that has an annex (store/codec/annex.ts). No rule
- * is consulted: what does not follow from the block's bytes comes from the client's JSON in its frame.
+ * is consulted: what does not follow from the block's bytes comes from the node's JSON in its frame.
  */
 import type { JsonObject } from '#chain/codec/json-fields.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -65,7 +65,7 @@ export function opaqueHeaderJson({ header, annex }: AnnexedHeader): Json {
 }
 
 /**
- * Forwards a call whose response lists a block's transactions, if the client has more than the block's roots commit to.
+ * Forwards a call whose response lists a block's transactions, if the node has more than the block's roots commit to.
  *
  * @throws ForwardRequired
  */
@@ -115,7 +115,7 @@ export function transactionOf(block: RawBlock, index: number): AnnexedTransactio
   return { raw, hash, sender, index, annex: block.annexes?.[index] }
 }
 
-/** Creates a writer for a block's transactions. A signed one to which the client only adds fields takes the fast path. */
+/** Creates a writer for a block's transactions. A signed one to which the node only adds fields takes the fast path. */
 export function opaqueTransactionWriter(
   context: TransactionContext,
   annex: BlockAnnex,
@@ -141,7 +141,7 @@ export function opaqueTransactionWriter(
   }
 }
 
-/** Writes a receipt. One of Ethereum's layout to which the client only adds fields takes the fast path. */
+/** Writes a receipt. One of Ethereum's layout to which the node only adds fields takes the fast path. */
 export function writeOpaqueReceipt(
   out: JsonBytes,
   { receiptContext, annex }: { readonly receiptContext: ReceiptContext; readonly annex: BlockAnnex },

@@ -1,6 +1,6 @@
 /**
- * The source of trace_* at `pending`, beside an execution client that lacks reth's trace_*. It fetches the
- * client's pending block once, and replays it on the served head, so all reads see one version of that block.
+ * The source of trace_* at `pending`, beside a node that lacks reth's trace_*. It fetches the
+ * node's pending block once, and replays it on the served head, so all reads see one version of that block.
  */
 import { blockFromJson } from '#chain/block/block-json.ts'
 import { jsonHash, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
@@ -27,7 +27,7 @@ import { type TraceSource, withSource } from '#replica/rpc/tracers/parity-source
 import type { BlockHash } from '#chain/block/block-ref.ts'
 
 const zeros = (bytes: number): string => `0x${'00'.repeat(bytes)}`
-/** A client that has trace_* returns null. */
+/** A node that has trace_* returns null. */
 const PROBE: ClientCall = ['trace_transaction', [zeros(32)]]
 
 /**
@@ -112,7 +112,7 @@ function pendingBlock({ head: { head } }: RpcContext, client: ClientCalls): Repl
 }
 
 /**
- * Returns the state of the served head. If the store is incomplete, the client's prestates stand in for it: the
+ * Returns the state of the served head. If the store is incomplete, the node's prestates stand in for it: the
  * first transaction of any pending block that reads a key sees the value that it has in the parent.
  */
 function parentState(

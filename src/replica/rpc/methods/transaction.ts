@@ -35,7 +35,7 @@ export const transactionMethods = {
   eth_getTransactionByHash: (params, context) => {
     const [hash] = readParams(params, TRANSACTION)
     const found = findTransaction(context, hash)
-    // It may be in a transaction pool or in a block that is not here yet, so only an execution client knows.
+    // It may be in a transaction pool or in a block that is not here yet, so only a node knows.
     if (found === undefined) throw unknownTransaction(context, null)
     return transactionResult(found, context, hash)
   },

@@ -1,5 +1,5 @@
 /**
- * Chooses the block at which missing state is fetched. This is normally the head, because execution clients prune
+ * Chooses the block at which missing state is fetched. This is normally the head, because nodes prune
  * old state: the store has the previous value of everything that a block has changed, so a key that is missing at an
  * old block still has the same value. The exceptions are the slots of a cleared account, replaced code, and side
  * chains.

@@ -70,7 +70,7 @@ test('the master client moves from a far master to the nearest, and stays with t
   assert.deepEqual(received, ['a', 'a', 'a', 'b'])
 })
 
-test('the master client fails over when an execution client is down or lacks the data, and stays with the next master', async () => {
+test('the master client fails over when a node is down or lacks the data, and stays with the next master', async () => {
   const { clock, received, clientOf } = await startMasters({
     down: { kind: 'retry', cause: 'deferred', json: '{}' },
     pruned: {
@@ -136,7 +136,7 @@ for (const fault of ['silent node', 'stall', 'partition'] as const)
       assert.equal(await fetchWithin(2_000), 7, 'a new silence has its own timeout')
     })
 
-test('the master client never returns the partial logs of a pruned client', async () => {
+test('the master client never returns the partial logs of a pruned node', async () => {
   const pruned = { kind: 'responded', json: '{"history":"incomplete","result":[]}' } as const
   const { clock, clientOf } = await startMasters({ a: pruned })
   const logs = clientOf('unix:a')('eth_getLogs', [{}])

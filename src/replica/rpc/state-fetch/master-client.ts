@@ -1,11 +1,11 @@
 /**
- * A replica's client for querying execution clients through the masters, used to read data that predates the
+ * A replica's link client for querying nodes through the masters, used to read data that predates the
  * feed. It connects to a master when it first needs it, and stays with the one that last had a result. If a
- * master does not respond, or its client lacks the method or the data, the request goes to the next one. While
+ * master does not respond, or its node lacks the method or the data, the request goes to the next one. While
  * the master in use is far away, the others are measured now and then, and a nearer one takes its place.
  *
- * A fetch waits out a short stall of a master or its client. Its timeout counts from the start of the silence, so
- * fetches fail quickly during a long one. A heavy call that a client may have run goes to no other (P11).
+ * A fetch waits out a short stall of a master or its node. Its timeout counts from the start of the silence, so
+ * fetches fail quickly during a long one. A heavy call that a node may have run goes to no other (P11).
  */
 import { utf8 } from '#lib/bytes.ts'
 import type { BufferPool } from '#lib/buffer-pool.ts'
@@ -29,7 +29,7 @@ import type { RoomCheck } from '#io/memory-guard.ts'
 /** Timeout of one fetch of missing state. */
 const DEADLINE_MS = 5_000
 const BLOCK_TRACE_DEADLINE_MS = replicaRpcLimits.traceStateFetchTimeoutMs.value
-/** Delay before the masters are asked again, if the execution client of one has stalled. */
+/** Delay before the masters are asked again, if the node of one has stalled. */
 const STALL_RETRY_MS = 250
 /** How long a fetch still waits for a connection to a master that has long been silent, in case it is back. */
 const REDIAL_WAIT_MS = 500
@@ -62,7 +62,7 @@ export function createMasterClient(
   let preferred = 0
   const reported = new Set<string>()
   let measuredMs = Number.NEGATIVE_INFINITY
-  /** When each master or its client was first found silent. The master's next healthy status removes the entry. */
+  /** When each master or its node was first found silent. The master's next healthy status removes the entry. */
   const silentSinceMs = new Map<string, number>()
 
   const markSilent = (address: string, sinceMs = deps.clock.nowMs()): void => {
@@ -168,7 +168,10 @@ export function createMasterClient(
     const deadlineMs = method.startsWith('debug_traceBlock') ? BLOCK_TRACE_DEADLINE_MS : DEADLINE_MS
     const [first, untilMs] = [preferred, deps.clock.nowMs() + deadlineMs]
     let rounds = 1
-    /** A result from a client that may have pruned the data. It counts only if all the others have responded, and a list never does. */
+    /**
+     * A result from a node that may have pruned the data. It counts only if all the others have responded, and
+     * a list never does.
+     */
     let incomplete: unknown
     const responded = new Set<number>()
     for (let i = 0; i < rounds * masters.length && !deps.signal.aborted; i++) {

@@ -1,6 +1,6 @@
 /**
- * Verifies an execution client's eth_getProof result against the state root from the feed. A wrong trie node
- * has a different hash and is never found, so a faulty client can cause a failure but never a wrong value.
+ * Verifies a node's eth_getProof result against the state root from the feed. A wrong trie node
+ * has a different hash and is never found, so a faulty node can cause a failure but never a wrong value.
  */
 import { ancestorsOf } from '#chain/proof/ancestors.ts'
 import { ProvenState } from '#chain/proof/proven-state.ts'
@@ -63,7 +63,7 @@ function requireProven(lookup: Lookup, address: Hex): boolean {
   if (lookup !== Lookup.missing) return lookup === Lookup.found
   throw new Fault(
     'replica/bad-proof',
-    `the execution client's proof for ${address} does not match the block's state root`,
+    `the node's proof for ${address} does not match the block's state root`,
     {
       address,
     },

@@ -96,7 +96,7 @@ test('StateFetcher stores nothing whose proof does not match the state root', as
   assert.deepEqual(await kept(altered, [ACCOUNT, CONTRACT_SLOT]), { ...missing, balance: 0, value: 0 })
 })
 
-test('StateFetcher stores no code with a wrong hash, and nothing if no execution client is reachable', async () => {
+test('StateFetcher stores no code with a wrong hash, and nothing if no node is reachable', async () => {
   const wrongCode: ExecutionClientRpc = (method, params) =>
     method === 'eth_getCode' ? Promise.resolve('0x00') : honest(method, params)
   const found = await kept(wrongCode, [ACCOUNT, CONTRACT_SLOT])

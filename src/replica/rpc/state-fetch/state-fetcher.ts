@@ -1,7 +1,7 @@
 /**
  * Fetches missing state on demand, verifies its Merkle proofs, and writes it to the base state.
  *
- * The call that missed the state does not wait: it is forwarded to a master's execution client, and the next
+ * The call that missed the state does not wait: it is forwarded to a master's node, and the next
  * call that reads the same state is served locally. A value is stored only from a block at which its key was
  * missing. At a later block the key may have changed, and an older snapshot would then read the new value.
  */
@@ -24,13 +24,13 @@ const FETCHES_MAX = 8
 const SLOTS_MAX = 1_024
 
 export interface FetchOptions extends FetchCaller {
-  /** Called if no client has responded, so that a retry may succeed. */
+  /** Called if no node has responded, so that a retry may succeed. */
   readonly onUnavailable?: () => void
-  /** A client whose trace_* has another format counts as lacking those methods. */
+  /** A node whose trace_* has another format counts as lacking those methods. */
   readonly traceFormat?: TraceFormat | undefined
 }
 
-/** Calls a JSON-RPC method on an execution client. Resolves to undefined if no result is available. */
+/** Calls a JSON-RPC method on a node. Resolves to undefined if no result is available. */
 export type ExecutionClientRpc = (
   method: string,
   params: readonly unknown[],
@@ -70,10 +70,7 @@ export function createStateFetcher({
   readonly log: Logger
   readonly kept: Counter
 }): StateFetcher {
-  /**
-   * Queued fetches by address. The newest request decides the block, because execution clients prune old
-   * state.
-   */
+  /** Queued fetches by address. The newest request decides the block, because nodes prune old state. */
   const waiting = new Map<Hex, AccountFetch>()
   let running = 0
 

@@ -64,23 +64,23 @@ export function stateNeedOf(missed: readonly MissingKeys[]): StateNeed | undefin
   return { of: 'request', kind: 'keys', cold: { ...first, keys } }
 }
 
-/** The result of a trace's last request for state. JSON from the execution client is not verified yet. */
+/** The result of a trace's last request for state. JSON from the node is not verified yet. */
 export type SuppliedState = { readonly of?: Subject } & Resumable &
   (
     | { readonly kind: 'nothing' }
     | { readonly kind: 'witness'; readonly json: unknown }
-    /** The execution client has no witness for the block. It retains state from block `oldestState` on. */
+    /** The node has no witness for the block. It retains state from block `oldestState` on. */
     | { readonly kind: 'noWitness'; readonly oldestState: number }
     | { readonly kind: 'prestates'; readonly jsons: readonly unknown[] }
     /** The results of all calls for this subject, by `callKey`. That of a failed call is undefined. */
     | { readonly kind: 'responses'; readonly responses: ReadonlyMap<string, unknown> }
   )
 
-/** The caller for whom a call to an execution client is made. */
+/** The caller for whom a call to a node is made. */
 export interface FetchCaller {
   /** Its share of a master's permits is used. */
   readonly client?: CallerKey
-  /** The deadline of its request. A heavy call is awaited until then, because it may go to no other client. */
+  /** The deadline of its request. A heavy call is awaited until then, because it may go to no other node. */
   readonly untilMs?: number
   /** Called if a heavy call was sent, and got no response. */
   readonly onLost?: () => void
@@ -90,7 +90,7 @@ export interface FetchCaller {
 
 /** What the fetches of one call have cost. Its supplier updates it. */
 export interface FetchAccount extends FetchCaller {
-  /** The calls to execution clients. A proof counts once more for each 16 slots. */
+  /** The calls to nodes. A proof counts once more for each 16 slots. */
   fetches: number
   readonly onFetch?: (units: number) => void
 }

@@ -1,5 +1,5 @@
 /**
- * Calls to the execution client from a trace on a compute worker. The worker cannot wait, so a call without a
+ * Calls to the node from a trace on a compute worker. The worker cannot wait, so a call without a
  * response aborts the trace with a `StateNeed`. The supplier makes the call, and the trace runs again with all
  * responses so far.
  */

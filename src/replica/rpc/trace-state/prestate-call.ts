@@ -1,5 +1,5 @@
 /**
- * Builds the call that makes an execution client list the state which a caller's call reads. It has the endpoint's
+ * Builds the call that makes a node list the state which a caller's call reads. It has the endpoint's
  * limits, and leaves out code, so that the gas bounds its output (rpc/node-load/bounds.ts).
  */
 import { exceeds } from '#chain/client-settings.ts'
@@ -9,7 +9,7 @@ import { withEndpointLimits } from '#rpc/node-load/endpoint-limits.ts'
 import type { RpcSettings } from '#rpc/settings.ts'
 import type { ClientCall } from '#replica/rpc/state-fetch/state-need.ts'
 
-/** Calls of one trace_callMany that are sent to the client's prestate tracer. */
+/** Calls of one trace_callMany that are sent to the node's prestate tracer. */
 const CALLS_MAX = 32
 const METHOD = 'debug_traceCall'
 const TRACER = { tracer: 'prestateTracer', tracerConfig: { disableCode: true, includeEmpty: true } }

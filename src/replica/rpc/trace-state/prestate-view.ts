@@ -1,5 +1,5 @@
 /**
- * A state view built from the execution client's prestate tracer, for tracing where the store has no state.
+ * A state view built from the node's prestate tracer, for tracing where the store has no state.
  * Its values are trusted as a forwarded response is, and are never stored.
  *
  * A prestate is incomplete: geth omits what an instruction read before it ran out of gas, and the code that a
@@ -49,7 +49,8 @@ export class PrestateView implements StateView {
     this.#withCode = this.#prestates.slice(0, withCode.length)
     this.#position = position
     this.#client = client
-    // Clients differ in whether a prestate without code shows which accounts have any. One round trip reads them all.
+    // Execution clients differ in whether a prestate without code shows which accounts have any. One round trip
+    // reads them all.
     for (const accounts of this.#prestates.slice(withCode.length))
       for (const address of Object.keys(accounts) as Hex[])
         if (this.#listed(address, this.#withCode).length === 0) this.#peek(address)
@@ -118,7 +119,7 @@ export class PrestateView implements StateView {
   }
 }
 
-/** Decodes a balance or a nonce. Clients write them in hex or as numbers, and may omit a zero. */
+/** Decodes a balance or a nonce. Execution clients write them in hex or as numbers, and may omit a zero. */
 function integerOf(value: unknown, bits: number): bigint {
   // A larger number has lost digits in JSON.parse.
   const isExact = Number.isSafeInteger(value ?? 0) || /^0x[0-9a-f]+$/i.test(String(value))

@@ -41,7 +41,7 @@ test('concurrent traces of one block share one witness request', async () => {
   assert.equal(requested.length, 1)
 })
 
-test('without a witness, the supplier returns the oldest state that the execution client reports', async () => {
+test('without a witness, the supplier returns the oldest state that the node reports', async () => {
   const { begin } = rig({ eth_capabilities: { state: { oldestBlock: '0x9' } } })
   assert.deepEqual(await begin()(WITNESS, signal), { of: 7, kind: 'noWitness', oldestState: 9 })
   assert.deepEqual(await rig().begin()(WITNESS, signal), { of: 7, kind: 'nothing' })
@@ -58,7 +58,7 @@ test('the supplier gives up after its round limit, after its timeout, or on abor
   assert.deepEqual(requested, [])
 })
 
-test('a call that the client cannot trace at its block is traced at the head, and may fetch more single keys', async () => {
+test('a call that the node cannot trace at its block is traced at the head, and may fetch more single keys', async () => {
   const { requested, begin } = rig()
   const supply = begin()
   await supply({ of: 7, kind: 'prestates', calls: [[{}, { blockHash: block }]] }, signal)
@@ -73,7 +73,7 @@ test('a stalled witness request does not delay other traces below the concurrenc
   for (let i = 0; i < 2 * CONCURRENT_FETCHES_MAX; i++) assert.ok(await begin()(KEYS, signal))
 })
 
-test('each block of a range has its own time for the responses of the client', async () => {
+test('each block of a range has its own time for the responses of the node', async () => {
   const { requested, begin, clock } = rig()
   const supply = begin()
   for (let of = 1; of <= 5; of++) {

@@ -1,5 +1,5 @@
 /**
- * Supplies missing state to traces (see traced-state.ts): queries a master's execution client and writes the
+ * Supplies missing state to traces (see traced-state.ts): queries a master's node and writes the
  * verified values to the base state. A waiting trace does not occupy a compute worker, and traces of the same
  * block share one witness.
  */
@@ -18,13 +18,13 @@ import {
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 
 const TIME_MAX_MS = replicaRpcLimits.traceStateFetchTimeoutMs.value
-/** Rounds of requests for single keys per traced block or call, after which it falls back to an execution client. */
+/** Rounds of requests for single keys per traced block or call, after which it falls back to a node. */
 export const FETCH_ROUNDS_MAX = 16
-/** The same for a call that the execution client has failed to trace, so that it is no fallback. */
+/** The same for a call that the node has failed to trace, so that it is no fallback. */
 export const UNAIDED_ROUNDS_MAX = 256
 /** Traces that fetch missing state concurrently. */
 export const CONCURRENT_FETCHES_MAX = 4
-/** Calls of one trace that are in flight to the execution client. */
+/** Calls of one trace that are in flight to the node. */
 const CALLS_IN_FLIGHT_MAX = 4
 const FETCHES_MAX = replicaRpcLimits.stateFetchesMax.value
 /** The budgets that all blocks of a trace_filter may use together. */
@@ -55,7 +55,7 @@ export function createStateSupplierFactory(deps: SupplierDeps): (account: FetchA
     let subject: Subject | undefined
     let responses = new Map<string, unknown>()
     return async (need, signal) => {
-      // The client may be unable to take over a `trace_filter`, so each of its blocks gets the whole time.
+      // The node may be unable to take over a `trace_filter`, so each of its blocks gets the whole time.
       if (need.of !== subject && need.kind === 'responses') untilMs = deps.clock.nowMs() + TIME_MAX_MS
       if (need.of !== subject)
         fetchesMax = Math.min(account.fetches + FETCHES_MAX, SUBJECTS_MAX * FETCHES_MAX)
@@ -137,7 +137,7 @@ function createNeedHandler({ fetcher }: SupplierDeps) {
         for (const params of need.calls) {
           const json = await request('debug_traceCall', params)
           if (json === undefined) onUntraced()
-          // If the client has pruned the block, the same call at its head reads mostly the same keys.
+          // If the node has pruned the block, the same call at its head reads mostly the same keys.
           jsons.push(json ?? (await request('debug_traceCall', params.with(1, 'latest'))))
         }
         return { kind: 'prestates', jsons }

@@ -3,9 +3,9 @@
  * aborts with a `StateNeed`, the supplier adds to the base state, and the trace runs again.
  *
  * A block trace requests the block's witness, executes the block on it once, and stores the keys that were
- * missing. A call trace gets the keys that it reads from the execution client's prestate tracer, and fetches
+ * missing. A call trace gets the keys that it reads from the node's prestate tracer, and fetches
  * them with proofs. Any key that is still missing is then fetched individually. Unverified data from the
- * client therefore only selects keys, and never provides a value.
+ * node therefore only selects keys, and never provides a value.
  */
 import { witnessFromJson } from '#chain/block/witness.ts'
 import { ancestorsOf } from '#chain/proof/ancestors.ts'
@@ -30,7 +30,7 @@ import {
 } from '#replica/rpc/view/rpc-context.ts'
 import { prestateCalls, type RawCall } from './prestate-call.ts'
 
-/** Keys from the client's prestate tracer that are prefetched per trace; the rest are fetched on demand. */
+/** Keys from the node's prestate tracer that are prefetched per trace; the rest are fetched on demand. */
 const KEYS_MAX = 4_096
 /** Offset of the code hash in the 72-byte account record. */
 const CODE_HASH_AT = 40
@@ -58,7 +58,7 @@ export function stateOfBlock(context: RpcContext, replay: Omit<Replay, 'pace'>):
   }
   if (supplied.of === of && supplied.kind === 'noWitness' && of <= supplied.oldestState) {
     const range = `${supplied.oldestState + 1} to ${context.head.head.number}`
-    const message = `block ${of} cannot be traced: this replica lacks state that it reads, and the execution client has witnesses of blocks ${range}`
+    const message = `block ${of} cannot be traced: this replica lacks state that it reads, and the node has witnesses of blocks ${range}`
     throw new ForwardRequired({ reason: 'old_state', error: { code: CODE.server, message } })
   }
   return new PartialStateView(view, (key) => {
@@ -99,7 +99,7 @@ export function stateOfCalls(
   })
 }
 
-/** Builds the signal to fetch state. If the fetch fails, the trace is forwarded to an execution client. */
+/** Builds the signal to fetch state. If the fetch fails, the trace is forwarded to a node. */
 function requireState(need: StateNeed): ForwardRequired {
   return new ForwardRequired(notSynced().fallback, need)
 }

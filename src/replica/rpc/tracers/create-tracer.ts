@@ -74,14 +74,14 @@ function createNamed(name: string, config: unknown, deps: TracerDeps): Tracer {
   return TRACERS[name as keyof typeof TRACERS](config, deps)
 }
 
-/** Thrown by a handler for a tracer that replicas lack. The call is then passed through to an execution client. */
+/** Thrown by a handler for a tracer that replicas lack. The call is then passed through to a node. */
 export class ClientTracerRequired extends Error {
   override name = 'ClientTracerRequired'
-  /** The response if there is no client. */
+  /** The response if there is no node. */
   readonly error: RpcError
 
   constructor(tracer: string) {
-    super('only an execution client has this tracer')
+    super('only a node has this tracer')
     const what = CLIENT_TRACERS.has(tracer) ? tracer : 'a JavaScript tracer'
     const message = `${what} ${NEEDS_CLIENT}: use a gateway that is linked to a master, or one of ${REPLICA_TRACERS.join(', ')}`
     this.error = unknownTracerError(tracer) ?? { code: CODE.server, message }

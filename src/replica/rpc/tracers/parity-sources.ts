@@ -1,9 +1,9 @@
 /**
- * The two sources of the blocks and state that trace_* runs on: the store, and the execution client for what
- * the store lacks. Call traces come from the client's own trace_* if it has them in the cluster's format. Otherwise a
- * replica takes the block and the state that each transaction reads from the client, and runs its own tracers.
+ * The two sources of the blocks and state that trace_* runs on: the store, and the node for what
+ * the store lacks. Call traces come from the node's own trace_* if it has them in the cluster's format. Otherwise a
+ * replica takes the block and the state that each transaction reads from the node, and runs its own tracers.
  *
- * If both fail, the call is forwarded, and a client or upstream with its own trace_* may still serve it.
+ * If both fail, the call is forwarded, and a node or upstream with its own trace_* may still serve it.
  */
 import { blockFromJson, checkedHeaderFromJson, needsRawBlock } from '#chain/block/block-json.ts'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
@@ -71,9 +71,9 @@ export interface TraceSource {
 }
 
 /**
- * Runs `trace` on the store, or on the execution client's data if the store cannot serve it.
+ * Runs `trace` on the store, or on the node's data if the store cannot serve it.
  *
- * @param of names the responses of the client, which are kept until the subject changes
+ * @param of names the responses of the node, which are kept until the subject changes
  * @throws ForwardRequired to fetch state, or if neither source can serve it; and whatever `trace` throws
  */
 export function withSource<T>(context: RpcContext, of: Subject, trace: (source: TraceSource) => T): T {
@@ -86,14 +86,13 @@ export function withSource<T>(context: RpcContext, of: Subject, trace: (source: 
     const isSlow = error.need?.kind === 'keys' && typeof error.need.of === 'number'
     if (error.need !== undefined && !isSlow) throw error
     if (context.supplied === undefined)
-      throw untraceable(context, 'it needs --masters to get older state from an execution client')
+      throw untraceable(context, 'it needs --masters to get older state from a node')
   }
   try {
     return trace(new ClientSource(context, client))
   } catch (error) {
     if (faultCode(error) !== 'chain/malformed') throw error
-    const remedy =
-      'the execution client must retain the state of this block, and serve the debug or trace API'
+    const remedy = 'the node must retain the state of this block, and serve the debug or trace API'
     throw untraceable(context, `${remedy} (${messageOf(error)})`)
   }
 }
@@ -109,7 +108,7 @@ export function requireBlock(source: TraceSource, where: BlockSelector): number 
   throw failed('server', where.kind === 'hash' ? 'header for hash not found' : 'header not found')
 }
 
-/** The fallback error is not retryable, because the client may have no trace_* for the forwarded call. */
+/** The fallback error is not retryable, because the node may have no trace_* for the forwarded call. */
 function untraceable({ snapshot, head }: RpcContext, reason: string): ForwardRequired {
   const range = `${snapshot.historyFrom + 1} to ${head.head.number}`
   const message = `cannot trace: this replica has state history for blocks ${range}, and ${reason}`
@@ -157,7 +156,7 @@ export function findStored(context: RpcContext, where: BlockSelector): number | 
       unknownBlock(context, where)
     )
   } catch (error) {
-    // The client may have it on a side chain.
+    // The node may have it on a side chain.
     if (isGeth && error instanceof UnknownBlockHash && context.supplied) throw prunedHistory(context)
     if (!(error instanceof NonCanonicalBlock)) throw error
     return sideBlock(context, where, error)
@@ -191,7 +190,7 @@ function sideBlock({ settings }: RpcContext, where: BlockSelector, elsewhere: Er
     : elsewhere
 }
 
-/** Its methods throw a `chain/malformed` Fault if the client fails to trace, or its response is unusable. */
+/** Its methods throw a `chain/malformed` Fault if the node fails to trace, or its response is unusable. */
 class ClientSource implements TraceSource {
   readonly #context: RpcContext
   readonly #client: ClientCalls
@@ -206,7 +205,7 @@ class ClientSource implements TraceSource {
     try {
       return findStored(this.#context, where)
     } catch (error) {
-      // Only the client has a pending block. Any other block that is forwarded is older than the store.
+      // Only the node has a pending block. Any other block that is forwarded is older than the store.
       if (!(error instanceof ForwardRequired)) throw error
       if (where.kind === 'number') return where.number
       if (where.kind === 'hash') {
@@ -244,8 +243,8 @@ class ClientSource implements TraceSource {
   }
 
   /**
-   * Uses the client's own trace_*, whose response is a fraction of the size of a prestate. It counts only if it
-   * covers exactly the transactions that were asked for, whatever a client without the method responds.
+   * Uses the node's own trace_*, whose response is a fraction of the size of a prestate. It counts only if it
+   * covers exactly the transactions that were asked for, whatever a node without the method responds.
    */
   readyTraces(number: number, index?: number): readonly FlatTrace[] | undefined {
     const blockHash = this.#hashAt(number)
@@ -319,7 +318,7 @@ class ClientSource implements TraceSource {
   #inputsOf({ header, transactions }: ReplayedBlock, index: number | undefined) {
     const inputOf = (i: number, prestate: unknown, receipt: unknown) => {
       const { blockHash, gasUsed } = jsonObject(receipt, 'a receipt')
-      if (blockHash !== header.hash) throw notSynced() // the client has moved to another branch
+      if (blockHash !== header.hash) throw notSynced() // the node has moved to another branch
       return {
         index: i,
         prestate: jsonObject(prestate, 'a prestate'),
@@ -359,7 +358,7 @@ class ClientSource implements TraceSource {
     return this.#client.speculate(() => this.#peekHash(number)) as BlockHash
   }
 
-  /** A block that is older than the store is final, so every client that has it agrees on its hash. */
+  /** A block that is older than the store is final, so every node that has it agrees on its hash. */
   #peekHash(number: number): BlockHash | undefined {
     const stored = this.#context.snapshot.hashAt(number)
     if (stored !== undefined) return stored
@@ -375,7 +374,7 @@ class ClientSource implements TraceSource {
     return json
   }
 
-  /** Looks something up by hash. Null counts only from a client that has reached the store's first block. */
+  /** Looks something up by hash. Null counts only from a node that has reached the store's first block. */
   #lookUp(call: ClientCall): unknown {
     const older = quantityText(Math.max(0, this.#context.snapshot.chainFrom - 1))
     const [json, lastOlderBlock] = this.#client.results(call, ['eth_getBlockByNumber', [older, false]])

@@ -32,7 +32,7 @@ export type TraceContext = Pick<RpcContext, 'nowMs' | 'pace'> & {
  * Replays a block up to transaction `last`, and writes the traces of the selected range to `out`.
  *
  * @throws RpcFailure on a timeout, an oversized trace or an invalid transaction; ForwardRequired if state is
- *   missing or only an execution client can trace the transaction
+ *   missing or only a node can trace the transaction
  */
 export function traceTransactions(
   context: TraceContext,

@@ -40,6 +40,6 @@ export function requireRules(context: View, number: number): void {
   if (!isOnItsWay && (usesNearestRules || !snapshot.isWithoutRules(stored))) return
   throw new Fault(
     'chain/unknown-fork',
-    `there are no trusted rules for block ${Math.min(stored, head.head.number)}, so only an execution client that has this method can serve it, through a gateway`,
+    `there are no trusted rules for block ${Math.min(stored, head.head.number)}, so only a node that has this method can serve it, through a gateway`,
   )
 }

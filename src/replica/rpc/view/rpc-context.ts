@@ -42,10 +42,7 @@ export type Fallback = { readonly reason?: ForwardReason } & (
   | { readonly error: RpcError }
 )
 
-/**
- * Thrown by a handler to forward the call to a master's execution client. `fallback` is the response if none
- * is reachable.
- */
+/** Thrown by a handler to forward the call to a master's node. `fallback` is the response if none is reachable. */
 export class ForwardRequired extends Error {
   override name = 'ForwardRequired'
   readonly fallback: Fallback
@@ -61,7 +58,7 @@ export class ForwardRequired extends Error {
 
 export const NO_CLIENT: RpcError = {
   code: CODE.server,
-  message: 'this request needs an execution client: send it to a gateway that has --masters',
+  message: 'this request needs a node: send it to a gateway that has --masters',
 }
 
 /** Forwards a call for a block below the oldest stored one. If it was pruned, the fallback is geth's error (EIP-4444). */
@@ -105,7 +102,7 @@ export function noTrie(
         ? 'does not store'
         : 'has not finished building'
   const remedy = snapshot.hasPartialState
-    ? 'they need a gateway that has --masters, and an execution client that serves them'
+    ? 'they need a gateway that has --masters, and a node that serves them'
     : 'see --trie'
   const message = `${needed} require the state trie, which this replica ${problem} (${remedy})`
   return new ForwardRequired({ reason: 'no_trie', error: { code: CODE.server, message } })
@@ -196,7 +193,7 @@ export class NonCanonicalBlock extends Error {
 }
 
 /**
- * Thrown by a handler if no stored block has a hash. An execution client may still have it: the feed lacks the side
+ * Thrown by a handler if no stored block has a hash. A node may still have it: the feed lacks the side
  * chains from before its start, and those that were reorged out before a master saw them.
  */
 export class UnknownBlockHash extends Error {
@@ -207,7 +204,7 @@ export interface RpcContext {
   readonly snapshot: Snapshot
   readonly head: HeadContext
   readonly announcedNumber: number
-  /** If true, an unknown block hash is reported as not found, instead of being forwarded to an execution client. */
+  /** If true, an unknown block hash is reported as not found, instead of being forwarded to a node. */
   readonly treatsUnknownHashAsAbsent?: boolean
   /** True in the condition `head/stale`. */
   readonly isHeadStale?: boolean
@@ -225,7 +222,7 @@ export interface RpcContext {
   readonly client?: CallerKey
   readonly cache: ResultCache
   readonly settings: RpcSettings
-  /** Returns the priority fee that the execution clients suggested at a block, if masters announce it. */
+  /** Returns the priority fee that the nodes suggested at a block, if masters announce it. */
   readonly clientTip?: ((block: BlockRef) => number | undefined) | undefined
   /** Present if a long scan can pause, and continue on a compute worker. */
   readonly turn?: Turn | undefined
@@ -357,7 +354,7 @@ function tagNumber({ head, snapshot }: RpcContext, tag: Tag): number {
 
 /**
  * Returns true for `safe` or `finalized` before any finality has been reported. Both heads are then at block
- * 0, which is indistinguishable from an execution client that reports block 0 as finalized.
+ * 0, which is indistinguishable from a node that reports block 0 as finalized.
  */
 export function isUnsetFinalityTag({ head }: Pick<RpcContext, 'head'>, selector: BlockSelector): boolean {
   return (
@@ -378,14 +375,14 @@ export function headerAt({ snapshot }: Pick<RpcContext, 'snapshot'>, number: num
   return header
 }
 
-/** Forwards a call for something that only an execution client can provide on this chain. */
+/** Forwards a call for something that only a node can provide on this chain. */
 export function needsExecutionClient(what: string): ForwardRequired {
-  const message = `on this chain only an execution client has ${what}: use a gateway that is linked to a master`
+  const message = `on this chain only a node has ${what}: use a gateway that is linked to a master`
   return new ForwardRequired({ reason: 'client_only', error: { code: CODE.server, message } })
 }
 
 /**
- * Checks whether the chain's rule set leaves the method to the execution client.
+ * Checks whether the chain's rule set leaves the method to the node.
  *
  * @throws ForwardRequired if it does
  */
@@ -461,7 +458,7 @@ function viewOf(context: RpcContext, number: number): StateView {
 
 /**
  * Forwards a call that reads cleared storage or replaced code. The fallback is final, because no retry can succeed
- * once the execution client has pruned that block.
+ * once the node has pruned that block.
  */
 export function lostState(number: number, { kind, address }: MissingKey): ForwardRequired {
   return oldState(
@@ -513,7 +510,7 @@ function startNumber({ snapshot, missed }: RpcContext, selector: BlockSelector):
 export function canServeHead(snapshot: Snapshot, head: BlockRef): boolean {
   if (snapshot.catchingUpTo !== undefined) return false // no head is served during a multi-transaction commit
   if (sameBlock(snapshot.heads.head, head)) return true
-  // This head's state is pruned. Forwarding "latest" instead would return a result at the client's own head.
+  // This head's state is pruned. Forwarding "latest" instead would return a result at the node's own head.
   if (head.number < snapshot.historyFrom) return false
   return head.number < snapshot.heads.head.number && hashIs(snapshot.hashAt(head.number), head.hash)
 }

@@ -90,7 +90,7 @@ test('a key that is missing below a removed head is not reported as lost', () =>
   const context = {
     snapshot: { ...view, hasPartialState: true, stateAt },
     head: { position: 0, head, safe: head, finalized: head },
-    missed: () => assert.fail('a client may have pruned that block'),
+    missed: () => assert.fail('a node may have pruned that block'),
     offloadNow() {
       throw new OffloadRequired()
     },

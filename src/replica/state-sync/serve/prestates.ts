@@ -1,5 +1,5 @@
 /**
- * Serves a master the prestate of a block (the state that it reads) when the master's execution client has
+ * Serves a master the prestate of a block (the state that it reads) when the master's node has
  * pruned that state. The master is some blocks ahead of this store, possibly on another branch, so the state
  * changes of the most recently requested blocks are cached.
  */

@@ -1,6 +1,6 @@
 /**
- * State sync source that reads from an execution client over snap/1 while its chain keeps growing. Each page
- * of accounts is read with all its storage at one block. If the client prunes that block's state first, the
+ * State sync source that reads from a node over snap/1 while its chain keeps growing. Each page
+ * of accounts is read with all its storage at one block. If the node prunes that block's state first, the
  * next page starts at the key reached so far, possibly inside a contract, at a newer block. Unlike geth's
  * snap sync, there is no trie healing.
  */

@@ -58,7 +58,7 @@ export class World {
   readonly #finality: number
   hasFreeSpace = true
   trust: Partial<FeedState> = UNDISPUTED
-  /** Counts requests for a state that the client had already pruned. */
+  /** Counts requests for a state that the node had already pruned. */
   forgotten = 0
 
   constructor(seed: number, { finality = 2, kept = 8, clearChance = 0 } = {}) {
@@ -167,7 +167,7 @@ export class Replica {
     world.replicas.add(this)
   }
 
-  /** Kills the running syncer and starts a new one that syncs from the client or from `server`. */
+  /** Kills the running syncer and starts a new one that syncs from the node or from `server`. */
   start(server?: Replica): this {
     this.#running.abort()
     const { signal } = (this.#running = new AbortController())
@@ -178,7 +178,7 @@ export class Replica {
       meter: createMeterRegistry(),
       sources: () => [
         ...this.preferred,
-        server ? this.#member(server) : this.peer('the client', this.#world.node),
+        server ? this.#member(server) : this.peer('the node', this.#world.node),
       ],
       // A kill can come between any two transactions, so reads must be correct there too.
       copy: { ...copy, clear: (table) => (copy.clear(table), this.#world.compareAll()) } satisfies KeyValue,
@@ -199,7 +199,7 @@ export class Replica {
   }
 
   /** Kills the running trie builder and starts a new one. */
-  buildTrie(sources: SourceCandidate<ProofSource>[] = [this.peer('the client', this.#world.node)]): this {
+  buildTrie(sources: SourceCandidate<ProofSource>[] = [this.peer('the node', this.#world.node)]): this {
     this.#building.abort()
     const { signal } = (this.#building = new AbortController())
     const { store } = this

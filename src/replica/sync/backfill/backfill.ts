@@ -2,7 +2,7 @@
  * Backfill: downloads the blocks of its window that a store lacks, newest first. This file coordinates it
  * in the applier thread. Workers fetch, verify and encode ranges of blocks (prepare-range.ts).
  *
- * 1. A round takes ranges from one source: a snapshot or replica that has the next block, or else a master's client.
+ * 1. A round takes ranges from one source: a snapshot or replica that has the next block, or else a master's node.
  * 2. Ranges are requested by number, so several can be in flight. They are stored in order, in short commits.
  * 3. The round is followed by a pause proportional to its duration, which keeps the duty cycle.
  *
@@ -32,7 +32,7 @@ import { oldestWanted } from '#replica/sync/follow/block-history.ts'
 const IDLE_MS = 1_000
 /** Cap of the backoff after failures. */
 const RETRY_MS_MAX = 30_000
-/** For this long, an execution client that cannot provide a block is not asked for it again. */
+/** For this long, a node that cannot provide a block is not asked for it again. */
 const REFUSAL_MS = 600_000
 /** Consecutive failures of all sources after which backfill counts as stalled. */
 const STALLED_FAILURES = 3
@@ -113,9 +113,9 @@ class Backfill {
   #failures = 0
   /** While true, a round is a single block. It tests a source cheaply, and starts the first worker. */
   #isProbing = true
-  /** The master whose client provided the last blocks. */
+  /** The master whose node provided the last blocks. */
   #preferred: string | undefined
-  /** By master: why its client cannot provide the block `number` or any older one. */
+  /** By master: why its node cannot provide the block `number` or any older one. */
   readonly #refusals = new Map<string, { number: number; failure: RangeFailure; untilMs: number }>()
   /** The block for which an invalid response was last logged. */
   #rejected: number | undefined
@@ -301,7 +301,7 @@ class Backfill {
 
   #endAbove(block: BlockRef, { oldest }: Missing, { reason }: RangeFailure): number {
     this.#oldestMin = oldest
-    this.#deps.log.warn('backfill cannot go past this block: the execution client serves older ones', {
+    this.#deps.log.warn('backfill cannot go past this block: the node serves older ones', {
       block: describeBlock(block),
       reason,
     })

@@ -1,5 +1,5 @@
 /**
- * Calls a master's execution client for backfill. The calls are marked as `bulk`, so the master serves its
+ * Calls a master's node for backfill. The calls are marked as `bulk`, so the master serves its
  * other callers first. They name no finalized block, and therefore bypass its history cache.
  */
 import type { BufferPool } from '#lib/buffer-pool.ts'
@@ -14,7 +14,7 @@ import type { CallClient } from './fetch-block.ts'
 /** Includes the wait for a turn at the master. */
 const DEADLINE_MS = 30_000
 
-/** Creates a client that connects on its first call, and again after losing the connection. */
+/** Creates a link client that connects on its first call, and again after losing the connection. */
 export function createBulkClient(
   master: { readonly address: string; readonly name: string; readonly secret: string | undefined },
   deps: DialDeps & { readonly chunks: BufferPool },

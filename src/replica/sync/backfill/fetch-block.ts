@@ -1,8 +1,8 @@
 /**
  * Fetches a block for backfill and verifies all of it: the body and receipts must match the header's roots, and
- * senders are recovered from the signatures. RLP is the cheapest form for the client and the replica. JSON serves
+ * senders are recovered from the signatures. RLP is the cheapest form for the node and the replica. JSON serves
  * for everything else, and decides whether a block is missing. A block without known rules is stored as such,
- * with the client's JSON.
+ * with the node's JSON.
  */
 import {
   blockFromJson,
@@ -47,9 +47,9 @@ const OMMERS_MAX = 2
 const BLOB_TYPE = 3
 
 /**
- * Calls a JSON-RPC method on an execution client, and returns its response.
+ * Calls a JSON-RPC method on a node, and returns its response.
  *
- * @throws Fault backfill/unavailable if the client cannot be asked now
+ * @throws Fault backfill/unavailable if the node cannot be asked now
  */
 export type CallClient = (
   method: string,
@@ -65,7 +65,7 @@ interface Wanted {
 export interface FetchDeps {
   readonly callClient: CallClient
   readonly config: Pick<ChainConfig, 'rulesAt'>
-  /** Returns the client's blob gas price at a block, or undefined if it does not tell. */
+  /** Returns the node's blob gas price at a block, or undefined if it does not tell. */
   readonly blobPriceAt: (number: number) => Promise<bigint | undefined>
   readonly clock: Clock
 }
@@ -73,7 +73,7 @@ export interface FetchDeps {
 /**
  * Fetches a block and its receipts as RLP, and verifies them.
  *
- * @returns undefined if the client does not provide them in this form, or if they alone do not prove the block
+ * @returns undefined if the node does not provide them in this form, or if they alone do not prove the block
  * @throws Fault backfill/unavailable
  */
 export async function fetchRawBlock(
@@ -131,10 +131,10 @@ export async function fetchJsonBlock(
     return await fetchInAnyLayout(wanted, isChildWithoutRules, deps)
   } catch (error) {
     if (faultCode(error) !== 'backfill/pruned' || wanted.hash === undefined) throw error
-    // A client that is still syncing will get the block.
+    // A node that is still syncing will get the block.
     const { result: head } = await deps.callClient('eth_getBlockByNumber', ['latest', false])
     if (Number((head as { readonly number?: unknown } | undefined)?.number) >= wanted.number) throw error
-    throw new Fault('backfill/unavailable', 'the execution client has not reached this block yet')
+    throw new Fault('backfill/unavailable', 'the node has not reached this block yet')
   }
 }
 
@@ -214,10 +214,10 @@ async function need({ callClient }: FetchDeps, method: string, params: readonly 
   if (result !== null) return result
   if (error === undefined) throw pruned(`${method} returns null`)
   if (isMissingData(classifyError(error))) throw pruned(`${method} returns "${error.message}"`)
-  throw new Fault('backfill/unavailable', `the execution client rejected ${method}: ${error.message}`)
+  throw new Fault('backfill/unavailable', `the node rejected ${method}: ${error.message}`)
 }
 
-/** A client that prunes receipts may return an empty list, or only those of certain contracts. */
+/** A node that prunes receipts may return an empty list, or only those of certain contracts. */
 async function needReceipts(deps: FetchDeps, hash: BlockHash, countMin: number): Promise<readonly unknown[]> {
   const receipts = jsonList(await need(deps, 'eth_getBlockReceipts', [hash]), 'receipts')
   if (receipts.length < countMin) throw pruned('eth_getBlockReceipts returns too few receipts')
@@ -225,7 +225,7 @@ async function needReceipts(deps: FetchDeps, hash: BlockHash, countMin: number):
 }
 
 function pruned(evidence: string): Fault {
-  return new Fault('backfill/pruned', `the execution client has pruned this block (${evidence})`)
+  return new Fault('backfill/pruned', `the node has pruned this block (${evidence})`)
 }
 
 function hasUnprovenTransactions({ number, timestamp }: Header, { config }: FetchDeps): boolean {
@@ -233,12 +233,12 @@ function hasUnprovenTransactions({ number, timestamp }: Header, { config }: Fetc
 }
 
 function unprovenTransactions(): Fault {
-  const message = 'execution client reports transactions that no header root commits to'
+  const message = 'node reports transactions that no header root commits to'
   return new Fault('chain/unknown-fork', message, { isFinal: true })
 }
 
 /**
- * Decodes and verifies a frame from another replica, with the same root and signature checks as a client's block.
+ * Decodes and verifies a frame from another replica, with the same root and signature checks as a node's block.
  *
  * @throws Fault backfill/unproven, chain/*
  */
@@ -284,7 +284,7 @@ function checkBlobPrice(block: Block, receipts: readonly unknown[], deps: FetchD
   if (own !== reported)
     throw new Fault(
       'backfill/rules-mismatch',
-      `blob gas price is ${reported} at the execution client, but ${own} under this store's chain config: lower --block-history`,
+      `blob gas price is ${reported} at the node, but ${own} under this store's chain config: lower --block-history`,
     )
 }
 

@@ -1,6 +1,6 @@
 /**
- * The work of a backfill thread: turns a range of blocks into store rows. It fetches the blocks from an execution
- * client, several at once, or decodes the frames of another replica. Each block is verified against its own header.
+ * The work of a backfill thread: turns a range of blocks into store rows. It fetches the blocks from a node,
+ * several at once, or decodes the frames of another replica. Each block is verified against its own header.
  * Whether that header belongs to the chain is checked when the rows are stored (backfill.ts).
  */
 import { LRUCache } from 'lru-cache'
@@ -24,7 +24,7 @@ import {
 const BLOCKS_IN_FLIGHT = 4
 /** A range ends early when its rows reach this size. */
 const RANGE_BYTES_MAX = 16 * 1024 * 1024
-/** After a block that a client provided only as JSON, this many are not requested as RLP first. */
+/** After a block that a node provided only as JSON, this many are not requested as RLP first. */
 const JSON_ONLY_BLOCKS = 256
 /** A master may get a new address at each start, so only the most recently used addresses are remembered. */
 export const MASTERS_MAX = 64

@@ -65,7 +65,7 @@ test('a stale heartbeat appended after a lower head event counts until the next 
   assert.equal(await publish('m1', heartbeat(short)), 2)
 })
 
-test("a master that lagged its client retracts its heartbeat's head without a lower head event", async () => {
+test("a master that lagged its node retracts its heartbeat's head without a lower head event", async () => {
   const { at, short, publish, stepDown } = await reader()
   await publish('m2', headAt(at(1)))
   await stepDown()
@@ -90,7 +90,7 @@ test('a lower cluster head retracts the announcements of all masters at once', a
   assert.equal(await stepDown(), 2)
 })
 
-test("the cluster head stays announced when the only master's client loses blocks", async () => {
+test("the cluster head stays announced when the only master's node loses blocks", async () => {
   const { at, publish } = await reader()
   assert.equal(await publish('m1', heartbeat(at(2))), 4)
 })

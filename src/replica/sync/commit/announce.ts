@@ -25,7 +25,7 @@ export function announcingStep(
   machine: FeedMachine,
   { sharedStatus, clock }: { readonly sharedStatus: SharedStatus; readonly clock: Pick<Clock, 'nowMs'> },
 ): AnnouncingStep {
-  /** The head of each master's execution client, by master ID. */
+  /** The head of each master's node, by master ID. */
   const reported = new Map<string, { readonly number: number; readonly atMs: number }>()
   return (position, record) => {
     const { body, producer } = record
@@ -39,7 +39,7 @@ export function announcingStep(
       (body.kind === 'heartbeat' || body.kind === 'headEvent') &&
       machine.positionOf(producer) === position
     ) {
-      // A master that lags its client publishes a head event for each block up to the head in its heartbeats.
+      // A master that lags its node publishes a head event for each block up to the head in its heartbeats.
       const isCatchingUp = body.kind === 'headEvent' && body.head.number >= before
       const number = Math.max(body.head.number, isCatchingUp ? (reported.get(producer)?.number ?? 0) : 0)
       reported.set(producer, { number, atMs })

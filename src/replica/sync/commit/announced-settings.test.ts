@@ -25,7 +25,7 @@ function replica() {
   return { shared, heartbeat, settings: (options = {}) => resolveSettings(options, shared.learned()) }
 }
 
-test('the strictest settings of all clients apply, until the master of the stricter one has long been silent', () => {
+test('the strictest settings of all nodes apply, until the master of the stricter one has long been silent', () => {
   const { heartbeat, settings } = replica()
   const generous = { gasCap: 0, logQueryLimit: 5_000, minPriorityFee: 7 }
   heartbeat('m1', 1, { settings: generous })

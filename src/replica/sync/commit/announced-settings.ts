@@ -1,6 +1,6 @@
 /**
- * Tracks the client settings and fee suggestions that masters announce on the feed, and shares them with the RPC
- * threads. If clients differ, the lowest limits and the highest fee apply, because every client accepts those.
+ * Tracks the node settings and fee suggestions that masters announce on the feed, and shares them with the RPC
+ * threads. If nodes differ, the lowest limits and the highest fee apply, because every node accepts those.
  * Nothing expires while the feed is silent, so the settings outlast an outage of all masters.
  */
 import { type ClientSettings, strictestSettings } from '#chain/client-settings.ts'
@@ -35,7 +35,7 @@ export class AnnouncedSettings {
   /** The distinct settings that were last shared, as JSON. */
   #sharedText = ''
 
-  /** @param onTraceFormats receives the formats of the clients that have trace_*, after each heartbeat */
+  /** @param onTraceFormats receives the formats of the nodes that have trace_*, after each heartbeat */
   constructor(
     shared: SharedSettings,
     log: Logger,
@@ -91,6 +91,6 @@ export class AnnouncedSettings {
     const differs = (one: ClientSettings): boolean =>
       Object.entries(one).some(([name, value]) => value !== strictest[name as keyof ClientSettings])
     if (all.some(differs))
-      this.#log.warn('execution clients have different RPC settings; using the strictest', { ...strictest })
+      this.#log.warn('nodes have different RPC settings; using the strictest', { ...strictest })
   }
 }

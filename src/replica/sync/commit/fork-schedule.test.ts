@@ -73,17 +73,17 @@ test("an upcoming fork follows the masters' announcements as it is scheduled, mo
   assert.deepEqual(forks(), ['prague', 'prague'])
 })
 
-test('calls are forwarded from the time on which the masters disagree, until their clients agree', () => {
+test('calls are forwarded from the time on which the masters disagree, until their nodes agree', () => {
   const { receive, config } = replica()
   receive('m1', { key: 'osakaTime', at: LATER })
-  assert.deepEqual(receive('m2'), ['fork/schedules-differ']) // its client is not upgraded yet
+  assert.deepEqual(receive('m2'), ['fork/schedules-differ']) // its node is not upgraded yet
   assert.equal(config.rulesAt(9, LATER - 1).fork, 'prague')
   assert.throws(() => config.rulesAt(9, LATER), { code: 'chain/unknown-fork' })
   assert.deepEqual(receive('m2', { key: 'osakaTime', at: LATER }), [])
   assert.equal(config.rulesAt(9, LATER).fork, 'osaka')
 })
 
-test("a client that follows the cluster's chain overrules one that has left it at a fork", () => {
+test("a node that follows the cluster's chain overrules one that has left it at a fork", () => {
   const postponed = replica()
   const osaka = { key: 'osakaTime', at: postponed.now }
   postponed.receive('astray', osaka)
@@ -96,7 +96,7 @@ test("a client that follows the cluster's chain overrules one that has left it a
   assert.equal(missed.config.rulesAt(1, missed.now).fork, 'osaka')
 })
 
-test("calls are forwarded if a client on the cluster's chain denies a fork that has activated", () => {
+test("calls are forwarded if a node on the cluster's chain denies a fork that has activated", () => {
   const { receive, config, now } = replica()
   receive('m1', { key: 'osakaTime', at: now })
   for (const at of [NEVER, LATER])
@@ -174,7 +174,7 @@ test('a fork without its required parameters is unknown', () => {
   assert.throws(() => config.rulesAt(1, now), { code: 'chain/unknown-fork' })
 })
 
-test('a cancelled fork is not kept just because one client activated it on its own chain', () => {
+test('a cancelled fork is not kept just because one node activated it on its own chain', () => {
   const { receive, now } = replica()
   assert.deepEqual(receive('astray', { key: 'unnamedTime', at: now }), ['fork/passed'])
   assert.deepEqual(receive('astray'), [])

@@ -2,10 +2,10 @@
  * Tracks the hard forks that masters announce in their heartbeats, so that a replica has the rules of a fork
  * that was scheduled after its feed started.
  *
- * A fork counts while a live master announces it. It becomes permanent once that master's execution client
+ * A fork counts while a live master announces it. It becomes permanent once that master's node
  * has activated it on the cluster's chain, unless the master does not know it or must be told to trust it. If the masters' schedules differ from some time on, calls at later
- * timestamps are forwarded, until the chain decides: a master whose client has followed the cluster's chain
- * past that time overrules one whose client has not.
+ * timestamps are forwarded, until the chain decides: a master whose node has followed the cluster's chain
+ * past that time overrules one whose node has not.
  */
 import { firstDifference, mismatchFrom } from '#chain/fork/announced-forks.ts'
 import { configText, UNNAMED_FORK_KEYS, withForks } from '#chain/fork/later-forks.ts'
@@ -55,7 +55,7 @@ interface Master {
   readonly forks: readonly StoredFork[]
   /** The count of heartbeats at its last one. */
   seenAt: number
-  /** The timestamp of the last head of its client that was on the cluster's chain, since it announces `forks`. */
+  /** The timestamp of the last head of its node that was on the cluster's chain, since it announces `forks`. */
   followedTo: number
   /** The number of the block that it cannot prove, if any. */
   stoppedAt?: number | undefined
@@ -116,7 +116,7 @@ export function createForkTracker(
       at <= master.followedTo &&
       master.forks.some((fork) => fork.key === key && fork.at > master.followedTo)
     const times = passed.filter((fork) => isTimeFork(fork) && isDenied(fork)).map(({ at }) => at)
-    // An outdated client cannot cancel a fork on a chain that it does not follow.
+    // An outdated node cannot cancel a fork on a chain that it does not follow.
     const at = firstDifference(configOf(master), configOf(nobody))
     const isFork = configOf(nobody).schedule.times.some((fork) => fork.at === at)
     return at !== undefined && isFork && master.followedTo < at && isReached(mismatchFrom(at))

@@ -556,7 +556,7 @@ test('a feed with another genesis, a replaced feed and a truncated feed are each
   await assert.rejects(open(feed.log), { code: 'feed/too-old' })
 })
 
-test('a block that two clients confirm is verified as agreed, and an unconfirmed one cannot be read by hash', async () => {
+test('a block that two nodes confirm is verified as agreed, and an unconfirmed one cannot be read by hash', async () => {
   const feed = new Feed()
   await feed.begin(2)
   const [first, sibling] = [feed.block(undefined, 'a', 1, 'none'), feed.block(undefined, 'b', 2)]

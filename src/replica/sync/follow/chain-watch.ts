@@ -75,7 +75,7 @@ function blockTimeOf(chain: ChainPace | undefined, observedMs: number | undefine
   switch (chain?.kind) {
     case 'public':
     case 'private':
-      // Prefer the headers: the observed time is too short while a client or this replica catches up.
+      // Prefer the headers: the observed time is too short while a node or this replica catches up.
       return chain.blockTimeMs ?? observedMs
     case 'dev':
       return chain.blockTimeMs ?? ((observedMs ?? 0) >= DEV_BLOCK_TIME_MS_MIN ? observedMs : undefined)

@@ -62,7 +62,7 @@ export function judgeRpcRecord(record: RpcRecord, dir: string): Verdict {
     return {
       kind: 'skipped',
       reason:
-        'it has no block: state syncs before Madhugiri are not part of any block, so the execution client serves them',
+        'it has no block: state syncs before Madhugiri are not part of any block, so the node serves them',
     }
   else if (block['stateRoot'] === undefined)
     assert.equal(toHex(receiptsRootAndBloom(receipts.map(receiptOf)).root), block['receiptsRoot'])

@@ -1,5 +1,5 @@
 /**
- * Plays the steps of a recorded scenario: blocks and heads go to an execution client, and requests go to the
+ * Plays the steps of a recorded scenario: blocks and heads go to a node, and requests go to the
  * server under test. Subscription and filter ids are random, so the n-th one is written as `$n` in requests
  * and messages.
  */

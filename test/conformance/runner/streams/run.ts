@@ -40,7 +40,7 @@ const SKIPPED: Readonly<Record<Subject, Readonly<Record<string, string>>>> = {
     'rewind-to-ancestor': REWINDS,
     'rewind-below-finalized': REWINDS,
     'pending-transactions': OF_GATEWAYS,
-    'trace-errors': 'it traces the pending block, which only an execution client has',
+    'trace-errors': 'it traces the pending block, which only a node has',
     'filter-errors': OF_GATEWAYS,
     'filter-kinds': OF_GATEWAYS,
     'filter-logs-again': OF_GATEWAYS,
@@ -55,7 +55,7 @@ const SKIPPED: Readonly<Record<Subject, Readonly<Record<string, string>>>> = {
 const INTENDED: Readonly<Record<string, { readonly ids: readonly number[]; readonly reason: string }>> = {
   'pending-transactions': {
     ids: [5],
-    reason: 'a gateway accepts a transaction that the execution client already has',
+    reason: 'a gateway accepts a transaction that the node already has',
   },
   'trace-tracer-config': { ids: [19, 20, 21], reason: 'JavaScript tracers are off by default' },
 }

@@ -92,13 +92,13 @@ function outages(fixture: VerdictFixture): VerdictCases {
       effect: OLD_BLOCK,
     },
     'the feed host is killed': { ...kill(cluster.feed), title: /^Feed stalled$/, effect: OLD_BLOCK },
-    'the execution client is paused': {
+    'the node is paused': {
       begin: signalClient('SIGSTOP'),
       end: signalClient('SIGCONT'),
-      title: /^Execution client is down$/,
+      title: /^Node is down$/,
       effect: OLD_BLOCK,
     },
-    'the execution client has no new block': {
+    'the node has no new block': {
       begin: () => miner.stop().then(() => anvil.mine()),
       end: () => miner.start(),
       title: /^Chain stalled$/,
@@ -205,7 +205,7 @@ function backlogs(fixture: VerdictFixture): VerdictCases {
       },
       end: published,
       title: /^Masters are catching up/,
-      effect: /The execution client is [\d,]+ blocks? ahead/,
+      effect: /The node is [\d,]+ blocks? ahead/,
       isDashboardOnly: true,
     },
     'a replica has missed many blocks': {
@@ -251,10 +251,10 @@ function permanentFailures({ cluster, anvil }: VerdictFixture): VerdictCases {
       title: rejected,
       effect: OLD_BLOCK,
     },
-    'the execution client is killed': {
+    'the node is killed': {
       after: rejected,
       begin: () => anvil.stop(),
-      title: /^Execution client is down$/,
+      title: /^Node is down$/,
       effect: OLD_BLOCK,
     },
   }

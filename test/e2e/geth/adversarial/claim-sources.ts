@@ -1,4 +1,4 @@
-/** Runs the change sources `bal` and `outcome` against a real client, directly and through a lying proxy. */
+/** Runs the change sources `bal` and `outcome` against a real node, directly and through a lying proxy. */
 import assert from 'node:assert/strict'
 import type { Header } from '#chain/header/header.ts'
 import type { Prng } from '#lib/prng.ts'
@@ -13,7 +13,7 @@ import { socketRequest } from '#test/support/socket-rpc.ts'
 
 interface Setup {
   readonly source: 'bal' | 'outcome'
-  /** Methods that the client is made to refuse. */
+  /** Methods that the node is made to refuse. */
   readonly refuses: RegExp
 }
 

@@ -1,4 +1,4 @@
-/** Runs the change sources `walk` and `hints` against a real client, directly and through a lying proxy or peer. */
+/** Runs the change sources `walk` and `hints` against a real node, directly and through a lying proxy or peer. */
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import type { BlockHash } from '#chain/block/block-ref.ts'
@@ -132,7 +132,7 @@ export class TrieSources implements AsyncDisposable {
   }
 
   async #fetchBlock(hash: string): Promise<BlockWithParent> {
-    await waitFor('the connection to the client', 10_000, () => this.#client.connected() || undefined)
+    await waitFor('the connection to the node', 10_000, () => this.#client.connected() || undefined)
     const body = (await fetchBlock(this.#client, hash as BlockHash)) ?? assert.fail('no block')
     const parent = (await fetchHeader(this.#client, body.header.parentHash)) ?? assert.fail('no parent')
     return { header: body.header, parent, body }

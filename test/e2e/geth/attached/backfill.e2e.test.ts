@@ -1,6 +1,6 @@
 /**
  * A replica with `--block-history` backfills the blocks from before its feed started, despite falsified responses,
- * a pruned node and kills. It then serves them without the execution client.
+ * a pruned node and kills. It then serves them without the node.
  */
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync } from 'node:fs'

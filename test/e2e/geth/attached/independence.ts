@@ -31,7 +31,7 @@ import { type AttachedRig, startAttachedRig } from './rig.ts'
 
 const FINALITY_LAG = 9
 const HISTORY = 20
-/** More blocks than the execution client keeps states and witnesses for. */
+/** More blocks than the node keeps states and witnesses for. */
 const GAP_BLOCKS = 135
 const BLOCKS_LEFT = 'drover_replica_backfill_remaining_blocks'
 const WAIT_MS = 180_000
@@ -52,7 +52,7 @@ interface Context {
   readonly rig: AttachedRig
   readonly pool: Pool
   readonly gateway: PoolMember
-  /** The first replica syncs from the execution client. */
+  /** The first replica syncs from the node. */
   readonly replicas: [PoolMember, ...PoolMember[]]
   /** The options that name the first replica as the state source. */
   readonly fromFirst: readonly string[]
@@ -93,8 +93,7 @@ export async function runStateSyncSteps(
     'state sync completes despite kills and reorgs': () => syncUnderFaults(context, kills),
     'a new replica starts on a trimmed feed': () => joinTrimmed(context),
     "a master fills a gap using a replica's state": () => fillGap(context),
-    'with the execution client stopped, responses match its archive node': () =>
-      withoutClient(context, requests),
+    'with the node stopped, responses match an archive node': () => withoutClient(context, requests),
     'each store and its synced state have the state root of the newest header': () => checkRoots(context),
     'a lone replica that has lost its store starts at its own join point': () => loseStore(context),
   }
@@ -134,7 +133,7 @@ async function syncUnderFaults({ rig, pool, replicas: [r1] }: Context, kills: nu
 }
 
 /**
- * Pauses the replica in the middle of state sync, until the execution client has pruned every state that the
+ * Pauses the replica in the middle of state sync, until the node has pruned every state that the
  * replica has seen.
  */
 async function pauseUntilStatePruned(rig: AttachedRig, { metric, process }: PoolMember): Promise<void> {
@@ -218,8 +217,8 @@ async function withoutClient({ rig, gateway, replicas }: Context, requests: numb
 }
 
 /**
- * Returns true if a request needs the execution client: proofs and state roots need a trie, and a transaction
- * that is in no block may be in the client's pool.
+ * Returns true if a request needs the node: proofs and state roots need a trie, and a transaction
+ * that is in no block may be in the node's pool.
  */
 async function needsClient({ method, params }: Query, { twin }: AttachedRig): Promise<boolean> {
   if (method === 'eth_getProof' || method === 'eth_simulateV1') return true

@@ -92,7 +92,7 @@ test('masters prove blocks on a local store', needs('geth'), async (t) => {
   const snapshots = ['--snapshots', join(dirname(r1.dataPath), 'snapshots')]
 
   await step(
-    'one whose client has no witnesses or proofs fills from a snapshot, and follows alone',
+    'one whose node has no witnesses or proofs fills from a snapshot, and follows alone',
     async () => {
       rig.network.begin() // a snapshot waits until its block is finalized
       const create = ['--datadir', r1.dataPath, '--feed', pool.feed, '--duty-cycle', '100', ...snapshots]

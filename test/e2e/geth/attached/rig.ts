@@ -79,11 +79,7 @@ export async function startAttachedRig(options: AttachedRigOptions): Promise<Att
   })
   const client = network.clients[0] as DrivenClient
   const waitForSync = async (): Promise<void> => {
-    await waitFor(
-      'the execution client to import all blocks',
-      CAUGHT_UP_MS,
-      () => client.isUpToDate || undefined,
-    )
+    await waitFor('the node to import all blocks', CAUGHT_UP_MS, () => client.isUpToDate || undefined)
   }
   try {
     for (let made = 1; made <= options.history; made++) {

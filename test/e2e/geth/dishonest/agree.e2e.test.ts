@@ -1,5 +1,5 @@
 /**
- * With `--master-quorum 2`, real processes serve a block only when masters on two execution clients have derived the
+ * With `--master-quorum 2`, real processes serve a block only when masters on two nodes have derived the
  * same changes.
  */
 import assert from 'node:assert/strict'
@@ -13,7 +13,7 @@ import { LIES, startWorld } from './world.ts'
 
 const WAIT_MS = 90_000
 
-test('a block falsified by one of two execution clients is never served', needs('geth'), async (t) => {
+test('a block falsified by one of two nodes is never served', needs('geth'), async (t) => {
   const { net, pay } = await startWorld()
   t.after(() => net.stop())
   const geth = net.nodes[0]?.http ?? ''

@@ -1,5 +1,5 @@
 /**
- * An execution client lies to one of two masters. Real processes dispute its block, an operator fences that
+ * A node lies to one of two masters. Real processes dispute its block, an operator fences that
  * master, and users get the correct data.
  */
 import assert from 'node:assert/strict'

@@ -16,7 +16,7 @@ import { AS_ANVIL, type Lie, NO_RAW_BLOCKS, startProxy } from './proxy.ts'
 import { LIES, RAW_BLOCK_LIES, RAW_RECEIPT_LIES, startWorld, WITHOUT_RULES } from './world.ts'
 
 const PAGE = new URL('../../../../docs/internals/change-sources.md', import.meta.url)
-const TABLE = /^\| the client … \|.*\n(?:\|.*\n)+/m
+const TABLE = /^\| the node … \|.*\n(?:\|.*\n)+/m
 const FALSIFIED_BLOCK = 2
 
 interface Setup {
@@ -63,7 +63,7 @@ test(
         cells.push(found.stop ?? (isSame(found.frame, truth) ? harmless : '**served**'))
       }
     }
-    const titles = ['the client …', ...SETUPS.map(({ level, source }) => `\`${level}\` by ${source}`)]
+    const titles = ['the node …', ...SETUPS.map(({ level, source }) => `\`${level}\` by ${source}`)]
     const lines = [titles, titles.map(() => '---'), ...rows.map(({ cells }) => cells)]
     const table = lines.map((cells) => `| ${cells.join(' | ')} |\n`).join('')
     const page = readFileSync(PAGE, 'utf8')

@@ -28,7 +28,7 @@ import { genesisStore } from '#test/support/genesis-store.ts'
 
 export interface MasterSetup {
   readonly clientUrl: string
-  /** Whether it may connect to the client's P2P port. */
+  /** Whether it may connect to the node's P2P port. */
   readonly hasPeer?: boolean
   readonly trustRulesAt?: number | undefined
   /** For a master with `--genesis`. `edit` changes the text of the file. */

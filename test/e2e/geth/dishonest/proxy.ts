@@ -1,4 +1,4 @@
-/** A lying execution client: an HTTP proxy in front of a real one that falsifies its results. */
+/** A lying node: an HTTP proxy in front of a real one that falsifies its results. */
 import { rpcCall } from '#test/support/json-rpc.ts'
 import { type Call, type Reply, type RpcServer, startRpcServer } from '#test/support/rpc-server.ts'
 
@@ -16,7 +16,7 @@ export const NO_RAW_BLOCKS = { debug_getRawBlock: { error: { code: -32601, messa
 /**
  * Starts the proxy.
  *
- * @param fixed canned responses by method, for which the real client is not called
+ * @param fixed canned responses by method, for which the real node is not called
  */
 export async function startProxy(
   client: string,

@@ -1,4 +1,4 @@
-/** A small chain, and the ways in which a lying execution client can falsify its second block. */
+/** A small chain, and the ways in which a lying node can falsify its second block. */
 import { fromRlp, keccak256, toRlp } from 'viem'
 import { type BuiltBlock, Devnet, type Hex } from '#test/e2e/geth/devnet.ts'
 import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
@@ -103,7 +103,7 @@ export const RAW_BLOCK_LIES = {
   'appends a field': inEmptyBlocks((block) => [...block, []]),
 } as const satisfies Readonly<Record<string, Lie>>
 
-/** Changes the chain config that the client reports. */
+/** Changes the chain config that the node reports. */
 export const inConfig =
   (change: object): Lie =>
   (json, { method }) =>

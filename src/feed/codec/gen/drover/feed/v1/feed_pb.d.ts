@@ -210,7 +210,7 @@ export declare type Generation = Message<"drover.feed.v1.Generation"> & {
   startBlock?: StartBlock | undefined;
 
   /**
-   * The result of net_version on the first master's execution client, or 0 if unavailable.
+   * The result of net_version on the first master's node, or 0 if unavailable.
    *
    * @generated from field: uint64 network_id = 9;
    */
@@ -244,7 +244,7 @@ export declare type StartBlock = Message<"drover.feed.v1.StartBlock"> & {
   ancestorHashes: Uint8Array;
 
   /**
-   * The execution client's safe and finalized blocks when the feed started. They may be older than the base, and
+   * The node's safe and finalized blocks when the feed started. They may be older than the base, and
    * are unset on a chain without finality.
    *
    * @generated from field: drover.feed.v1.BlockRef safe = 3;
@@ -268,7 +268,7 @@ export declare const StartBlockSchema: GenMessage<StartBlock>;
  */
 export declare type ClusterSettings = Message<"drover.feed.v1.ClusterSettings"> & {
   /**
-   * The number of masters, on different execution clients, that must derive the same delta before a block becomes
+   * The number of masters, on different nodes, that must derive the same delta before a block becomes
    * canonical.
    *
    * @generated from field: uint32 master_quorum = 1;
@@ -283,7 +283,7 @@ export declare type ClusterSettings = Message<"drover.feed.v1.ClusterSettings"> 
   allowRewind: boolean;
 
   /**
-   * The format of trace_* that the first master found at its execution client: "geth" or "reth". Empty counts as "reth".
+   * The format of trace_* that the first master found at its node: "geth" or "reth". Empty counts as "reth".
    *
    * @generated from field: string trace_format = 3;
    */
@@ -352,7 +352,7 @@ export declare type FramePart = Message<"drover.feed.v1.FramePart"> & {
 export declare const FramePartSchema: GenMessage<FramePart>;
 
 /**
- * Reports the head of the producer's execution client.
+ * Reports the head of the producer's node.
  *
  * @generated from message drover.feed.v1.HeadEvent
  */
@@ -380,28 +380,28 @@ export declare type HeadEvent = Message<"drover.feed.v1.HeadEvent"> & {
   checked: CheckedBlock[];
 
   /**
-   * When the producer received this head from its execution client, in the format of Record.written_at_ms.
+   * When the producer received this head from its node, in the format of Record.written_at_ms.
    *
    * @generated from field: uint64 received_at_ms = 5;
    */
   receivedAtMs: bigint;
 
   /**
-   * The execution client that supplied the checked blocks, as in Heartbeat. Empty unless master_quorum is above 1.
+   * The node that supplied the checked blocks, as in Heartbeat. Empty unless master_quorum is above 1.
    *
    * @generated from field: string client_id = 6;
    */
   clientId: string;
 
   /**
-   * The priority fee that the execution client suggests at this head, in wei per gas. No decision depends on it.
+   * The priority fee that the node suggests at this head, in wei per gas. No decision depends on it.
    *
    * @generated from field: optional uint64 suggested_tip = 7;
    */
   suggestedTip?: bigint | undefined;
 
   /**
-   * The hash of the head from which the execution client moved straight to this one, or empty if that is not known.
+   * The hash of the head from which the node moved straight to this one, or empty if that is not known.
    * No decision depends on it.
    *
    * @generated from field: bytes previous_head = 8;
@@ -442,7 +442,7 @@ export declare type CheckedBlock = Message<"drover.feed.v1.CheckedBlock"> & {
 export declare const CheckedBlockSchema: GenMessage<CheckedBlock>;
 
 /**
- * Shows that the producer is alive, and reports the status of its execution client.
+ * Shows that the producer is alive, and reports the status of its node.
  *
  * @generated from message drover.feed.v1.Heartbeat
  */
@@ -468,14 +468,14 @@ export declare type Heartbeat = Message<"drover.feed.v1.Heartbeat"> & {
   clientVersion: string;
 
   /**
-   * The execution client's peer-to-peer address (enode://…), or empty if peering is not configured.
+   * The node's peer-to-peer address (enode://…), or empty if peering is not configured.
    *
    * @generated from field: string client_enode = 5;
    */
   clientEnode: string;
 
   /**
-   * The forks that the execution client schedules after the feed's first block, and all unknown or untested ones.
+   * The forks that the node schedules after the feed's first block, and all unknown or untested ones.
    *
    * @generated from field: repeated drover.feed.v1.ScheduledFork forks = 6;
    */
@@ -513,7 +513,7 @@ export declare type Heartbeat = Message<"drover.feed.v1.Heartbeat"> & {
   rules?: RulesRecord | undefined;
 
   /**
-   * The format of the execution client's trace_*, or empty if it has none.
+   * The format of the node's trace_*, or empty if it has none.
    *
    * @generated from field: string trace_format = 21;
    */
@@ -589,7 +589,7 @@ export declare type RulesRecord = Message<"drover.feed.v1.RulesRecord"> & {
   provenRules: string;
 
   /**
-   * The master has no trusted rules for its client's head, and lets masters that have them publish first.
+   * The master has no trusted rules for its node's head, and lets masters that have them publish first.
    *
    * @generated from field: bool untrusted = 8;
    */
@@ -624,7 +624,7 @@ export declare type ChainPoint = Message<"drover.feed.v1.ChainPoint"> & {
 export declare const ChainPointSchema: GenMessage<ChainPoint>;
 
 /**
- * The JSON-RPC settings of an execution client. A limit of 0 means none, and a setting that is not known is unset.
+ * The JSON-RPC settings of a node. A limit of 0 means none, and a setting that is not known is unset.
  *
  * @generated from message drover.feed.v1.ClientSettings
  */
@@ -677,8 +677,8 @@ export declare const ClientSettingsSchema: GenMessage<ClientSettings>;
 export declare type ScheduledFork = Message<"drover.feed.v1.ScheduledFork"> & {
   /**
    * The fork's path in a genesis config, such as "osakaTime". Forks from eth_config may have no name: "bpoTime"
-   * changes only the blob parameters, and "unnamedTime" is unknown to the master. From "mismatchTime" on, the execution
-   * client may have other rules than the listed ones.
+   * changes only the blob parameters, and "unnamedTime" is unknown to the master. From "mismatchTime" on, the node
+   * may have other rules than the listed ones.
    *
    * @generated from field: string key = 1;
    */
@@ -731,8 +731,8 @@ export declare type ScheduledFork = Message<"drover.feed.v1.ScheduledFork"> & {
 export declare const ScheduledForkSchema: GenMessage<ScheduledFork>;
 
 /**
- * Requests permission for the producer's execution client to stall. The lease is granted if, at this record's
- * position, no other lease is open and enough other clients are serving.
+ * Requests permission for the producer's node to stall. The lease is granted if, at this record's
+ * position, no other lease is open and enough other nodes are serving.
  *
  * @generated from message drover.feed.v1.MaintenanceLease
  */
@@ -755,7 +755,7 @@ export declare type MaintenanceLease = Message<"drover.feed.v1.MaintenanceLease"
   reason: string;
 
   /**
-   * The number of other execution clients that must serve at the head during the lease.
+   * The number of other nodes that must serve at the head during the lease.
    *
    * @generated from field: uint32 min_other_clients = 4;
    */
@@ -813,7 +813,7 @@ export declare type SchemaRaise = Message<"drover.feed.v1.SchemaRaise"> & {
 export declare const SchemaRaiseSchema: GenMessage<SchemaRaise>;
 
 /**
- * Continues an attached feed at a newer base, because no execution client still has the states needed to fill the
+ * Continues an attached feed at a newer base, because no node still has the states needed to fill the
  * gap. It invalidates all earlier frames.
  *
  * @generated from message drover.feed.v1.Rebase
@@ -913,7 +913,7 @@ export declare type Frame = Message<"drover.feed.v1.Frame"> & {
   level: Level;
 
   /**
-   * True if the senders came from the execution client and were proven by execution, and false if they were
+   * True if the senders came from the node and were proven by execution, and false if they were
    * recovered from the signatures.
    *
    * @generated from field: bool senders_claimed = 5;
@@ -966,7 +966,7 @@ export declare type Frame = Message<"drover.feed.v1.Frame"> & {
   withoutRules: boolean;
 
   /**
-   * Only with without_rules. Contains UTF-8 JSON: the unproven fields of the execution client's responses
+   * Only with without_rules. Contains UTF-8 JSON: the unproven fields of the node's responses
    * (docs/internals/feed.md, "Blocks without rules").
    *
    * @generated from field: drover.feed.v1.Section client_json = 13;
