@@ -20,7 +20,7 @@ import { rpcCall } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
-import { startProxy } from '#test/e2e/geth/dishonest/proxy.ts'
+import { AS_ANVIL, startProxy } from '#test/e2e/geth/dishonest/proxy.ts'
 import { LIES, startWorld } from '#test/e2e/geth/dishonest/world.ts'
 import { startCluster } from '#test/support/cluster.ts'
 import { runVerdictCase, verdictCases } from './verdicts/cases.ts'
@@ -63,7 +63,8 @@ test('the dashboard reports that a node lies to one of two masters', needs('geth
   const world = stack.adopt(await startWorld(), ({ net }) => net.stop())
   const { nodes, genesisFile } = world.net
   const geth = nodes[0]?.http ?? ''
-  const proxy = stack.adopt(await startProxy(geth, LIES['changes a sender']), (one) => one.stop())
+  const fixed = {}
+  const proxy = stack.adopt(await startProxy(geth, LIES['changes a sender'], fixed), (one) => one.stop())
   const cluster = await startCluster({
     client: [proxy.url, geth],
     genesisFile,
@@ -74,6 +75,11 @@ test('the dashboard reports that a node lies to one of two masters', needs('geth
   stack.defer(cluster.stop)
   const page = stack.adopt(await openDashboard(['--gateway', cluster.gateway.url]), (one) => one.close())
   await page.waitForVerdict(/^Healthy$/)
+  // A master that checks the state root would not believe the lie.
+  await cluster.master.stop()
+  Object.assign(fixed, AS_ANVIL)
+  await cluster.master.start()
+  await cluster.master.waitForLog(/stopping[^]*to\W+serving/) // or it takes the next block from the feed
   await world.pay()
   await page.waitForVerdict(/^Masters disagree/)
 })
