@@ -23,7 +23,7 @@ test('doctor finds nothing wrong with geth over IPC, except another chain', need
   const { findings } = JSON.parse(healthy.output) as { findings: Finding[] }
   assert.deepEqual([healthy.code, findings.filter(({ status }) => status !== 'ok')], [0, []])
   assert.match(findings.find(({ topic }) => topic === 'without rules')?.text ?? '', /by: walk, hints$/)
-  assert.match(findings.at(-1)?.text ?? '', /snap\/1/)
+  assert.match(findings.find(({ topic }) => topic === 'state sync')?.text ?? '', /snap\/1/)
   assert.match(
     findings.find(({ topic }) => topic === 'local proving')?.text ?? '',
     /\d+ MB of disk and \d+ s/,

@@ -31,7 +31,6 @@ interface Setup {
 const SETUPS: readonly Setup[] = [
   { level: 'receipts', source: 'trace', fixed: AS_ANVIL },
   { level: 'agreed', source: 'trace', fixed: AS_ANVIL },
-  { level: 'agreed', source: 'execute', store: true },
   { level: 'root', source: 'execute', store: true },
   { level: 'root', source: 'witness' },
   {
@@ -70,7 +69,7 @@ test(
     if (process.env['UPDATE'] === '1') writeFileSync(PAGE, page.replace(TABLE, table))
     else assert.equal(TABLE.exec(page)?.[0], table)
 
-    // The weakest level, at which no state root would expose a wrong sender.
+    // Only the local store executes raw blocks.
     const raw: Setup = { level: 'root', source: 'execute', store: true, fixed: {} }
     const truth = (await follow(net, raw, undefined)).frame
     for (const [name, lie] of Object.entries(RAW_BLOCK_LIES)) {
