@@ -423,7 +423,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }}: the gateway has no masters: transactions and the reads that need a node fail"
-          description: List the internal addresses of the masters in --masters, or start a master with --join.
+          description: Check that a master runs and reaches its node; list the internal addresses of the masters in --masters, or start one with --join.
           runbook: docs/operations/runbooks.md#drovergatewaynomasters
       - alert: DroverGatewayPartMissing
         expr: drover_gateway_condition{code="gateway/part-missing"} == 1

@@ -130,7 +130,7 @@ export function warningsOf({ hosts, feed, control, document }: Topology): string
       `The only replica is on ${only(replicas)}. While it is down, the node serves all reads.`,
     control.kind === 'built-in' &&
       gateways?.length === 2 &&
-      'With two gateways, the built-in control store has one member, and does not survive the loss of its machine. Add a third gateway, or use etcd.',
+      'With two gateways, the built-in control store has one voter, and does not survive the loss of its machine. Add a third gateway, or use etcd.',
     control.host &&
       `The control store is on ${control.host.name} alone. Remove control.standalone, and use three gateways or etcd.`,
     !hasSnapshots && 'Without snapshots, the feed is never trimmed, and grows with the chain.',

@@ -18,6 +18,6 @@ export function describeLocalProving(genesisHash: string, profile: ClientProfile
   const gain = canStart(profile)
     ? 'It then needs no witnesses or proofs, so new heads arrive sooner, and the node saves the work of about two imports per block'
     : 'It can then follow this node as it is, but only on a feed that another master has started'
-  const text = `if replicas have the full state and the disk has room, each master copies it and builds its trie, which takes about ${cost}. ${gain}. To turn this off, pass --local-proving off`
+  const text = `if replicas have the full state and the disk has room, each master with --local-proving auto (the default) copies it and builds its trie, which takes about ${cost}. ${gain}`
   return { topic: 'local proving', status: 'ok', text }
 }

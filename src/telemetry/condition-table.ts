@@ -284,7 +284,8 @@ export const CONDITIONS = {
   'gateway/no-masters': {
     message: 'the gateway has no masters: transactions and the reads that need a node fail',
     resolved: 'the gateway has a master',
-    remedy: 'list the internal addresses of the masters in --masters, or start a master with --join',
+    remedy:
+      'check that a master runs and reaches its node; list the internal addresses of the masters in --masters, or start one with --join',
     ready: 'ready',
     level: 'warn',
   },
