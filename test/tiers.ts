@@ -129,6 +129,7 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/geth/engine-catch-up.e2e.test.ts',
   'test/e2e/geth/flush-control.e2e.test.ts',
   'test/e2e/geth/forks.e2e.test.ts',
+  'test/e2e/geth/from-genesis.e2e.test.ts',
   'test/e2e/geth/genesis-forms.e2e.test.ts',
   'test/e2e/geth/large-responses.e2e.test.ts',
   'test/e2e/geth/moving-traffic.e2e.test.ts',
