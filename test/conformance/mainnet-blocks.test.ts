@@ -1,8 +1,21 @@
 import assert from 'node:assert/strict'
+import { join } from 'node:path'
 import test from 'node:test'
 import { needs, testData } from '#test/support/prerequisites.ts'
 import { runBlocks } from '#test/conformance/runner/blocks.ts'
-import { blockFiles } from '#test/conformance/runner/recorded-block.ts'
+import { blockFiles, readBlock, readCodes } from '#test/conformance/runner/recorded-block.ts'
+import { configText } from '#chain/fork/later-forks.ts'
+import { presetConfig } from '#chain/fork/presets.ts'
+import type { ChannelMessage } from '#io/channel.ts'
+import { silent } from '#io/logger.ts'
+import { mailboxPair } from '#io/mailbox.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createExecutor } from '#master/execute/executor.ts'
+import { createExecutorClient } from '#master/execute/messages.ts'
+import { createMasterMetrics } from '#master/metrics.ts'
+import { stored } from '#store/testing/stored.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { isActive } from '#chain/fork/rules.ts'
 
 test(
   'executing recorded mainnet blocks from Frontier to Osaka reproduces their headers',
@@ -13,5 +26,31 @@ test(
       assert.deepEqual({ file, ...verdict }, { file, kind: 'passed' }),
     )
     assert.ok(passed >= 56)
+  },
+)
+
+test(
+  "a master's executor proves the recorded blocks that have a witness",
+  needs('mainnet-blocks'),
+  async () => {
+    const [mine, theirs] = mailboxPair<ChannelMessage>()
+    const metrics = createMasterMetrics(createMeterRegistry())
+    createExecutor(theirs, { compress: stored, clock: createVirtualClock(), log: silent, metrics })
+    const executor = createExecutorClient(mine)
+    const dir = testData('mainnet-blocks')
+    const codes = readCodes(dir)
+    let proven = 0
+    for (const file of blockFiles(dir)) {
+      const { file: recorded, block, rules, witness } = readBlock(join(dir, file), codes)
+      // Earlier receipts hold state roots, which need the whole trie.
+      if (witness === undefined || !isActive(rules, 'byzantium')) continue
+      const chainConfig = configText(presetConfig(recorded.chain ?? 'mainnet'))
+      const { number, parentHash } = block.header
+      await executor.request('open', { chainConfig, chain: [{ number: number - 1, hash: parentHash }] })
+      const outcome = await executor.request('execute', { block, witness })
+      assert.equal('frame' in outcome ? outcome.frame.level : JSON.stringify(outcome), 'root', file)
+      proven++
+    }
+    assert.ok(proven > 0)
   },
 )

@@ -50,7 +50,8 @@ export function runInSteps(
   const hasRoots = !isActive(rules, 'byzantium')
   if (hasRoots && trie === undefined)
     return {
-      reason: 'pre-Byzantium receipts contain state roots, which require a store with a state trie (--trie)',
+      reason:
+        'pre-Byzantium receipts contain state roots, which require a store with a state trie (a local store, or --trie)',
     }
   const state = new StagedState(view)
   const rows = stagedRows(trie ?? { get: () => undefined })
