@@ -35,7 +35,14 @@ const DEV_STATE_CHANGED =
 
 /** Faults after which a store can never follow this feed again. */
 const UNUSABLE: ReadonlySet<string | undefined> = new Set([
-  ...['store/damaged', 'store/foreign', 'store/schema', 'store/part', 'state-sync/format'],
+  ...[
+    'store/damaged',
+    'store/foreign',
+    'store/schema',
+    'store/part',
+    'store/state-root',
+    'state-sync/format',
+  ],
   ...['feed/foreign', 'feed/replaced', 'feed/too-old', 'replica/reorg-too-deep'],
 ])
 

@@ -6,7 +6,7 @@
  *
  * The undoing and applying of blocks is in src/replica/sync/reorg/.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
+import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { type Frame, isProven, type Level } from '#chain/block/frame.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { assert } from '#lib/assert.ts'
@@ -16,7 +16,7 @@ import type { Compressor } from '#io/compress.ts'
 import type { Logger } from '#io/logger.ts'
 import type { FeedHeads, FeedMachine } from '#feed/fork-choice/machine.ts'
 import type { Heads } from '#store/identity.ts'
-import type { Store, StoreWriter } from '#store/store.ts'
+import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import type { ApplierMetrics } from '#replica/sync/metrics.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
@@ -28,6 +28,9 @@ import { type HeadChangeBlocks, type UndoApplyResult, undoAndApply } from '#repl
 import { putPlan, removePlan, type CommitPlan } from '#store/progress/commit-plan.ts'
 import type { UnappliedFrames } from '#replica/sync/side-chain/unapplied-frames.ts'
 import { Fault } from '#lib/fault.ts'
+import { stagedRows, updateStateTrie } from '#chain/trie/state-trie.ts'
+import { equalBytes } from '#lib/bytes.ts'
+import type { Snapshot } from '#store/snapshot.ts'
 
 export interface CommitWriterOptions {
   /** Overrides the row limit of one transaction, for tests and the simulation. */
@@ -115,6 +118,10 @@ export class CommitWriter {
       if (error instanceof Fault && error.code === 'store/state-root')
         return { kind: 'wrongRoot', number: Number(error.detail['number']), reason: error.message }
       if (!(error instanceof TooLarge)) throw error
+      const wrong = inSnapshot(this.#deps.store, (snapshot) =>
+        this.#findWrongRoot(pending.blocks(), snapshot),
+      )
+      if (wrong !== undefined) return wrong
       this.#writePlan(pending, read)
       return { kind: 'planned' }
     }
@@ -171,6 +178,21 @@ export class CommitWriter {
       this.#writeFeedState(writer, read)
     })
     return this.#committed({ head, safe, finalized, verified }, read.decidedAt)
+  }
+
+  /** Checks in memory the state roots that no master has proven, because a plan cannot be abandoned halfway. */
+  #findWrongRoot({ apply }: HeadChangeBlocks, snapshot: Snapshot): Outcome | undefined {
+    const below = apply[0] && snapshot.trieRows(apply[0].number - 1)
+    const frameOf = (block: BlockRef): Frame => this.#deps.frames.read(block, snapshot)
+    if (below === undefined || apply.every((block) => frameOf(block).level === 'root')) return undefined
+    const rows = stagedRows(below)
+    for (const ref of apply) {
+      const { block, delta } = frameOf(ref)
+      if (equalBytes(updateStateTrie(rows, delta), block.header.stateRoot)) continue
+      const reason = `state root mismatch after block ${describeBlock(ref)}: the block's delta is wrong`
+      return { kind: 'wrongRoot', number: ref.number, reason }
+    }
+    return undefined
   }
 
   /**

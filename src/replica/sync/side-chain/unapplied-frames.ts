@@ -74,10 +74,10 @@ export class UnappliedFrames {
     return this.#decoded.get(hash)
   }
 
-  read(block: BlockRef, writer: StoreWriter): Frame {
+  read(block: BlockRef, stored: Pick<StoreWriter, 'side'>): Frame {
     const decoded = this.decoded(block)
     if (decoded !== undefined) return decoded
-    const bytes = this.#sideChain.frame(block.hash, writer)
+    const bytes = this.#sideChain.frame(block.hash, stored)
     assert(bytes !== undefined, 'every complete frame is kept until it is applied or dropped')
     return decodeFrame(bytes, this.#deps.compress)
   }
