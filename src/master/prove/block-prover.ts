@@ -135,9 +135,12 @@ export class BlockProver {
 
   /** Returns the likely source of the frame after `head`, for operators. */
   source(head: BlockRef | undefined): FrameSource {
-    const last = this.#last
-    const isCurrent = last !== undefined && last.header.number >= (head?.number ?? 0)
-    return (isCurrent && !isExecution(last) ? last.prover : this.#chain.provers()[0]).source
+    const [last, [first]] = [this.#last, this.#chain.provers()]
+    if (last === undefined || isExecution(last) || last.header.number < (head?.number ?? 0))
+      return first.source
+    const isBackOnStore =
+      this.#chain.store?.phase() === 'ready' && this.#chain.rules().untrusted() === undefined
+    return isBackOnStore ? first.source : last.prover.source
   }
 
   /**
@@ -236,10 +239,13 @@ export class BlockProver {
     }
   }
 
-  /** Returns the provers on offer, with those last that are backing off. */
+  /** Returns the provers on offer, with those last that are backing off. The store under trusted rules never is. */
   #proversFor({ number }: Header, rules: BlockRules['kind']): Prover[] {
     const isDue = (prover: Prover): number =>
-      Number(this.#backoffFor(prover.basis === 'changes' ? prover : rules).isDue(number))
+      Number(
+        (prover.basis === 'store' && rules === 'trusted') ||
+          this.#backoffFor(prover.basis === 'changes' ? prover : rules).isDue(number),
+      )
     return this.#chain.provers().toSorted((a, b) => isDue(b) - isDue(a))
   }
 
