@@ -179,13 +179,14 @@ function updateFinality(state: FeedState, tree: BlockTree, id: string, event: St
   const onChain = (ref: BlockRef | undefined): ref is BlockRef =>
     ref !== undefined &&
     (ref.number < state.floor.number || (tree.isCanonical(ref) && ref.number <= state.head.number))
+  const isSafeOnChain = onChain(safe) // before the floor can rise above it
   if (onChain(event.finalized) && event.finalized.number > state.finalized.number) {
     state.finalized = event.finalized
     if (state.finalized.number > state.floor.number) state.floor = state.finalized
   }
   // The safe block was canonical when the tree pruned it, and no reorg reaches that deep.
   const isSafeTooDeep = safe.number <= state.head.number && tree.hasForgotten(safe.number)
-  if (!isSafeTooDeep && !onChain(safe)) state.safe = onChain(event.safe) ? event.safe : state.finalized
+  if (!isSafeTooDeep && !isSafeOnChain) state.safe = onChain(event.safe) ? event.safe : state.finalized
   else if (onChain(event.safe) && movesSafe(state, id, event.head, event.safe)) state.safe = event.safe
   // bor finalizes blocks, but never has a safe one.
   const hasSafe = event.safe !== undefined || safe.number > 0
