@@ -9,7 +9,7 @@ import { type Session, setPhase } from './session.ts'
 const TURN_MS = masterLimits.restartTurnMs.value
 /** After these faults, a master must not act as a member of its cluster at all. */
 const EXCLUDING =
-  /^(options\/|handshake\/|store\/(foreign|locked)|master\/(fenced|duplicate-id|foreign-|quorum-mismatch))/
+  /^(options\/|handshake\/|store\/(foreign|locked)|master\/(fenced|duplicate-id|foreign-|quorum-mismatch|old-schema))/
 
 /** Returns true if a master may go on forwarding after this failure of its pipeline. */
 export function mayOutlive({ options }: Session, error: unknown): boolean {
