@@ -135,7 +135,7 @@ const cases: Readonly<Record<string, (context: CaseContext) => Promise<void>>> =
     const big = bigTraffic(rig)
     try {
       disks.m1.fill()
-      await waitForLog(master, /master\/local-store.*--min-free-disk/)
+      await waitForLog(master, /store\/disk-low/)
       await assertSurvives(rig, [master, gateway.process, feed])
       disks.m1.empty()
       await waitForNewBlocks(gateway.url, 2)
