@@ -14,10 +14,13 @@ import { floorOf } from '#io/storage/disk-floor.ts'
 async function countsFor(behaviour: {
   readonly isBehind: boolean
   readonly isProgressing: boolean
+  readonly isHalted?: boolean
+  readonly isCrashing?: boolean
   readonly isBlocked?: boolean
   /** Free disk space, as a share of the floor. */
   readonly free?: number
   readonly hasFallback?: boolean
+  readonly isFromGenesis?: boolean
 }) {
   await using scope = openScope('test')
   const clock = createVirtualClock()
@@ -31,7 +34,8 @@ async function countsFor(behaviour: {
     remove: async () => counts.removals++,
     start() {
       counts.starts++
-      const status = { isOpen: true, isCaughtUp: true, isHalted: false, filled: 1 }
+      if (behaviour.isCrashing) throw new Error('the thread has crashed')
+      const status = { isOpen: true, isCaughtUp: true, isHalted: behaviour.isHalted ?? false, filled: 1 }
       return {
         poll: () => ({ ...status, progress: behaviour.isProgressing ? clock.nowMs() : 7 }),
         async stop() {
@@ -55,7 +59,7 @@ async function countsFor(behaviour: {
     new LocalStore(host, {
       clock: coarse,
       log: silent,
-      isFromGenesis: false,
+      isFromGenesis: behaviour.isFromGenesis ?? false,
       nodeServesState: () => behaviour.hasFallback ?? true,
     }).run(deps, signal),
   )
@@ -88,4 +92,12 @@ test('LocalStore deletes a store only well below the level at which spools stop'
   const idle = { isBehind: false, isProgressing: false }
   assert.deepEqual(await countsFor({ ...idle, free: 0.8 }), { starts: 1, stops: 0, removals: 0 })
   assert.ok((await countsFor({ ...idle, free: 0.7 })).removals > 0)
+})
+
+test('LocalStore keeps a store from genesis through faults for which it replaces any other', async () => {
+  for (const fault of [{ free: 0.1 }, { isHalted: true }, { isCrashing: true }])
+    for (const isFromGenesis of [false, true]) {
+      const { removals } = await countsFor({ isBehind: true, isProgressing: true, isFromGenesis, ...fault })
+      assert.equal(removals === 0, isFromGenesis, JSON.stringify(fault))
+    }
 })

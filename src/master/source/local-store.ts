@@ -35,15 +35,16 @@ const DEV_STATE_CHANGED =
 
 /** Faults after which a store can never follow this feed again. */
 const UNUSABLE: ReadonlySet<string | undefined> = new Set([
-  ...[
-    'store/damaged',
-    'store/foreign',
-    'store/schema',
-    'store/part',
-    'store/state-root',
-    'state-sync/format',
-  ],
-  ...['feed/foreign', 'feed/replaced', 'feed/too-old', 'replica/reorg-too-deep'],
+  'store/damaged',
+  'store/foreign',
+  'store/schema',
+  'store/part',
+  'store/state-root',
+  'state-sync/format',
+  'feed/foreign',
+  'feed/replaced',
+  'feed/too-old',
+  'replica/reorg-too-deep',
 ])
 
 /** Runs the code that writes the store: a replica's, in threads of this process or in the simulator. */

@@ -1,5 +1,5 @@
 /**
- * A stateless master follows a geth whose HTTP port has only the default namespaces. For blocks with
+ * A master follows a geth whose HTTP port has only the default namespaces. For blocks with
  * edge-case transactions, the deltas proven with `eth_getProof` alone must equal those from executing all
  * blocks since genesis.
  */
