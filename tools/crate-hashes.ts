@@ -57,7 +57,7 @@ export function readManifest({ folder }: Binary): Compilers & Hashes {
 
 /** Lists the files that a binary is built from, relative to the repository root. */
 export function sourcesOf({ name, folder }: Binary): string[] {
-  if (name === 'lmdb') return globSync([`${folder}/*.{sh,patch}`, ...LMDB_SOURCES], { cwd: ROOT }).sort()
+  if (name === 'lmdb') return globSync([`${folder}/*.{sh,patch,h}`, ...LMDB_SOURCES], { cwd: ROOT }).sort()
   // The addon contains the EVM too, and cargo loads the whole workspace to build either.
   const code = name === 'native' ? ['crates/*/src/**/*.rs'] : ['crates/evm/src/**/*.rs']
   const own = globSync(['crates/Cargo.*', 'crates/*/Cargo.toml', ...code], { cwd: ROOT })

@@ -32,7 +32,7 @@ const DIRECT = {
     'service/snapshot/locations.ts',
     'devp2p/rlpx/node-key.ts',
     'io/node/disk/directory-lock.ts',
-    'store/lmdb/dirty-marker.ts',
+    'store/lmdb/checkpoints.ts',
   ],
   "it writes the files of the demo's own anvil": ['dev/watchdog.ts'],
   'they write to a socket, to stderr or to /proc': [
@@ -45,10 +45,11 @@ const DIRECT = {
     'io/node/disk/liveness-socket.ts',
     'io/node/disk/readable-file.ts',
     'store/lmdb/data-file.ts',
+    'store/lmdb/key-value.ts',
   ],
 }
 const HARMLESS =
-  /^(FileHandle|type|constants|createReadStream|(access|close|exists|glob|l?stat|statfs|mkdir|mkdtemp|read\w*|rename|rm|rmdir|unlink)(Sync)?)$/
+  /^(FileHandle|type|constants|createReadStream|(access|close|exists|glob|l?stat|statfs|mkdir|mkdtemp|read\w*|realpath|rename|rm|rmdir|unlink)(Sync)?)$/
 const OPENERS =
   /(?<!function )\b(openLmdb|openRefillable|openScratch|createDisk|openDirectoryStorage|createSpools|openLineFile|restoreClient|createSpaceClaim)\(/g
 

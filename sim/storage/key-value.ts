@@ -1,7 +1,7 @@
 /**
  * Simulated key-value store that survives restarts of its process. As with LMDB, a kill preserves every
  * committed transaction and nothing else. A process may be killed immediately before or after any commit,
- * even between two commits in the same turn.
+ * even between two commits in the same turn. A power cut takes the store back to its last checkpoint.
  */
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
@@ -16,6 +16,8 @@ export interface StoreDisk {
   readonly kv: KeyValue
   /** Opens the store for one incarnation of the process. */
   open(incarnation: Incarnation, faults: StoreFaults, random: Prng): KeyValue
+  /** Discards the commits since the last checkpoint. The process must have been killed. */
+  crash(): void
   /** Calls `listener` after each commit. */
   onCommit(listener: () => void): void
 }
@@ -29,13 +31,18 @@ export interface StoreFaults {
   full: boolean
 }
 
+const COMMITS_PER_CHECKPOINT = 23
+
 export function createStoreDisk(): StoreDisk {
   const kv = memoryKeyValue()
   const listeners: (() => void)[] = []
+  let commits = 0
   return {
     kv,
+    crash: () => kv.loseUnsynced(),
     onCommit: (listener) => void listeners.push(listener),
     open(incarnation, faults, random) {
+      kv.sync()
       const assertAlive = (): void => {
         if (!incarnation.isAlive()) throw new Killed('the process was killed')
       }
@@ -55,11 +62,16 @@ export function createStoreDisk(): StoreDisk {
           const isLast = random.chance(faults.killAtCommit)
           if (isLast && random.chance(0.5)) kill(incarnation, 'before')
           const result = kv.write(change)
+if (++commits % COMMITS_PER_CHECKPOINT === 0) kv.sync()
           for (const listener of listeners) listener()
           if (isLast) kill(incarnation, 'after')
           if (faults.killInSwitch > 0 && isMidReorg(kv) && random.chance(faults.killInSwitch))
             kill(incarnation, 'during a reorg, after')
           return result
+        },
+        sync() {
+          assertAlive()
+          kv.sync()
         },
         bytes: (table) => kv.bytes(table),
         close: () => Promise.resolve(),

@@ -153,7 +153,10 @@ export function openStore(
       if (stored === undefined) initialiseStore(kv, wanted, checked(wanted, start), { compress, trie })
       else verifyIdentity(stored, wanted)
       if (enableTrie() && !reading(kv, hasPartialState)) buildFullTrie(kv)
+      // A copy of the state depends on the start block, and another start might pick a later one.
+      kv.sync()
     },
+    sync: () => kv.sync(),
     keepsTrie: () => trieStatus().kind === 'verified',
     trieStatus,
     buildTrie: (leavesMax) => (enableTrie() ? builder.step(leavesMax) : { kind: 'none' }),

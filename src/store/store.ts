@@ -27,6 +27,8 @@ export interface Store {
    * @throws Fault store/foreign where the store belongs to another cluster, chain, generation, feed or schema
    */
   initialise(identity: StoreIdentity, start: Genesis | StoreStartBlock): void
+  /** Blocks until all commits so far survive a power cut. Otherwise they do after a few seconds. */
+  sync(): void
   /**
    * Reports whether the store has a verified state trie. If so, it verifies the state root of each applied block
    * and can generate Merkle proofs. This changes when a build begins or ends.

@@ -3,7 +3,7 @@
  * in-memory in tests and the simulation.
  *
  * There is one writer, and readers use stable snapshots. Keys are 1 to 480 bytes long. Values are at most 3
- * KB; the store above splits larger ones.
+ * KB; the store above splits larger ones. Any call throws Fault store/damaged if it meets a damaged page.
  */
 export const KEY_BYTES_MAX = 480
 export const VALUE_BYTES_MAX = 3_000
@@ -24,13 +24,16 @@ export interface KeyValue {
   write<T>(change: (tx: WriteTx) => T, space?: WriteSpace): T
   /** Removes all rows of a table in a transaction of its own. It takes no longer for a large table than for a small one. */
   clear(table: Table): void
+  /**
+   * Blocks until all commits so far survive a power cut. Call it before anything outside the store relies on one of
+   * them, above all before deleting what the store needed until then.
+   */
+  sync(): void
   /** Returns the approximate disk space of a table. */
   bytes(table: Table): number
   /** Returns the disk space that deleted rows have left in the file, which is filled before the file grows. */
   reusableBytes?(): number
-  /**
-   * Closes the store. Afterwards all commits survive a power loss; until then they only survive `kill -9`.
-   */
+  /** Syncs and closes the store. */
   close(): Promise<void>
 }
 

@@ -44,7 +44,6 @@ export function startMissingStateFetcher(
 ): MissingStateFetcher | undefined {
   if (replica.masters.length === 0) return undefined
   const [path, floorBytes] = [basePath(replica), floorOf('fetchedState', replica)]
-  // Not durable: after a machine crash the store starts empty, and calls refill it.
   const kv = openRefillable({ path, mode: 'writer', durable: false, access: 'random', floorBytes })
   scope.defer(() => kv.close())
   const request = createMasterClient(

@@ -149,6 +149,7 @@ async function prepareRebase(
   const offered = stays ? { found: [], faults: [] } : await repository.list('manifests')
   const now = inSnapshot(store, (view) => ({
     isUnchanged: view.baseMarker()?.id === id && view.catchingUpTo === undefined,
+    isSweeping: Boolean(view.baseMarker()?.next.length),
     next: [...own.found, ...offered.found].find((one) => canRebaseOnto(one, view)),
     isPartialUsable: !stays && rebaseState.partial !== undefined && canRebaseOnto(rebaseState.partial, view),
   }))
@@ -156,7 +157,8 @@ async function prepareRebase(
   const current = own.found.filter((one) => one.id === id)
   const storageFault = offered.faults.find((fault) => faultCode(fault) === 'snapshot/storage')
   if (next === undefined && storageFault !== undefined) throw storageFault
-  if (!now.isUnchanged) return
+  // Before the sweep, a power cut could still take the store back to its previous snapshot.
+  if (!now.isUnchanged || now.isSweeping) return
   const kept = (rebaseState.partial = next ?? (now.isPartialUsable ? rebaseState.partial : undefined))
   // Without its manifest, the chunks of the base snapshot cannot be distinguished from the others.
   if (id === undefined || current.length > 0) await keepOnly([...current, ...(kept ? [kept] : [])], base)

@@ -34,6 +34,7 @@ export function initialiseOnSnapshot(kv: KeyValue, id: string, point: JoinPoint)
     initialiseAtStartBlock(tx, point.identity, point)
     setBaseSnapshot(tx, { id, block: refOf(point.header) }, new Uint8Array(0))
   })
+  kv.sync()
 }
 
 export interface FullSnapshot {
@@ -77,6 +78,7 @@ export async function fillFromSnapshot(
     if (readStatus(tx).hasPrunedBlocks) upgradeSchema(tx)
     tx.remove('meta', INITIALISING_KEY)
   })
+  kv.sync()
 }
 
 /** Stores the hashes that pruning keeps (history/block-pruning.ts). */

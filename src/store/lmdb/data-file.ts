@@ -1,23 +1,41 @@
 /**
- * Validates the meta pages of LMDB's data file before it is opened. If they are corrupt, lmdb crashes the
- * process with a segfault, whereas this check reports a readable error.
+ * LMDB's data file, as far as it must be known before it is mapped. lmdb trusts the meta pages and the length of the
+ * file, so they are checked here. All other pages are checked as they are read (vendor/lmdb/checksums.h).
  */
-import { closeSync, openSync, readSync, statSync } from 'node:fs'
+import { closeSync, fstatSync, openSync, readSync, rmSync, statSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { join } from 'node:path'
+import { checksum } from '#io/node/checksum/crc32c.ts'
 import { Fault } from '#lib/fault.ts'
+import { isPatched } from './load.ts'
 
 export const PAGE_BYTES = 4_096
-const META_PAGES = 2
-/** Offset of the magic number in a meta page (mdb.c: MDB_meta follows a page header of 24 bytes). */
-const MAGIC_AT = 24
+/** Offsets of the two meta pages, which commits write in turn. */
+export const META_PAGES = [0, PAGE_BYTES]
+
+/** Size of a page header (mdb.c: MDB_page_header) in this build of LMDB, and in the other one. */
+const [HEADER_BYTES, OTHER_HEADER_BYTES] = isPatched ? [32, 24] : [24, 32]
 const MAGIC = 0xbeef_c0de
-/** Offset of `mm_last_pg` in a meta page. */
-const LAST_PAGE_AT = MAGIC_AT + 120
+/** What surrounds the start of MDB_meta: the flag P_META, the magic number and the version. */
+const SIGNATURE = { at: HEADER_BYTES - 6, bytes: Buffer.from('080000000000dec0efbe02000000', 'hex') }
+
+/** The part of a meta page that a commit writes, from `mm_mapsize` on. */
+export const COMMIT = { at: HEADER_BYTES + 16, bytes: 136 }
+const LAST_PAGE_AT = 104
+const TRANSACTION_AT = 112
+const CHECKSUM_AT = 128
+/** A read that overlaps a commit of another thread can be torn, and is repeated this often, a millisecond apart. */
+const READ_ATTEMPTS = 50
 
 /** Returns the path of LMDB's data file in a store directory. */
 export function dataFile(directory: string): string {
   return join(directory, 'data.mdb')
+}
+
+/** Removes the files of a store, except the lock of the process that holds it. */
+export function discardStore(directory: string): void {
+  rmSync(dataFile(directory), { force: true })
+  rmSync(join(directory, 'lock.mdb'), { force: true })
 }
 
 /** Writes the dirty pages of a store to disk, without blocking its writer. */
@@ -34,35 +52,76 @@ export function bytesOnDisk(directory: string): number {
   return (statSync(dataFile(directory), { throwIfNoEntry: false })?.blocks ?? 0) * BLOCK_BYTES
 }
 
-/**
- * Validates the meta pages and returns the size in bytes up to the last page in use.
- *
- * @throws Fault store/damaged if the file is not empty and does not start like an LMDB database
- */
-export function checkDataFile(directory: string): number {
-  const path = dataFile(directory)
-  const pages = new Uint8Array(META_PAGES * PAGE_BYTES)
-  const length = readStart(path, pages)
-  if (length === 0) return 0
-  const view = new DataView(pages.buffer)
-  for (let page = 0; page < META_PAGES; page++) {
-    const found = view.getUint32(page * PAGE_BYTES + MAGIC_AT, true)
-    if (length === pages.length && found === MAGIC) continue
-    throw new Fault(
-      'store/damaged',
-      `${path} is not a store, or its first pages are corrupt: remove the directory and restart, and the replica will resync from the feed`,
-      { path, page, found },
-    )
-  }
-  const lastPages = [0, PAGE_BYTES].map((at) => Number(view.getBigUint64(at + LAST_PAGE_AT, true)))
-  return (Math.max(...lastPages) + 1) * PAGE_BYTES
-}
-
-function readStart(path: string, into: Uint8Array): number {
-  const file = openSync(path, 'r')
+/** Calls `use` with a descriptor of the file or directory at `path`. */
+export function withFile<T>(path: string, flags: 'r' | 'r+', use: (file: number) => T): T {
+  const file = openSync(path, flags)
   try {
-    return readSync(file, into, 0, into.length, 0)
+    return use(file)
   } finally {
     closeSync(file)
   }
+}
+
+/** Reads `length` bytes. Those beyond the end of the file are zero. */
+export function readAt(file: number, position: number, length: number): Buffer {
+  const bytes = Buffer.alloc(length)
+  readSync(file, bytes, 0, length, position)
+  return bytes
+}
+
+/**
+ * Checks that this build of LMDB can read the file.
+ *
+ * @throws Fault store/damaged, or store/schema if the file is intact but needs the patched build
+ */
+export function checkFormat(path: string, file: number): void {
+  const { at, bytes } = SIGNATURE
+  if (META_PAGES.every((page) => readAt(file, page + at, bytes.length).equals(bytes))) return
+  if (readAt(file, OTHER_HEADER_BYTES, 4).readUInt32LE() !== MAGIC)
+    throw damaged(path, 'its first pages are missing or corrupt')
+  if (isPatched) throw damaged(path, 'it was written by a build without page checksums')
+  throw new Fault(
+    'store/schema',
+    `the store in ${path} has page checksums, but the native module for them has not loaded: run drover doctor to see why`,
+    { path },
+  )
+}
+
+/**
+ * Reads the newest commit from the meta pages.
+ *
+ * @returns its bytes, and the size of the file up to the last page that it uses
+ * @throws Fault store/damaged
+ */
+export function readLastCommit(path: string, file: number): { commit: Buffer; usedBytes: number } {
+  for (let attempt = 0; attempt < READ_ATTEMPTS; attempt++) {
+    const commits = META_PAGES.map((page) => readAt(file, page + COMMIT.at, COMMIT.bytes))
+    // Both must be intact, since nothing says whether a damaged one was the newer.
+    if (isPatched && !commits.every(isIntact)) {
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1)
+      continue
+    }
+    const commit = commits.reduce((a, b) => (field(a, TRANSACTION_AT) > field(b, TRANSACTION_AT) ? a : b))
+    const usedBytes = (field(commit, LAST_PAGE_AT) + 1) * PAGE_BYTES
+    if (isPatched && fstatSync(file).size < usedBytes) throw damaged(path, 'its file is truncated')
+    return { commit, usedBytes }
+  }
+  throw damaged(path, 'a meta page does not match its checksum')
+}
+
+function isIntact(commit: Buffer): boolean {
+  return field(commit, CHECKSUM_AT) === checksum(commit.subarray(0, CHECKSUM_AT))
+}
+
+function field(commit: Buffer, at: number): number {
+  return Number(commit.readBigUInt64LE(at))
+}
+
+/** Creates the fault for a damaged store in the directory `path`. */
+export function damaged(path: string, reason: string): Fault {
+  return new Fault(
+    'store/damaged',
+    `the store in ${path} is damaged (${reason}): its replica or master rebuilds it; check the disk if this recurs`,
+    { path },
+  )
 }

@@ -1,12 +1,11 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { utf8 } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
-import { discardStore, markDirty } from './dirty-marker.ts'
 import { PAGE_BYTES } from './data-file.ts'
 import { openLmdb } from './key-value.ts'
 import { lmdb } from './load.ts'
@@ -151,44 +150,6 @@ test('renewing the disk reserve does not overwrite a transaction that outgrew it
   await kv.close()
 })
 
-test('openLmdb rejects a store after a machine crash until it is recreated', async () => {
-  const path = join(directory, 'boot')
-  const mark = join(path, 'writing-since-boot')
-  const kv = openLmdb({ path, mode: 'writer', durable: false })
-  kv.write((tx) => tx.put('meta', utf8('a'), utf8('b')))
-  assert.notEqual(readFileSync(mark, 'utf8'), '')
-  await kv.close()
-  assert.equal(existsSync(mark), false)
-  // The marker that a machine crash leaves behind.
-  writeFileSync(mark, 'another boot')
-  for (const durable of [false, true])
-    assert.equal(
-      code(() => openLmdb({ path, mode: 'writer', durable })),
-      'store/unclean',
-    )
-  discardStore(path)
-  const again = openLmdb({ path, mode: 'writer', durable: false })
-  const tx = again.read()
-  assert.equal(tx.get('meta', utf8('a')), undefined)
-  tx.release()
-  await again.close()
-})
-
-test('openLmdb reopens a store whose writer was killed in the same boot', async () => {
-  const path = join(directory, 'killed')
-  await openLmdb({ path, mode: 'writer', durable: false }).close()
-  markDirty(path)
-  await openLmdb({ path, mode: 'writer', durable: false }).close()
-})
-
-test('a durable open syncs the data of a killed writer, so that it survives a reboot', async () => {
-  const path = join(directory, 'checked')
-  await openLmdb({ path, mode: 'writer', durable: false }).close()
-  markDirty(path)
-  await openLmdb({ path, mode: 'writer', durable: true }).close()
-  assert.ok(!existsSync(join(path, 'writing-since-boot')))
-})
-
 test('a transaction that outgrows the reserve is rolled back before the disk is full', async () => {
   const path = join(directory, 'outgrows')
   mkdirSync(path)
@@ -247,7 +208,7 @@ test('one process can write three stores with the largest memory map', async () 
 
 test('writes stop before the memory map is full, and resume with a larger map', async () => {
   const mapStepBytes = 16 << 20
-  const options = { path: join(directory, 'map'), mode: 'writer', durable: false } as const
+  const options = { path: join(directory, 'map'), mode: 'writer', durable: false, isScratch: true } as const
   let rows = 0
   for (const steps of [1, 2]) {
     const kv = openLmdb({ ...options, mapBytes: steps * mapStepBytes })
@@ -269,10 +230,10 @@ test('writes stop before the memory map is full, and resume with a larger map', 
 
 test('only the optimised build of lmdb is loaded, on the platform that has one', () => {
   const { sharedObjects } = process.report.getReport() as { sharedObjects: string[] }
-  const builds = sharedObjects.filter((path) => /lmdb.*\/node\.[\w.]*node$/.test(path))
+  const builds = sharedObjects.filter((path) => /\/(vendor\/|@)lmdb\/.*\.node$/.test(path))
   assert.deepEqual(
     builds.map((path) => path.includes('/vendor/lmdb/')),
-    [process.platform === 'linux' && process.arch === 'x64'],
+    [process.platform === 'linux' && ['x64', 'arm64'].includes(process.arch)],
   )
   assert.equal(process.env['LMDB_PREBUILD'], undefined)
 })

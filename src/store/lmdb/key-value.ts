@@ -1,20 +1,21 @@
 /**
  * Implements `KeyValue` on LMDB: a memory-mapped file with one writer, and readers on stable snapshots in any
- * thread or process. `kill -9` loses nothing, while the effect of a power loss depends on `durable`. Within a
- * process, open the writer before any reader, because all threads share its memory map.
+ * thread or process. Every page that is read is checked, and a power cut loses at most the commits since the last
+ * checkpoint. Within a process, open the writer before any reader, because all threads share its memory map.
  */
-import { accessSync, constants, existsSync, statfsSync, statSync } from 'node:fs'
+import { accessSync, constants, existsSync, fstatSync, fsyncSync, statfsSync, statSync } from 'node:fs'
+import { dirname } from 'node:path'
 import type { RootDatabase } from 'lmdb'
 import { assert } from '#lib/assert.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { type KeyValue, type ReadTx, TABLES, type Table, type WriteTx } from '#io/storage/key-value.ts'
 import { lockDirectory } from '#io/node/disk/directory-lock.ts'
-import { checkDirtyMarker, markClean, markDirty, syncIfDirty } from './dirty-marker.ts'
-import { checkDataFile, dataFile, PAGE_BYTES } from './data-file.ts'
+import { Checkpoints, findCheckpoint, settle } from './checkpoints.ts'
+import { checkFormat, damaged, dataFile, PAGE_BYTES, readLastCommit, withFile } from './data-file.ts'
 import { Buffers, Instructions, type NativeTable } from './native.ts'
-import { createFloorCheck, diskLow, openReserve, type Reserve } from './reserve.ts'
-import { Transaction, type Tables } from './transaction.ts'
-import { lmdb } from './load.ts'
+import { createFloorCheck, diskLow, openReserve } from './reserve.ts'
+import { type Context, Transaction, type Tables } from './transaction.ts'
+import { isPatched, lmdb } from './load.ts'
 import { storeLimits } from './limits.ts'
 import { mapSizeFor } from './map-size.ts'
 import { warnOfFallback } from '#io/node/process/native-modules.ts'
@@ -24,10 +25,12 @@ export interface LmdbOptions {
   readonly path: string
   readonly mode: 'writer' | 'reader'
   /**
-   * True: a commit returns when it is on disk. False: much faster, but a power loss may damage the store
-   * (`kill -9` does not).
+   * True: a commit returns when it is on disk. False: much faster, but after a power cut the store is
+   * at its last checkpoint. `kill -9` loses nothing either way.
    */
   readonly durable: boolean
+  /** Set for a store that is never opened again, and so needs no checkpoints. */
+  readonly isScratch?: true
   /**
    * `random` turns read-ahead off, whose pages would evict needed ones once the file has outgrown memory (decision 12).
    * Omit it only to scan a whole file. All threads of a process share the setting of the first that opens the file.
@@ -37,8 +40,10 @@ export interface LmdbOptions {
   readonly floorBytes?: number
   /** Overrides the size of the memory map, which follows from the size of the disk. */
   readonly mapBytes?: number
-  /** Called if `close` could not sync the store in time. */
-  readonly onUnsynced?: () => void
+  /** Called if the store has lost unsynced commits, and resumes from its checkpoint. */
+  readonly onRecovered?: () => void
+  /** Called with each `store/damaged` fault before it is thrown. */
+  readonly onDamage?: (fault: Fault) => void
 }
 
 export interface LmdbKeyValue extends KeyValue {
@@ -77,16 +82,16 @@ const DAMAGED: ReadonlySet<unknown> = new Set([-30_797, -30_796, -30_795, -30_79
  * reader requires an existing store.
  *
  * @throws Fault store/not-a-directory, store/not-writable, store/not-found, store/locked, store/disk-low,
- *   store/damaged, store/schema, store/unclean
+ *   store/damaged, store/schema
  */
 export function openLmdb(options: LmdbOptions): LmdbKeyValue {
   warnOfFallback('lmdb')
   const unlock = options.mode === 'writer' ? prepareWriter(options.path) : prepareReader(options.path)
   try {
-    return openTables(options, unlock)
+    return openEnvironment(options, unlock)
   } catch (cause) {
     unlock()
-    throw toFault(options.path, cause)
+    throw reported(options, cause)
   }
 }
 
@@ -113,15 +118,30 @@ function notFound(path: string): Fault {
   })
 }
 
-function openTables(options: LmdbOptions, unlock: () => void): LmdbKeyValue {
+/** Checks the data file, and takes a writer's back to its checkpoint if need be. Returns the bytes in use. */
+function prepareFile({ path, mode, durable, onRecovered }: LmdbOptions, file: number): number {
+  // Its writer may just be creating it.
+  if (mode === 'reader' && fstatSync(file).size < 2 * PAGE_BYTES) throw notFound(path)
+  checkFormat(path, file)
+  const checkpoint = findCheckpoint(path, file)
+  if (mode === 'reader' && checkpoint) {
+    const message = `the store in ${path} must first resume from its checkpoint: start the process that writes it`
+    throw new Fault('store/not-found', message, { path })
+  }
+  if (mode === 'writer' && (checkpoint || durable)) settle(file, checkpoint)
+  if (checkpoint) onRecovered?.()
+  return readLastCommit(path, file).usedBytes
+}
+
+function openEnvironment(options: LmdbOptions, unlock: () => void): LmdbKeyValue {
   const { path, durable, access } = options
-  const usedBytes = existsSync(dataFile(path)) ? checkDataFile(path) : 0
+  const isWriter = options.mode === 'writer'
+  const isNew = !existsSync(dataFile(path))
+  const usedBytes = isNew
+    ? 0
+    : withFile(dataFile(path), isWriter ? 'r+' : 'r', (file) => prepareFile(options, file))
   const { blocks, bsize } = statfsSync(path)
   const mapSize = options.mapBytes ?? mapSizeFor(usedBytes, blocks * bsize)
-  const isWriter = options.mode === 'writer'
-  if (isWriter) checkDirtyMarker(path)
-  if (isWriter && !durable) markDirty(path)
-  if (isWriter && durable) syncIfDirty(path)
   // lmdb supports this option, but its types lack it.
   const paging = { noReadAhead: access === 'random' }
   const root = lmdb.open({
@@ -130,7 +150,8 @@ function openTables(options: LmdbOptions, unlock: () => void): LmdbKeyValue {
     noSubdir: false,
     readOnly: !isWriter,
     noSync: !durable,
-    useWritemap: !durable,
+    // The package's own build cannot combine this with checkpoints (vendor/lmdb/README.md).
+    useWritemap: !durable && isPatched,
     overlappingSync: false,
     ...paging,
     ...FREE_PAGES,
@@ -139,24 +160,16 @@ function openTables(options: LmdbOptions, unlock: () => void): LmdbKeyValue {
     maxDbs: TABLES_MAX,
     maxReaders: READERS_MAX,
   })
-  const tables = Object.fromEntries(TABLES.map((name) => [name, openTable(root, name, path)])) as Tables
-  root.readerCheck()
-  const reserve = isWriter && !durable ? openReserve(dataFile(path)) : undefined
-  const usedBytesMax = (1 - MAP_MARGIN_SHARE) * mapSize
-  const { onUnsynced, floorBytes = 0 } = options
-  const checkFloor = createFloorCheck(path, floorBytes)
-  return keyValue({
-    root,
-    tables,
-    path,
-    isWriter,
-    durable,
-    reserve,
-    checkFloor,
-    usedBytesMax,
-    unlock,
-    onUnsynced,
-  })
+  try {
+    const tables = Object.fromEntries(TABLES.map((name) => [name, openTable(root, name, path)])) as Tables
+    root.readerCheck()
+    if (isNew) for (const directory of [path, dirname(path)]) withFile(directory, 'r', fsyncSync)
+    return keyValue(options, { root, tables, usedBytesMax: (1 - MAP_MARGIN_SHARE) * mapSize, unlock })
+  } catch (cause) {
+    const fault = findDamage(root, path) ?? cause
+    void root.close()
+    throw fault
+  }
 }
 
 function openTable(root: RootDatabase, name: Table, path: string): NativeTable {
@@ -178,61 +191,78 @@ function openTable(root: RootDatabase, name: Table, path: string): NativeTable {
 interface Opened {
   readonly root: RootDatabase
   readonly tables: Tables
-  readonly path: string
-  readonly isWriter: boolean
-  readonly durable: boolean
-  readonly reserve: Reserve | undefined
-  readonly checkFloor: ReturnType<typeof createFloorCheck>
   readonly usedBytesMax: number
   readonly unlock: () => void
-  readonly onUnsynced: LmdbOptions['onUnsynced']
 }
 
-function keyValue({
-  root,
-  tables,
-  path,
-  isWriter,
-  durable,
-  reserve,
-  checkFloor,
-  usedBytesMax,
-  unlock,
-  onUnsynced,
-}: Opened): LmdbKeyValue {
-  const buffers = new Buffers(tables.meta)
-  const { env: environment } = root as unknown as {
-    env: { readonly address: number; info(): { lastPageNumber: number; lastTxnId: number } }
+/** lmdb's environment, which its types omit. The optional fields come from our patch. */
+interface Environment {
+  readonly address: number
+  info(): { lastPageNumber: number; lastTxnId: number; writtenPages?: number; damagedPage?: number }
+}
+
+function environmentOf(root: RootDatabase): Environment {
+  return (root as unknown as { readonly env: Environment }).env
+}
+
+/** Returns a fault if any thread has met a damaged page. The errors that follow from one have various codes. */
+function findDamage(root: RootDatabase, path: string): Fault | undefined {
+  const page = environmentOf(root).info().damagedPage
+  return page === undefined ? undefined : damaged(path, `page ${page} does not match its checksum`)
+}
+
+function keyValue(options: LmdbOptions, { root, tables, usedBytesMax, unlock }: Opened): LmdbKeyValue {
+  const { path, durable, floorBytes = 0 } = options
+  const isWriter = options.mode === 'writer'
+  const environment = environmentOf(root)
+  const fail = (cause: unknown): never => {
+    throw reported(options, findDamage(root, path) ?? cause)
   }
+  const context = { tables, buffers: new Buffers(tables.meta), fail }
+  const read = (): ReadTx => bindReader(root, context)
+  const writtenBytes = (): number => {
+    const { lastPageNumber, writtenPages = lastPageNumber } = environment.info()
+    return writtenPages * PAGE_BYTES
+  }
+  const isUnsynced = isWriter && !durable
+  const checkpoints =
+    isUnsynced && !options.isScratch ? new Checkpoints(path, { read, writtenBytes }) : undefined
+  const reserve = isUnsynced ? openReserve(dataFile(path)) : undefined
+  const checkFloor = createFloorCheck(path, floorBytes)
   const instructions = new Instructions(environment.address, () => reserve?.row())
-  const commit = <T>(lastTxnId: number, change: (tx: WriteTx) => T): T => {
+  const commit = <T>(lastTxnId: number, isDiskLow: boolean, change: (tx: WriteTx) => T): T => {
     assert(isWriter, 'a read-only store must not be written')
     try {
-      return writeOnce(root, new Transaction(tables, buffers, 0, instructions), (tx) => {
+      checkpoints?.beforeCommit(storeLimits[isDiskLow ? 'diskReserveBytes' : 'unsyncedBytesMax'].value)
+      return writeOnce(root, new Transaction(context, 0, instructions), (tx) => {
         if (root.getWriteTxnId() <= lastTxnId) throw staleTransaction(path)
         return change(tx)
       })
     } catch (cause) {
-      throw toFault(path, cause)
+      return fail(cause)
     }
   }
+  let closing: Promise<void> | undefined
   return {
-    read: () => bindReader(root, tables, buffers),
+    read,
     write(change, space) {
       const { lastPageNumber, lastTxnId } = environment.info()
       const usedBytes = (lastPageNumber + 1) * PAGE_BYTES
       if (usedBytes > usedBytesMax) throw mapFull(path)
-      checkFloor(usedBytes, space)
+      const isDiskLow = checkFloor(usedBytes, space)
       reserve?.ensure(usedBytes)
-      return commit(lastTxnId, change)
+      return commit(lastTxnId, isDiskLow, change)
     },
-    clear: (table) => commit(environment.info().lastTxnId, () => tables[table].clearSync()),
+    clear: (table) => commit(environment.info().lastTxnId, false, () => tables[table].clearSync()),
+    sync: () => checkpoints?.take(),
     bytes(table) {
       root.resetReadTxn()
       const bound = root.useReadTransaction()
       const { treeBranchPageCount, treeLeafPageCount, overflowPages } = tables[table].db.stat()
       bound.done()
-      return (treeBranchPageCount + treeLeafPageCount + overflowPages) * PAGE_BYTES
+      // lmdb ignores an error here, and returns arbitrary numbers.
+      const damage = findDamage(root, path)
+      return damage ? fail(damage) : (treeBranchPageCount + treeLeafPageCount + overflowPages) * PAGE_BYTES
     },
     reusableBytes() {
       const usedBytes = (environment.info().lastPageNumber + 1) * PAGE_BYTES
@@ -241,33 +271,18 @@ function keyValue({
         TABLES.reduce((left, table) => left - this.bytes(table), usedBytes),
       )
     },
-    async close() {
-      const isClean = isWriter && !durable && (await isSynced(root, path))
-      // Never close LMDB while it is syncing. Leave it open instead: exiting the process is as safe as a
-      // kill.
-      if (isClean || !isWriter || durable) await root.close()
-      else onUnsynced?.()
-      reserve?.close()
-      if (isClean) markClean(path)
-      unlock()
-    },
+    close: () =>
+      (closing ??= closeInTime(root, checkpoints).finally(() => {
+        reserve?.close()
+        unlock()
+      })),
     maintain: () => root.readerCheck(),
   }
 }
 
-/**
- * Syncs the store to disk. Resolves to false on timeout, which leaves the store as a killed process would.
- */
-function isSynced(root: RootDatabase, path: string): Promise<boolean> {
-  return new Promise((resolve, reject) => {
-    const late = setTimeout(() => resolve(false), storeLimits.closeTimeoutMs.value)
-    const settle = (cause?: unknown): void => {
-      clearTimeout(late)
-      if (cause) reject(toFault(path, cause))
-      else resolve(true)
-    }
-    ;(root as unknown as { sync(done: (cause?: unknown) => void): void }).sync(settle)
-  })
+/** Syncs and closes the store. If that takes too long, the store stays open, as a killed process would leave it. */
+async function closeInTime(root: RootDatabase, checkpoints: Checkpoints | undefined): Promise<void> {
+  if ((await checkpoints?.close(storeLimits.closeTimeoutMs.value)) !== false) await root.close()
 }
 
 function writeOnce<T>(root: RootDatabase, tx: Transaction, change: (tx: WriteTx) => T): T {
@@ -283,10 +298,10 @@ function writeOnce<T>(root: RootDatabase, tx: Transaction, change: (tx: WriteTx)
   return outcome.value
 }
 
-function bindReader(root: RootDatabase, tables: Tables, buffers: Buffers): ReadTx {
+function bindReader(root: RootDatabase, context: Context): ReadTx {
   root.resetReadTxn() // otherwise the snapshot may be up to one event loop turn old
   const bound = root.useReadTransaction() as unknown as { readonly address: number; done(): void }
-  const tx = new Transaction(tables, buffers, bound.address)
+  const tx = new Transaction(context, bound.address)
   return {
     get: (table, key) => tx.get(table, key),
     seek: (table, key) => tx.seek(table, key),
@@ -297,6 +312,14 @@ function bindReader(root: RootDatabase, tables: Tables, buffers: Buffers): ReadT
       bound.done()
     },
   }
+}
+
+/** Converts an error like `toFault`, and reports it if it is damage to this store. */
+function reported({ path, onDamage }: LmdbOptions, cause: unknown): unknown {
+  const fault = toFault(path, cause)
+  if (fault instanceof Fault && fault.code === 'store/damaged' && fault.detail['path'] === path)
+    onDamage?.(fault)
+  return fault
 }
 
 /**
@@ -314,14 +337,7 @@ function toFault(path: string, cause: unknown): unknown {
       { cause },
     )
   }
-  if (DAMAGED.has(code)) {
-    return new Fault(
-      'store/damaged',
-      `the store in ${path} is damaged (${messageOf(cause)}): remove it and restart, and the replica will resync from the feed`,
-      { path },
-      { cause },
-    )
-  }
+  if (DAMAGED.has(code)) return damaged(path, messageOf(cause))
   return diskLow(path, cause)
 }
 

@@ -21,10 +21,28 @@ export const storeLimits = {
     what: "size of a store's memory map, which is otherwise twice that of its disk",
     over: 'writes stop (`store/disk-low`) until a restart adds to the map; stored data is still served',
   },
+  checkpointIntervalMs: {
+    value: 10_000,
+    unit: 'ms',
+    what: 'time from a commit until a checkpoint of the store starts',
+    over: 'the store is synced in the background; after a power cut, it applies the later blocks again',
+  },
+  checkpointBytes: {
+    value: 64 << 20, // two or three mainnet blocks with a trie
+    unit: 'bytes',
+    what: 'pages written to a store since its last checkpoint',
+    over: 'the next checkpoint starts early, so that the pages which they replace can be reused',
+  },
+  unsyncedBytesMax: {
+    value: 1 << 30,
+    unit: 'bytes',
+    what: 'pages written to a store while its checkpoint waits for the disk',
+    over: 'the next commit waits too; stored data is still served',
+  },
   closeTimeoutMs: {
     value: 22_000, // a replica has 28 s to stop, and the systemd unit allows 30
     unit: 'ms',
     what: 'time to sync a non-durable store on shutdown',
-    over: 'the store is left as after a crash, and is rebuilt if the machine reboots first',
+    over: 'the store is left as after a crash, and resumes from its last checkpoint if the machine reboots first',
   },
 } as const satisfies LimitTable

@@ -8,11 +8,14 @@ import { LMDB_PREBUILD, loadNative } from '#io/node/process/native-modules.ts'
 
 const require = createRequire(import.meta.url)
 
+/** Whether our build has loaded. Only it has page checksums. */
+export const isPatched = loadNative('lmdb') !== undefined
+
 /** Every thread makes the same choice, as it must: the module keeps the process's open environments. */
 export const lmdb = load()
 
 function load(): typeof Lmdb {
-  if (loadNative('lmdb') === undefined) return require('lmdb') as typeof Lmdb
+  if (!isPatched) return require('lmdb') as typeof Lmdb
   process.env[LMDB_PREBUILD.variable] = LMDB_PREBUILD.directory
   try {
     return require('lmdb') as typeof Lmdb

@@ -1,13 +1,10 @@
-/**
- * Opens a store whose contents can be synced again, and which may therefore be discarded after a machine
- * crash.
- */
+/** Opens a store whose contents can be synced again, and which may therefore be discarded. */
 import { faultCode } from '#lib/fault.ts'
-import { discardStore } from './dirty-marker.ts'
+import { discardStore } from './data-file.ts'
 import { type LmdbKeyValue, type LmdbOptions, openLmdb } from './key-value.ts'
 
 /**
- * Opens an LMDB store, and recreates it empty if the machine crashed while it was being written.
+ * Opens an LMDB store, and recreates it empty if it is damaged.
  *
  * @param onDiscard called before such a store is removed
  */
@@ -15,7 +12,7 @@ export function openRefillable(options: LmdbOptions, onDiscard: () => void = () 
   try {
     return openLmdb(options)
   } catch (error) {
-    if (faultCode(error) !== 'store/unclean') throw error
+    if (faultCode(error) !== 'store/damaged') throw error
     onDiscard()
     discardStore(options.path)
     return openLmdb(options)

@@ -82,16 +82,20 @@ export function openReserve(path: string, freeBytes = () => freeDiskBytes(path))
  * Creates the check that precedes each transaction. Below the floor it admits only those from the reserve, until they
  * have grown the store by its size: LMDB copies each page that it changes, so even a deletion needs space.
  *
- * The check throws Fault store/disk-low.
+ * The check returns whether the disk is below the floor, or throws Fault store/disk-low.
  */
 export function createFloorCheck(path: string, floorBytes: number) {
   let usedAtFloorBytes: number | undefined
-  return (usedBytes: number, space?: WriteSpace): void => {
+  return (usedBytes: number, space?: WriteSpace): boolean => {
     const shortage = findShortage(path, floorBytes)
-    if (shortage === undefined) return void (usedAtFloorBytes = undefined)
+    if (shortage === undefined) {
+      usedAtFloorBytes = undefined
+      return false
+    }
     usedAtFloorBytes ??= usedBytes
     if (space !== 'reserve' || usedBytes - usedAtFloorBytes > storeLimits.pruningReserveBytes.value)
       throw new Fault('store/disk-low', shortage, { path })
+    return true
   }
 }
 

@@ -27,7 +27,13 @@ export function openScratch(path: string, scope: Pick<Scope, 'defer'>, floorByte
   }
   scope.defer(lockDirectory(lock, { code: 'store/locked', what: 'scratch store' }))
   remove()
-  const scratch = openLmdb({ path: join(path, 'store'), mode: 'writer', durable: false, floorBytes })
+  const scratch = openLmdb({
+    path: join(path, 'store'),
+    mode: 'writer',
+    durable: false,
+    isScratch: true,
+    floorBytes,
+  })
   scope.defer(() => scratch.close().finally(remove))
   return scratch
 }

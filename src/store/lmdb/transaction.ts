@@ -17,9 +17,18 @@ import {
 
 export type Tables = Readonly<Record<Table, NativeTable>>
 
+/** What the transactions of one thread on one store share. */
+export interface Context {
+  readonly tables: Tables
+  readonly buffers: Buffers
+  /** Throws the fault that an error of lmdb stands for. */
+  fail(cause: unknown): never
+}
+
 export class Transaction implements WriteTx {
   readonly #tables: Tables
   readonly #buffers: Buffers
+  readonly #fail: Context['fail']
   readonly #address: number
   readonly #instructions: Instructions | undefined
   /**
@@ -34,9 +43,10 @@ export class Transaction implements WriteTx {
 
   /** @param address address of a reader's transaction; 0 for the writer's
    *  @param instructions present only in a write transaction */
-  constructor(tables: Tables, buffers: Buffers, address: number, instructions?: Instructions) {
+  constructor({ tables, buffers, fail }: Context, address: number, instructions?: Instructions) {
     this.#tables = tables
     this.#buffers = buffers
+    this.#fail = fail
     this.#address = address
     this.#instructions = instructions
   }
@@ -45,7 +55,7 @@ export class Transaction implements WriteTx {
     this.#setKey(key)
     const length = native.getByBinary(this.#tables[table].dbAddress, key.length, 0, this.#address)
     if (length === NOT_FOUND) return undefined
-    if (length < 0) failedRead(table, length)
+    if (length < 0) this.#fail(readError(table, length))
     return this.#buffers.value(length)
   }
 
@@ -117,7 +127,11 @@ export class Transaction implements WriteTx {
     assert(this.#open, 'a transaction must not be used after it has ended')
     let cursor = cursors.get(table)
     if (cursor === undefined) {
-      cursor = new native.Cursor(this.#tables[table].db, this.#address)
+      try {
+        cursor = new native.Cursor(this.#tables[table].db, this.#address)
+      } catch (cause) {
+        return this.#fail(cause)
+      }
       cursors.set(table, cursor)
     }
     return cursor
@@ -131,15 +145,15 @@ export class Transaction implements WriteTx {
   }
 
   #row(table: Table, keyLength: number): Row | undefined {
-    if (keyLength < 0) failedRead(table, keyLength)
+    if (keyLength < 0) this.#fail(readError(table, keyLength))
     if (keyLength === 0) return undefined
     return { key: this.#buffers.foundKey(keyLength), value: this.#buffers.foundValue() }
   }
 }
 
 /** A separate function, so that successful reads build no message. */
-function failedRead(table: Table, code: number): never {
-  assert(false, `cannot read table ${table} (lmdb error ${code})`)
+function readError(table: Table, code: number): Error {
+  return Object.assign(new Error(`cannot read table ${table} (lmdb error ${code})`), { code })
 }
 
 function checkKey(key: Uint8Array): void {

@@ -14,9 +14,15 @@ const POISON = 0xee
 type Chunk = readonly Row[]
 type Tables = ReadonlyMap<Table, readonly Chunk[]>
 
+export interface MemoryKeyValue extends KeyValue {
+  /** Discards the commits since the last `sync`, as a power cut does. */
+  loseUnsynced(): void
+}
+
 /** Creates an empty in-memory `KeyValue` with the same size limits and snapshot isolation as LMDB. */
-export function memoryKeyValue(): KeyValue {
+export function memoryKeyValue(): MemoryKeyValue {
   let committed: Tables = new Map()
+  let synced = committed
   let writing = false
   let closed = false
   return {
@@ -41,6 +47,8 @@ export function memoryKeyValue(): KeyValue {
       assert(!closed && !writing, 'the store must be open and have no other write transaction')
       committed = new Map([...committed].filter(([name]) => name !== table))
     },
+    sync: () => void (synced = committed),
+    loseUnsynced: () => void (committed = synced),
     bytes(table) {
       let bytes = 0
       for (const chunk of committed.get(table) ?? [])

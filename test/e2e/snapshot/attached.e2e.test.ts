@@ -3,7 +3,7 @@
  * must serve state from chunks.
  */
 import assert from 'node:assert/strict'
-import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync, symlinkSync } from 'node:fs'
+import { mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import test from 'node:test'
 import { feedOpener } from '#runtime/feed.ts'
@@ -11,6 +11,7 @@ import { transportFor } from '#runtime/tls.ts'
 import { openExchange } from '#net/exchange.ts'
 import { fromHex } from '#lib/bytes.ts'
 import { createClock } from '#io/node/clock/clock.ts'
+import { loseUnsyncedCommits } from '#store/testing/power-cut.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import { reading } from '#io/storage/key-value.ts'
@@ -225,7 +226,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
       await r3.process.start()
       await untilLogged(r3.process, 'downloaded all chunks')
       await r3.process.kill('SIGKILL')
-      writeFileSync(path('r3', 'store', 'writing-since-boot'), 'another boot')
+      loseUnsyncedCommits(path('r3', 'store'))
       corruptLastByte(baseChunk('r3/snapshot'))
       await r3.process.start()
       await assertAsTwin(r3.url, rig)

@@ -195,33 +195,19 @@ await runThread('applier', async ({ scope, onCommand }) => {
   )
 })
 
-/**
- * Opens the store for writing. One that a machine crash may have corrupted is discarded, and then refilled
- * from a snapshot or the feed.
- */
+/** Opens the store for writing. One that is damaged is discarded, and then refilled from a snapshot or the feed. */
 function openWriter(path: string, log: Logger): LmdbKeyValue {
-  const onUnsynced = (): void =>
-    log.warn(
-      'timed out flushing the store to disk: start and stop the replica again before rebooting, or the store will be rebuilt',
-      { path },
-    )
+  const onRecovered = (): void =>
+    log.info('unclean shutdown: the store resumes from its last checkpoint', { path })
   return openRefillable(
     {
       path,
       mode: 'writer',
-      // Without a snapshot, nothing can refill a master's store from genesis once the feed is trimmed.
-      durable: options.isLocalStore === true && options.genesisPath !== undefined,
+      durable: false,
       access: 'random',
-      onUnsynced,
+      onRecovered,
       floorBytes: floorOf('blocks', options),
     },
-    () =>
-      log.warn(
-        'unclean shutdown: the machine crashed while the store was being written; rebuilding it from the feed',
-        {
-          code: 'store/unclean',
-          path,
-        },
-      ),
+    () => log.warn('rebuilding a damaged store', { code: 'store/damaged', path }),
   )
 }

@@ -1,0 +1,192 @@
+/**
+ * Durable checkpoints of a store whose commits are not synced (decision 93).
+ *
+ * LMDB overwrites no page of a commit that a reader holds. A checkpoint is such a commit, synced, together with a copy
+ * of its meta page. Whichever later pages reach the disk, putting that copy back yields an intact store.
+ *
+ * The copy is kept in an unused sector of the file's first page, since disks write a sector atomically. The sector is
+ * zero while the whole file is synced. Otherwise it holds: commit ‖ page cache ID 32 ‖ CRC-32C 4.
+ */
+import { hash } from 'node:crypto'
+import { closeSync, fdatasync, fdatasyncSync, fstatSync, openSync, writeSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { promisify } from 'node:util'
+import { checksum } from '#io/node/checksum/crc32c.ts'
+import { describeMount } from '#io/node/disk/mount.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import { COMMIT, damaged, dataFile, META_PAGES, readAt, readLastCommit } from './data-file.ts'
+import { storeLimits } from './limits.ts'
+
+export const RECORD_AT = 1_024
+const CACHE_ID_BYTES = 32
+const RECORD_BYTES = COMMIT.bytes + CACHE_ID_BYTES + 4
+const NO_RECORD = Buffer.alloc(RECORD_BYTES)
+
+/**
+ * Returns the commit to go back to, or undefined if the file has lost no writes. A killed process loses none, because
+ * the kernel still holds its pages.
+ *
+ * @throws Fault store/damaged
+ */
+export function findCheckpoint(path: string, file: number): Buffer | undefined {
+  let record = readAt(file, RECORD_AT, RECORD_BYTES)
+  // The writer may just be replacing it.
+  if (!isIntact(record)) record = readAt(file, RECORD_AT, RECORD_BYTES)
+  if (record.equals(NO_RECORD)) return undefined
+  if (!isIntact(record)) throw damaged(path, 'its checkpoint does not match its checksum')
+  return record.subarray(COMMIT.bytes, -4).equals(pageCacheId(file))
+    ? undefined
+    : record.subarray(0, COMMIT.bytes)
+}
+
+/** Syncs the file and removes its checkpoint. With `commit`, it first discards all commits after that one. */
+export function settle(file: number, commit?: Buffer): void {
+  if (commit) for (const page of META_PAGES) writeSync(file, commit, 0, COMMIT.bytes, page + COMMIT.at)
+  fdatasyncSync(file)
+  writeSync(file, NO_RECORD, 0, RECORD_BYTES, RECORD_AT)
+  fdatasyncSync(file)
+}
+
+/** Writes the record of a checkpoint, without syncing it. Without `cacheId`, the next writer goes back to it. */
+export function writeRecord(file: number, commit: Buffer, cacheId?: Buffer): void {
+  const record = Buffer.concat(cacheId ? [commit, cacheId] : [commit], RECORD_BYTES)
+  record.writeUInt32LE(checksum(record.subarray(0, -4)), RECORD_BYTES - 4)
+  writeSync(file, record, 0, RECORD_BYTES, RECORD_AT)
+}
+
+function isIntact(record: Buffer): boolean {
+  return record.readUInt32LE(RECORD_BYTES - 4) === checksum(record.subarray(0, -4))
+}
+
+/** Identifies the kernel's cache of a file. It changes with a reboot, a new mount of the volume, and in a copy. */
+function pageCacheId(file: number): Buffer {
+  const { dev, ino } = fstatSync(file, { bigint: true })
+  return hash('sha256', `${describeMount(dev)} ${ino}`, 'buffer')
+}
+
+export interface CheckpointSource {
+  /** Holds the newest commit as a reader. */
+  read(): { release(): void }
+  /** Returns a counter of the bytes that commits have written. */
+  writtenBytes(): number
+}
+
+interface Checkpoint {
+  readonly commit: Buffer
+  readonly reader: { release(): void }
+  readonly writtenBytes: number
+}
+
+/** Takes the checkpoints of one writer, starting with one in the constructor. Use it only between transactions. */
+export class Checkpoints {
+  readonly #path: string
+  readonly #source: CheckpointSource
+  readonly #file: number
+  readonly #cacheId: Buffer
+  #durable: Checkpoint | undefined
+  /** The newest checkpoint that has been started. Only this one may write the record. */
+  #newest: Checkpoint | undefined
+  #running: Promise<void> | undefined
+  #timer: NodeJS.Timeout | undefined
+  #failure: Fault | undefined
+
+  constructor(path: string, source: CheckpointSource) {
+    this.#path = path
+    this.#source = source
+    this.#file = openSync(dataFile(path), 'r+')
+    this.#cacheId = pageCacheId(this.#file)
+    this.take()
+  }
+
+  /**
+   * Schedules the checkpoint that covers the next commit. It first takes one if more than `unsyncedBytesMax` have been
+   * written since the last, because until then LMDB cannot reuse the pages that those writes have replaced.
+   *
+   * @throws Fault store/not-writable once a sync has failed
+   */
+  beforeCommit(unsyncedBytesMax: number): void {
+    const unsyncedBytes = this.#source.writtenBytes() - (this.#durable?.writtenBytes ?? 0)
+    if (this.#failure || unsyncedBytes > unsyncedBytesMax) this.take()
+    else if (unsyncedBytes > storeLimits.checkpointBytes.value) this.#start()
+    this.#timer ??= setInterval(() => this.#start(), storeLimits.checkpointIntervalMs.value).unref()
+  }
+
+  /**
+   * Takes a checkpoint, and blocks until it is on disk.
+   *
+   * @throws Fault store/not-writable, store/damaged
+   */
+  take(): void {
+    if (this.#failure) throw this.#failure
+    try {
+      for (const _ of this.#steps()) fdatasyncSync(this.#file)
+    } catch (cause) {
+      throw this.#fail(cause)
+    }
+  }
+
+  /**
+   * Syncs everything and removes the checkpoint. After a failed sync it leaves the checkpoint to the next writer.
+   *
+   * @returns false if the disk takes longer than `timeoutMs`. The file is then not written again.
+   */
+  async close(timeoutMs: number): Promise<boolean> {
+    clearInterval(this.#timer)
+    this.#newest = undefined
+    const synced = promisify(fdatasync)(this.#file).catch((cause) => this.#fail(cause))
+    if (
+      !(await Promise.race([Promise.all([synced, this.#running]), sleep(timeoutMs, false, { ref: false })]))
+    )
+      return false
+    if (this.#failure === undefined) settle(this.#file)
+    this.#durable?.reader.release()
+    closeSync(this.#file)
+    return true
+  }
+
+  #start(): void {
+    if (this.#running || this.#failure) return
+    const run = async (): Promise<void> => {
+      for (const _ of this.#steps()) await promisify(fdatasync)(this.#file)
+    }
+    this.#running = run()
+      .catch((cause) => void this.#fail(cause))
+      .finally(() => (this.#running = undefined))
+  }
+
+  /** Takes a checkpoint. At each `yield`, the caller syncs the file. */
+  *#steps(): Generator<void> {
+    clearInterval(this.#timer)
+    this.#timer = undefined
+    const { commit } = readLastCommit(this.#path, this.#file)
+    if (this.#durable?.commit.equals(commit)) return
+    const own = { commit, reader: this.#source.read(), writtenBytes: this.#source.writtenBytes() }
+    this.#newest = own
+    let unneeded: Checkpoint | undefined = own
+    try {
+      yield
+      if (this.#newest !== own) return
+      writeRecord(this.#file, commit, this.#cacheId)
+      yield
+      if (this.#newest !== own) return
+      unneeded = this.#durable
+      this.#durable = own
+    } finally {
+      unneeded?.reader.release()
+    }
+  }
+
+  /** Linux forgets the pages that it has failed to write, so a second attempt would succeed without them. */
+  #fail(cause: unknown): Fault {
+    const path = this.#path
+    const message = `cannot sync the store in ${path} (${messageOf(cause)}): check the disk, then restart to resume from the last checkpoint`
+    this.#failure =
+      cause instanceof Fault ? cause : new Fault('store/not-writable', message, { path }, { cause })
+    try {
+      if (this.#durable) writeRecord(this.#file, this.#durable.commit)
+    } catch {
+      // A volume that accepts no writes has to be mounted again, which has the same effect.
+    }
+    return this.#failure
+  }
+}
