@@ -252,7 +252,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }}: the copy of the state does not match the state root: state is fetched from the node until the copy is repaired"
-          description: A replica with --trie repairs it from a node that serves snap/1 or from another replica with --trie; see the log if the condition lasts.
+          description: The replica copies the state again; if it is based on a snapshot, create a new one from another replica.
           runbook: docs/operations/runbooks.md#drovertriemismatch
       - alert: DroverReplicaWrongState
         expr: drover_replica_condition{code="replica/wrong-state"} == 1
@@ -260,18 +260,9 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: a value that a block wrote to the store does not match the state root: this replica is out of service"
-          description: Fence the master that published the wrong delta or, if the disk is at fault, remove the store's directory.
+          summary: "{{ $labels.instance }}: the store does not match the state root, and no new copy of the state has helped: this replica is out of service"
+          description: Fence the master that published a wrong delta, or give the replica a correct source of state and remove its data directory.
           runbook: docs/operations/runbooks.md#droverreplicawrongstate
-      - alert: DroverSnapshotWrongState
-        expr: drover_replica_condition{code="snapshot/wrong-state"} == 1
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }}: the base snapshot has wrong values: this replica has corrected them, and does not serve the snapshot"
-          description: Create a new snapshot from this replica, so that all replicas rebase onto it.
-          runbook: docs/operations/runbooks.md#droversnapshotwrongstate
       - alert: DroverBackfillStalled
         expr: drover_replica_condition{code="backfill/stalled"} == 1
         for: 5m

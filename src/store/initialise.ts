@@ -11,7 +11,7 @@ import { bigintTo, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Compressor } from '#io/compress.ts'
 import { type KeyValue, reading, type WriteTx } from '#io/storage/key-value.ts'
-import { dropRepairs } from './base-state/corrections.ts'
+import { REPAIR_KEY } from './base-state/repair-marker.ts'
 import { emptyTables } from './base-state/empty-tables.ts'
 import { transientAccountKey, transientSlotKey } from './base-state/hashed-keys.ts'
 import { putBlock, putHash, putHeader, readHeader, sinkInto } from './rows/chain-rows.ts'
@@ -127,7 +127,7 @@ export function restartAt(
     catchingUpTo: number,
   })
   tx.remove('meta', BASE_KEY)
-  dropRepairs(tx)
+  tx.remove('meta', REPAIR_KEY)
   putRestart(tx, start)
 }
 

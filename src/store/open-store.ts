@@ -26,7 +26,7 @@ import {
 } from './rows/chain-rows.ts'
 import { readGroup, readGroups } from './rows/body-rows.ts'
 import { BaseLayers, type BaseSources } from './base-state/base-layers.ts'
-import { readCorrections, readRepairMarker } from './base-state/corrections.ts'
+import { readRepairMarker } from './base-state/repair-marker.ts'
 import { readJoinPoint } from './base-state/join-point.ts'
 import { readLocalRows } from './base-state/local-layer.ts'
 import { BulkRun, dropAboveHead } from './bulk/bulk-apply.ts'
@@ -317,7 +317,6 @@ function bindSnapshot(
     first,
     baseMarker,
     repairMarker: () => readRepairMarker(tx),
-    corrections: (range) => readCorrections(tx, range),
     stateSyncMarker: () =>
       hasPartialState && status.catchingUpTo === undefined ? baseLayers().syncMarker : undefined,
     localRows: (number, wanted) => readLocalRows(tx, positionOf(number), wanted),

@@ -15,7 +15,7 @@ import type { Transaction } from '#chain/transaction/transaction.ts'
 import type { TrieReader } from '#chain/trie/rows.ts'
 import type { Compressor } from '#io/compress.ts'
 import type { StateSyncMarker } from './base-state/sync-marker.ts'
-import type { RepairMarker } from './base-state/corrections.ts'
+import type { RepairMarker } from './base-state/repair-marker.ts'
 import type { Entry, Range } from './base-state/entries.ts'
 import type { JoinPoint } from './base-state/join-point.ts'
 import type { LocalRows } from './base-state/local-layer.ts'
@@ -70,8 +70,6 @@ export interface Snapshot {
   stateSyncMarker(): StateSyncMarker | undefined
   /** Reports whether the base state has been found to be wrong, and whether it has been repaired. */
   repairMarker(): RepairMarker
-  /** Lists the values that override the base state, by default all of them, in order of their hashed keys. */
-  corrections(range?: Pick<Range, 'from' | 'to'>): Entry[]
   /**
    * Reads one page of the keys that blocks have changed, from a tagged key on, with their values after block
    * `number`.

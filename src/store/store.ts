@@ -8,7 +8,7 @@ import type { BlockFrame, Frame } from '#chain/block/frame.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import type { Row } from '#io/storage/key-value.ts'
 import type { WriteSpace } from '#io/storage/key-value.ts'
-import type { Repair } from './base-state/corrections.ts'
+import type { RepairMarker } from './base-state/repair-marker.ts'
 import type { BlockRows } from './rows/block-rows.ts'
 import type { OlderRows } from './rows/older-rows.ts'
 import type { Heads, StoreStartBlock, StoredFork, StoreIdentity } from './identity.ts'
@@ -153,8 +153,8 @@ export interface StoreWriter {
    * Deletes local rows whose values the base snapshot also has, for as long as `shouldContinue` returns true.
    */
   sweep(chunks: (id: string) => ReadKey, shouldContinue: () => boolean): void
-  /** Records a finding about the base state, or a repair of it (base-state/corrections.ts). */
-  repair(repair: Repair): void
+  /** Records a finding about the base state, or a repair of it (base-state/repair-marker.ts). */
+  repair(change: Partial<RepairMarker>): void
   /** Sets the safe, finalized and verified blocks. Only apply and undo move the head. */
   setFinality(finality: Omit<Heads, 'head'>): void
   /** Stores the fork-choice state, which may have any size, and the next feed position to read. */

@@ -12,7 +12,7 @@ import { assert } from '#lib/assert.ts'
 import { concatBytes } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { WriteTx } from '#io/storage/key-value.ts'
-import { applyRepair } from './base-state/corrections.ts'
+import { updateRepairMarker } from './base-state/repair-marker.ts'
 import { putBlock, readHeader, removeBlock, sinkInto } from './rows/chain-rows.ts'
 import { type OlderRows, olderRows } from './rows/older-rows.ts'
 import { writePacked } from './rows/packed-rows.ts'
@@ -94,7 +94,7 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
     setForks: (forks) => putForks(tx, forks),
     setBaseSnapshot: (snapshot) => setBaseSnapshot(tx, snapshot),
     sweep: (chunks, shouldContinue) => sweep(tx, { status, cache }, { chunks, shouldContinue }),
-    repair: (repair) => applyRepair(tx, status, repair),
+    repair: (change) => updateRepairMarker(tx, status, change),
     setFinality(finality: Omit<Heads, 'head'>) {
       status.heads = { ...finality, head: status.heads.head }
     },

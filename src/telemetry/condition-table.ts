@@ -113,26 +113,18 @@ export const CONDITIONS = {
       'the copy of the state does not match the state root: state is fetched from the node until the copy is repaired',
     resolved: 'the copy of the state is no longer known to be wrong',
     remedy:
-      'a replica with --trie repairs it from a node that serves snap/1 or from another replica with --trie; see the log if the condition lasts',
+      'the replica copies the state again; if it is based on a snapshot, create a new one from another replica',
     ready: 'ready',
     level: 'error',
   },
   'replica/wrong-state': {
     message:
-      'a value that a block wrote to the store does not match the state root: this replica is out of service',
+      'the store does not match the state root, and no new copy of the state has helped: this replica is out of service',
     resolved: 'the store matches the state root again',
     remedy:
-      "fence the master that published the wrong delta or, if the disk is at fault, remove the store's directory",
+      'fence the master that published a wrong delta, or give the replica a correct source of state and remove its data directory',
     ready: 'unready',
     level: 'error',
-  },
-  'snapshot/wrong-state': {
-    message:
-      'the base snapshot has wrong values: this replica has corrected them, and does not serve the snapshot',
-    resolved: 'the store is no longer based on a snapshot with wrong values',
-    remedy: 'create a new snapshot from this replica, so that all replicas rebase onto it',
-    ready: 'ready',
-    level: 'warn',
   },
   'backfill/stalled': {
     message: 'backfill is stalled: the node serves the older blocks',

@@ -66,11 +66,6 @@ const MESSAGES = {
   rows: { request: { from: bytes }, response: { first: number, readAt: block, rows, next: bytes } },
   /** Served by a replica: the requested contract codes that it has. */
   codes: { request: { hashes: list }, response: { codes: list } },
-  /**
-   * Served by a replica: the trie nodes on the path to an account's hashed key or, for a key of 64 bytes, on the
-   * path within its storage trie. `nodes` is empty if the replica has no verified trie.
-   */
-  proof: { request: { block, key: bytes }, response: { nodes: list } },
   /** Served by a replica: the approximate number of storage slots of the contract with this address hash. */
   slotCount: { request: { account: bytes }, response: { slots: number } },
   /**

@@ -7,7 +7,6 @@
  * (store/base-state/local-layer.ts), which is then merged into each range.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
-import { refOf } from '#chain/block/frame.ts'
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpBytes, rlpList, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
 import { equalBytes, utf8 } from '#lib/bytes.ts'
@@ -18,7 +17,7 @@ import { FIRST_ROW, applyOverlay, clearOverlay, putOverlay } from '#store/base-s
 import { SLOT_KEY_BYTES } from '#store/rows/rows.ts'
 import type { Store } from '#store/store.ts'
 import type { StateRequester } from '#link/codec/state-sync.ts'
-import type { ProofSource, Source } from './source.ts'
+import type { Source } from './source.ts'
 import { notReady, requireApplied, withSyncedState } from './store-reads.ts'
 
 /** Changed accounts and slots merged into one range; the range ends early at this limit. */
@@ -41,7 +40,8 @@ interface Deps {
 
 export function memberSource(name: string, sendRequest: StateRequester, deps: Deps): Source {
   return {
-    ...memberProofSource(name, sendRequest),
+    name,
+    codes: async (hashes) => (await sendRequest('codes', { hashes })).codes,
     async *ranges(from, preparing) {
       const { since, readAt, ...packed } = await sendRequest('range', { from })
       if (equalBytes(packed.to, from)) return
@@ -62,19 +62,6 @@ export function memberSource(name: string, sendRequest: StateRequester, deps: De
         throw error
       }
     },
-  }
-}
-
-/** Creates the source of another replica's proofs and bytecode. */
-export function memberProofSource(name: string, sendRequest: StateRequester): ProofSource {
-  return {
-    name,
-    async proof(at, key) {
-      const { nodes } = await sendRequest('proof', { block: refOf(at), key })
-      if (nodes.length > 0) return nodes
-      throw new Fault('state-sync/no-proofs', 'it has no verified state trie')
-    },
-    codes: async (hashes) => (await sendRequest('codes', { hashes })).codes,
   }
 }
 

@@ -8,7 +8,6 @@ import { assert } from '#lib/assert.ts'
 import type { RoundTripView } from '#net/round-trip.ts'
 import type { Range } from '#store/base-state/entries.ts'
 import type { Snapshot } from '#store/snapshot.ts'
-import type { FetchProof } from '#store/trie/find-wrong-leaves.ts'
 
 /** Every method throws a Fault if the source fails. The syncer then opens the next source. */
 export interface Source {
@@ -28,13 +27,8 @@ export interface Source {
   codes(hashes: readonly Uint8Array[]): Promise<readonly Uint8Array[]>
 }
 
-/** A source from which wrong state can be repaired. */
-export interface ProofSource extends Pick<Source, 'name' | 'codes'> {
-  readonly proof: FetchProof
-}
-
-/** A source that state sync or a repair may try. */
-export interface SourceCandidate<S = Source> {
+/** A source that state sync may try. */
+export interface SourceCandidate {
   /** Identifies the candidate in log lines. It is unique among the candidates. */
   readonly name: string
   /** True if it reads from this machine's disk. */
@@ -42,7 +36,7 @@ export interface SourceCandidate<S = Source> {
   /** Set once the distance to it is known. */
   readonly roundTrip?: RoundTripView | undefined
   /** Opens the source. Aborting the signal closes it. */
-  open(signal: AbortSignal): Promise<S>
+  open(signal: AbortSignal): Promise<Source>
 }
 
 /** geth keeps 128 states. Mainnet's finalized block is 64 to 95 below the head. */

@@ -21,13 +21,13 @@ import { measureMaster } from '#link/measure.ts'
 import { nearestFirst } from '#net/distance.ts'
 import type { RoundTripView } from '#net/round-trip.ts'
 import { importSource, type VerifiedDump } from './import/import-source.ts'
-import { memberProofSource, memberSource } from './member-source.ts'
+import { memberSource } from './member-source.ts'
 import { type StateSyncOptions, syncsFromNode } from './options.ts'
 import { clientSource } from './snap/client-source.ts'
 import { dialClient } from '#devp2p/dial-client.ts'
 import { hostOfLink, parseEnode } from '#devp2p/enode.ts'
 import { dialSnap } from '#devp2p/peer.ts'
-import { blockToRead, ownChain, type ProofSource, type Source, type SourceCandidate } from './source.ts'
+import { blockToRead, ownChain, type Source, type SourceCandidate } from './source.ts'
 import { notReady, withSyncedState } from './store-reads.ts'
 
 interface Caller {
@@ -72,17 +72,12 @@ export interface CallDeps {
   readonly random: Random
 }
 
-interface DialDeps extends CallDeps {
+export interface SourceDeps extends CallDeps {
   readonly store: Pick<Store, 'snapshot' | 'identity'>
   readonly dialer: PeerDialer
-}
-
-export interface SourceDeps extends DialDeps {
   readonly copy: KeyValue
   readonly dump: VerifiedDump
 }
-
-type NodeSource = Source & ProofSource
 
 /**
  * Returns a function that lists the sources in the order in which to try them. Replicas come before nodes, to
@@ -104,12 +99,17 @@ export function createSources(options: SourceOptions, deps: SourceDeps): () => S
   const nodes = createNodeSources(options, deps)
   return () => {
     const { state } = deps.found?.() ?? {}
-    // A copy that was discarded as wrong probably came from the first replica, so the next one starts elsewhere.
-    const discarded = inSnapshot(deps.store, (snapshot) => snapshot.repairMarker().copyNumberMin)
-    const first = discarded % stateFrom.length
-    const named = [...stateFrom.slice(first), ...stateFrom.slice(0, first)]
-    const sources = [...(deps.dump.exists() ? [imported] : []), ...named.map(member)]
-    if (syncsFromNode(options) && (!state?.isFollowing || discarded > 0))
+    const dump = deps.dump.exists() ? [imported] : []
+    const { attempts } = inSnapshot(deps.store, (snapshot) => snapshot.repairMarker())
+    const replicas = [...new Set([...stateFrom, ...(state?.full ?? [])])].map(member)
+    // A wrong copy probably came from the first replica. The next one comes with a node's proofs, or from another.
+    if (attempts > 0 && replicas.length > 0) {
+      const first = attempts % replicas.length
+      const proven = syncsFromNode(options) ? nodes() : []
+      return [...dump, ...proven, ...replicas.slice(first), ...replicas.slice(0, first)]
+    }
+    const sources = [...dump, ...stateFrom.map(member)]
+    if (syncsFromNode(options) && !state?.isFollowing)
       return [
         ...sources,
         ...orNone(nodes(), 'no master has been discovered'),
@@ -120,29 +120,12 @@ export function createSources(options: SourceOptions, deps: SourceDeps): () => S
   }
 }
 
-/**
- * Lists the sources from which wrong state can be repaired. A repair takes only a few requests, so it turns to the
- * nodes of the masters whatever `--state` says, and is not throttled.
- */
-export function createProofSources(options: SourceOptions, deps: DialDeps): SourceCandidate<ProofSource>[] {
-  const members = new Set([...options.stateFrom, ...(deps.found?.().state?.servers ?? [])])
-  const { cluster } = deps.store.identity() ?? {}
-  return [
-    ...createNodeSources({ ...options, syncDutyCyclePercent: 100 }, deps)(),
-    ...[...members].map((address) => ({
-      name: `replica ${address}`,
-      open: async (signal: AbortSignal) =>
-        memberProofSource(address, await callMember({ ...options, address, cluster }, deps, signal)),
-    })),
-  ]
-}
-
 /** Returns a function that lists the nodes in `--state-sync-enode`, or else those of the masters, the nearest first. */
-function createNodeSources(options: SourceOptions, deps: DialDeps): () => SourceCandidate<NodeSource>[] {
+function createNodeSources(options: SourceOptions, deps: SourceDeps): () => SourceCandidate[] {
   const { stateSyncEnodes, syncDutyCyclePercent } = options
   const call = (address: string, signal: AbortSignal): Promise<StateRequester> =>
     callMember({ ...options, address, cluster: deps.store.identity()?.cluster }, deps, signal)
-  const dial = async (peer: PeerAddress, signal: AbortSignal): Promise<NodeSource> => {
+  const dial = async (peer: PeerAddress, signal: AbortSignal): Promise<Source> => {
     const chain = inSnapshot(deps.store, ownChain)
     const sendRequest = await dialSnap(peer, { ...deps, chain }, signal)
     const throttle = createThrottle(syncDutyCyclePercent, deps.clock, signal)
@@ -162,7 +145,7 @@ function createNodeSources(options: SourceOptions, deps: DialDeps): () => Source
     const measured = await Promise.all(masters().map(measure))
     if (!signal.aborted) roundTrips = new Map(measured)
   }
-  const clientOfMaster = (address: string): SourceCandidate<NodeSource> => ({
+  const clientOfMaster = (address: string): SourceCandidate => ({
     name: `the node of master ${address}`,
     roundTrip: roundTrips.get(address),
     async open(signal) {
@@ -181,7 +164,7 @@ function createNodeSources(options: SourceOptions, deps: DialDeps): () => Source
     },
   })
   const namedPeers = stateSyncEnodes.map(parseEnode).map(
-    (peer): SourceCandidate<NodeSource> => ({
+    (peer): SourceCandidate => ({
       name: `peer ${toHex(peer.id, 0, 4).slice(2)}@${peer.host}:${peer.port}`,
       open: (signal) =>
         dial(peer, signal).catch((error: unknown) => {

@@ -31,7 +31,6 @@ export const REPLICA_CONDITIONS = [
   'trie/mismatch',
   'trie/no-state',
   'trie/stalled',
-  'snapshot/wrong-state',
   'backfill/stalled',
   'backfill/pruned',
 ] as const satisfies readonly ConditionCode[]

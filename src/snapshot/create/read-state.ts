@@ -66,10 +66,9 @@ export async function readState(
   deps: StateDeps,
 ): Promise<() => SortedRows> {
   const { kv, copy, base, scratch } = deps
-  const { mark, hasPartialState, corrections } = read((view) => ({
+  const { mark, hasPartialState } = read((view) => ({
     mark: view.baseMarker(),
     hasPartialState: view.hasPartialState,
-    corrections: view.corrections().map((entry) => ({ key: keyOf(entry), value: entry.value })),
   }))
   const layers = mark && (await base.manifest('manifests', mark.id)).layers
   const readKept: PinnedBlock['read'] = (use) =>
@@ -87,7 +86,7 @@ export async function readState(
     return hasPartialState && copy ? [syncedRows(copy), codesIn(copy)] : []
   }
   return () => {
-    const baseRows = withoutCleared(mergeLayers([...below(), [corrections]]), scratch)
+    const baseRows = withoutCleared(mergeLayers(below()), scratch)
     return withoutRemoved(mergeLayers([baseRows, sortedRows(scratch), codesIn(kv)]))
   }
 }

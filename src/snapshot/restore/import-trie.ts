@@ -29,8 +29,8 @@ export async function importTrie(deps: TrieImportDeps, signal: AbortSignal): Pro
   const { store, repository, pace, log } = deps
   const trustedBase = (): string | undefined =>
     inSnapshot(store, (view) => {
-      const { verdict, repairs } = view.repairMarker()
-      return verdict === 'trusted' && repairs === 0 ? view.baseMarker()?.id : undefined
+      const { verdict } = view.repairMarker()
+      return verdict === 'trusted' ? view.baseMarker()?.id : undefined
     })
   const id = trustedBase()
   if (id === undefined) return

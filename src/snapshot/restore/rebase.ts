@@ -55,7 +55,7 @@ export interface RebaseDeps extends BlockDeps {
 
 /**
  * Checks whether the store can rebase onto a snapshot. Its state root was verified, so a snapshot from any
- * feed will do if its block is on this chain. A snapshot from before a repair may lack what was corrected.
+ * feed will do if its block is on this chain. A snapshot from before a repair may have the same fault.
  */
 export function canRebaseOnto(
   { block, feed, hasPlainKeys }: Pick<Manifest, 'block' | 'feed' | 'hasPlainKeys'>,

@@ -3,7 +3,7 @@
  *
  * A key is looked up in the synced state first or, if the store is based on a snapshot, in that snapshot's
  * chunks. If these do not cover the key yet, it is looked up in the base store, which caches state fetched on
- * demand. The store's corrections override the first two, which are skipped while they are known to be wrong.
+ * demand. The first two are skipped while they are known to be wrong.
  */
 import type { Hash32 } from '#chain/block/block-ref.ts'
 import { wordKey } from '#chain/codec/map-key.ts'
@@ -15,8 +15,8 @@ import { codeKey, kindOf } from '#store/chunks/keys.ts'
 import type { ChunkReader } from '#store/chunks/lookup.ts'
 import { getParts } from '#store/parts.ts'
 import type { BaseReader, ReadonlyBaseStore } from './base.ts'
-import { END_KEY, isEnd, type Range, splitKey, withChanges } from './entries.ts'
-import { readCorrection, readCorrections, readRepairMarker, type RepairMarker } from './corrections.ts'
+import { END_KEY, isEnd, type Range, splitKey } from './entries.ts'
+import { readRepairMarker, type RepairMarker } from './repair-marker.ts'
 import { decodeRange, readPacks, readSyncedValue } from './synced-state.ts'
 import { type StateSyncMarker, isValidFor, readSyncMarker, type StoreChain } from './sync-marker.ts'
 
@@ -36,15 +36,12 @@ export interface BaseSources {
   readonly verifiedCodes?: Set<string>
 }
 
-type StoreReads = Pick<ReadTx, 'get' | 'seek' | 'next'>
-
 export class BaseLayers implements BaseReader {
   /** The state sync marker, or undefined if there is no synced state that is valid for this chain. */
   readonly syncMarker: StateSyncMarker | undefined
   readonly #copy: ReadTx | undefined
   readonly #chunks: ChunkReader | undefined
   readonly #openBase: () => BaseReader | undefined
-  readonly #store: StoreReads
   readonly #repair: RepairMarker
   readonly #verifiedCodes: Set<string>
   /** The newest block at which a part of the synced state or the snapshot was read. */
@@ -55,9 +52,8 @@ export class BaseLayers implements BaseReader {
   constructor(
     { copy, base, chunks, verifiedCodes = new Set() }: BaseSources,
     chain: StoreChain,
-    { tx: store, snapshot }: { readonly tx: StoreReads; readonly snapshot: BaseMarker | undefined },
+    { tx: store, snapshot }: { readonly tx: Pick<ReadTx, 'get'>; readonly snapshot: BaseMarker | undefined },
   ) {
-    this.#store = store
     this.#repair = readRepairMarker(store)
     this.#verifiedCodes = verifiedCodes
     this.#chunks = snapshot && chunks?.(snapshot.id)
@@ -99,16 +95,6 @@ export class BaseLayers implements BaseReader {
    * @throws Fault state-sync/malformed
    */
   range(from: Uint8Array, entriesMax: number): Range | undefined {
-    const range = this.#uncorrectedRange(from, entriesMax)
-    return range && withChanges(range, readCorrections(this.#store, range))
-  }
-
-  release(): void {
-    this.#copy?.release()
-    this.#base?.release()
-  }
-
-  #uncorrectedRange(from: Uint8Array, entriesMax: number): Range | undefined {
     const pagesMax = Math.ceil(entriesMax / PAGE_ENTRIES)
     if (this.#copy && this.syncMarker && isEnd(this.syncMarker.next))
       return decodeRange(readPacks(this.#copy, this.syncMarker, { from, packsMax: pagesMax }), from)
@@ -118,6 +104,11 @@ export class BaseLayers implements BaseReader {
       .filter(({ key }) => kindOf(key) !== 'code')
       .map(({ key, value }) => ({ ...splitKey(key), value }))
     return { from, to: found.to ?? END_KEY, entries }
+  }
+
+  release(): void {
+    this.#copy?.release()
+    this.#base?.release()
   }
 
   #isIntact(code: Uint8Array, hash: Hash32): boolean {
@@ -131,8 +122,6 @@ export class BaseLayers implements BaseReader {
 
   #value(key: Uint8Array): Uint8Array | undefined {
     if (this.#repair.verdict !== 'trusted') return undefined
-    const corrected = this.#repair.repairs > 0 ? readCorrection(this.#store, key) : undefined
-    if (corrected !== undefined) return corrected
     return this.#copy && this.syncMarker
       ? readSyncedValue(this.#copy, this.syncMarker, key)
       : this.#chunks?.(key)

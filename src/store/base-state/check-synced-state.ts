@@ -11,7 +11,7 @@ import { difference } from '#store/trie/check-trie.ts'
 import { computeStateRoot } from '#store/trie/compute-root.ts'
 import type { BaseSources } from './base-layers.ts'
 import { readRange } from './synced-state.ts'
-import { type Entry, FIRST_KEY, isEnd, fractionBelow, withChanges } from './entries.ts'
+import { type Entry, FIRST_KEY, isEnd, fractionBelow } from './entries.ts'
 import { FIRST_ROW, applyOverlay, putOverlay } from './local-layer.ts'
 
 const ROWS_AT_ONCE = 10_000
@@ -55,8 +55,7 @@ function* entriesAtHead(snapshot: Snapshot, copy: BaseSources['copy'], deps: Che
     from = next
   }
   for (let from = FIRST_KEY; !isEnd(from); ) {
-    const stored = readRange(copy, { from, packsMax: PACKS_AT_ONCE })
-    const synced = withChanges(stored, snapshot.corrections(stored))
+    const synced = readRange(copy, { from, packsMax: PACKS_AT_ONCE })
     const range = reading(scratch, (tx) => applyOverlay(tx, synced, ROWS_AT_ONCE))
     yield* range.entries
     from = range.to

@@ -27,7 +27,7 @@ export interface StateSyncMarker {
   readonly secondsLeft: number
   /** The feed position of the join point that this replica offers, or 0 if it has none. */
   readonly joinFrom: number
-  /** Distinguishes this copy from earlier ones that a repair has discarded (corrections.ts). */
+  /** Distinguishes this copy from earlier ones that a repair has discarded (repair-marker.ts). */
   readonly copyNumber: number
 }
 

@@ -6,7 +6,7 @@
 import { assert } from '#lib/assert.ts'
 import { concatBytes, equalBytes } from '#lib/bytes.ts'
 import type { Row, WriteTx } from '#io/storage/key-value.ts'
-import { dropBaseRepairs, readCorrection } from '#store/base-state/corrections.ts'
+import { trustNewBase } from '#store/base-state/repair-marker.ts'
 import { FIRST_KEY } from '#store/base-state/entries.ts'
 import { clearedAt } from '#store/cleared-storage.ts'
 import { historyKey, valueBefore } from '#store/history/segments.ts'
@@ -37,7 +37,7 @@ export function setBaseSnapshot(
     block.number >= (readBaseMarker(tx)?.sweptAt ?? 0),
     'a new base snapshot must not be older than the swept rows',
   )
-  dropBaseRepairs(tx)
+  trustNewBase(tx)
   putBaseMarker(tx, { id, block, sweptAt: block.number, next })
 }
 
@@ -53,8 +53,7 @@ export function sweep(
   // rebase sweeps them.
   if (readTrie(tx, status).kind === 'building')
     return putBaseMarker(tx, { ...marker, next: new Uint8Array(0) })
-  const [readChunks, diffLayers] = [chunks(marker.id), cache.at(tx, status)]
-  const read: ReadKey = (key) => readCorrection(tx, key) ?? readChunks(key)
+  const [read, diffLayers] = [chunks(marker.id), cache.at(tx, status)]
   const finalized = statePosition(Math.max(status.heads.finalized.number, status.historyFrom), status, {
     diffLayers,
     hasPartialState: true,

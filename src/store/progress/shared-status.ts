@@ -156,7 +156,7 @@ export function describeReplica(sharedStatus: SharedStatus, { draining }: { read
 
 /** Reports whether the replica's base snapshot is known to have wrong values, so that no peer may receive it. */
 export function hasWrongBase(sharedStatus: SharedStatus): boolean {
-  return sharedStatus.conditions().some((code) => code === 'trie/mismatch' || code === 'snapshot/wrong-state')
+  return sharedStatus.conditions().includes('trie/mismatch')
 }
 
 export interface FeedRetention {

@@ -7,7 +7,7 @@ import { refOf } from '#chain/block/frame.ts'
 import { ACCOUNT_BYTES } from '#chain/state-view.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { bigintTo, equalBytes, toHex } from '#lib/bytes.ts'
-import { createPrng } from '#lib/prng.ts'
+import { codeKey } from '#store/chunks/keys.ts'
 import { type KeyValue, reading, type WriteTx } from '#io/storage/key-value.ts'
 import { compareEntries, type Entry, FIRST_KEY, NO_SLOT } from '#store/base-state/entries.ts'
 import { emptyTables } from '#store/base-state/empty-tables.ts'
@@ -18,12 +18,7 @@ import { decodeAccount, encodeAccount, encodeSlot } from '#store/rows/rows.ts'
 import { inSnapshot } from '#store/store.ts'
 import { makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
-import {
-  codeOf,
-  createChangingChain,
-  KEYS,
-  type TestBlock,
-} from '#replica/state-sync/testing/changing-chain.ts'
+import { codeOf, KEYS, type TestBlock } from '#replica/state-sync/testing/changing-chain.ts'
 import { rewriteCopy } from '#replica/state-sync/testing/rewrite-copy.ts'
 import { Replica, World } from '#replica/state-sync/testing/world.ts'
 
@@ -70,6 +65,9 @@ const CORRUPTIONS: Record<string, Corruption> = {
   'only wrong values': (all) => all.map(({ account, slot }) => extra(account, slot)),
 }
 
+const repairsOf = ({ warnings }: Replica): number =>
+  warnings.filter((one) => one.endsWith('replacing it')).length
+
 /** Returns a world whose node responds quickly, and a replica that has a complete copy but no trie yet. */
 async function synced(): Promise<{ world: World; r1: Replica }> {
   const world = new World(0, { finality: 2, kept: 100 })
@@ -81,15 +79,15 @@ async function synced(): Promise<{ world: World; r1: Replica }> {
 }
 
 for (const [name, corruption] of Object.entries(CORRUPTIONS))
-  test(`the trie's build finds ${name}, and repairs the copy in place for the replica and its peers`, async () => {
+  test(`the trie's build finds ${name}, and the state is copied again`, async () => {
     const { world, r1 } = await synced()
     rewriteCopy(r1.copy, corruption)
     await r1.buildTrie().untilVerdict('wrongBase')
-    await assert.rejects(r1.request('range', { from: FIRST_KEY }), /found its state to be wrong/)
+    await assert.rejects(r1.request('range', { from: FIRST_KEY }), { code: 'state-sync/not-ready' })
     assert.deepEqual(r1.conditions, ['trie/mismatch'])
     await r1.untilVerdict('trusted')
     assert.deepEqual([r1.store.keepsTrie(), r1.conditions], [true, []])
-    assert.ok(r1.warnings.includes('corrected wrong state') && !r1.warnings.join().includes('discarding'))
+    assert.equal(repairsOf(r1), 1)
     new Replica(world, { first: 0 }).start(r1)
     await world.untilSynced()
   })
@@ -109,49 +107,32 @@ for (const [name, damage] of Object.entries({
     assert.deepEqual([r1.store.keepsTrie(), read()], [true, codeOf(toHex(hash))])
   })
 
-test('a repair survives kills, reorgs and a lying node, and takes its proofs from another replica', async () => {
+test('a repair survives kills and reorgs', async () => {
   const { world, r1 } = await synced()
   const r2 = new Replica(world).start(r1)
-  r1.buildTrie()
   await world.clock.advance(3_000)
   rewriteCopy(r2.copy, CORRUPTIONS['a missing contract'] as Corruption)
-  const liar = r2.peer('liar', {
-    ...world.node,
-    stateOf: () => createChangingChain(createPrng(99)).first.served,
-  })
-  const sources = [liar, r2.proofsOf(r1)]
-  await r2.buildTrie(sources).untilVerdict('wrongBase')
+  await r2.buildTrie().untilVerdict('wrongBase')
   for (let i = 0; i < 4; i++) {
     world.reorg(Math.min(i, 2))
     await world.clock.advance(100 * i)
-    r2.buildTrie(sources).compare()
+    r2.start(r1).buildTrie().compare()
   }
   await r2.untilVerdict('trusted')
-  assert.ok(r2.warnings.includes('corrected wrong state') && !r2.warnings.join().includes('discarding'))
+  assert.equal(repairsOf(r2), 1)
 })
 
-test('without proofs a replica copies the state again, but only once if its source is wrong itself', async () => {
+test('a replica whose only source is wrong stops copying from it, even across restarts', async () => {
   const { world, r1 } = await synced()
-  const [unlucky, r2] = [new Replica(world).start(r1), new Replica(world)]
-  await world.clock.advance(3_000)
-  rewriteCopy(unlucky.copy, wrongSlot)
-  unlucky.buildTrie([unlucky.proofsOf(r1)])
-  await world.clock.advance(5_000)
-  assert.ok(unlucky.store.keepsTrie() && unlucky.warnings.includes('discarding the copy of the state'))
-  unlucky.compare()
-  unlucky.stop()
-
   rewriteCopy(r1.copy, wrongSlot)
   world.replicas.delete(r1)
-  const sources = [r2.proofsOf(r1)]
-  r2.start(r1).buildTrie(sources)
-  await world.clock.advance(120_000)
-  assert.equal(r2.warnings.filter((message) => message.startsWith('discarding')).length, 1)
-  assert.match(r2.warnings.join(), /cannot repair the copy/)
+  const r2 = new Replica(world)
+  for (let i = 0; i < 2; i++) {
+    r2.start(r1).buildTrie()
+    await world.clock.advance(30_000)
+  }
+  assert.deepEqual([repairsOf(r2), r2.conditions], [2, ['replica/wrong-state', 'trie/mismatch']])
   r2.compare()
-  sources.push(r2.peer('the node', world.node))
-  await world.clock.advance(70_000)
-  assert.ok(r2.store.keepsTrie())
 })
 
 test('a replica goes out of service if the wrong value came with a block', async () => {
@@ -161,6 +142,7 @@ test('a replica goes out of service if the wrong value came with a block', async
   slots.values.fill(0xab, 0, 32)
   world.chain.push(block)
   r1.follow()
+  world.replicas.delete(r1) // it has the wrong value
   r1.buildTrie()
   await world.clock.advance(10_000)
   assert.deepEqual([r1.store.keepsTrie(), r1.conditions], [false, ['replica/wrong-state', 'trie/mismatch']])
@@ -199,11 +181,11 @@ test('after a repair, no state from before a change that a delta omitted is serv
   r1.follow()
   await r1.buildTrie().untilVerdict('wrongBase')
   await r1.untilVerdict('trusted')
-  assert.ok(r1.warnings.includes('corrected wrong state'))
+  assert.equal(repairsOf(r1), 1)
   const window = () => inSnapshot(r1.store, ({ historyFrom, prunedTo }) => [historyFrom, prunedTo])
   assert.deepEqual(window(), [world.chain.length - 1, 0])
 
-  // A reorg can still undo that block, which makes the corrections wrong in turn.
+  // A reorg can still undo that block, which makes the new copy wrong in turn.
   world.reorg(world.chain.length - 1)
   await world.clock.advance(10_000)
   assert.deepEqual([r1.store.keepsTrie(), r1.conditions], [true, []])
@@ -231,16 +213,20 @@ test('a second copy of the state is verified too, and a large trie is deleted in
   rewriteCopy(source.copy, wrongSlot)
   world.replicas.delete(source)
   emptyTables(r1.copy)
-  r1.start(source)
+  await r1.start(source).untilVerdict('wrongBase')
+  r1.start()
   await world.clock.advance(30_000)
-  assert.ok(r1.store.keepsTrie() && r1.warnings.includes('corrected wrong state'))
+  assert.ok(r1.store.keepsTrie())
   r1.compare()
 })
 
-/** Bases a replica on a snapshot with these entries. It lacks the code, which a repair must fetch. */
+/** Bases a replica on a snapshot with these entries. */
 function rebase(world: World, { store }: Replica, block: TestBlock, entries: readonly Entry[]): void {
   const id = String(world.snapshots.size).padStart(64, '0')
-  world.snapshots.set(id, chunksOf([entries], 16))
+  const chunks = chunksOf([entries], 16)
+  const codes = new Map(block.accounts.map(({ code }) => [toHex(codeKey(keccak256(code))), code]))
+  const read = (key: Uint8Array) => codes.get(toHex(key)) ?? chunks(key)
+  world.snapshots.set(id, Object.assign(read, { range: chunks.range }))
   store.commit((writer) => writer.setBaseSnapshot({ id, block: refOf(block.header) }))
 }
 
@@ -260,7 +246,7 @@ function entriesAt({ accounts }: TestBlock): Entry[] {
 }
 
 for (const name of ['a wrong slot', 'a missing contract', 'a slot without an account'])
-  test(`${name} in a base snapshot is corrected, until a snapshot from after the repair replaces it`, async () => {
+  test(`${name} in a base snapshot is not served, and a later snapshot replaces it`, async () => {
     const world = new World(0, { finality: 2, kept: 100 })
     Object.assign(world.node, { pageSize: () => 200, delayMs: () => 50 })
     const r1 = new Replica(world)
@@ -269,8 +255,8 @@ for (const name of ['a wrong slot', 'a missing contract', 'a slot without an acc
     for (let i = 0; i < 2; i++) world.reorg(0)
     r1.buildTrie()
     await world.clock.advance(20_000)
-    assert.deepEqual([r1.store.keepsTrie(), r1.conditions], [true, ['snapshot/wrong-state']])
-    assert.ok(r1.warnings.includes('corrected wrong state'))
+    assert.deepEqual([r1.store.keepsTrie(), r1.conditions], [false, ['trie/mismatch']])
+    assert.equal(repairsOf(r1), 1)
     r1.store.commit((writer) =>
       writer.sweep(
         (id) => world.snapshots.get(id) ?? assert.fail(),
@@ -293,7 +279,7 @@ for (const name of ['a wrong slot', 'a missing contract', 'a slot without an acc
 test('a rebase does not return a replica with wrong rows to service', () => {
   const world = new World(0)
   const r1 = new Replica(world)
-  r1.store.commit((writer) => writer.repair({ kind: 'verdict', verdict: 'wrongRows' }))
+  r1.store.commit((writer) => writer.repair({ verdict: 'wrongRows' }))
   rebase(world, r1, world.builder.first, entriesAt(world.builder.first))
   assert.equal(
     inSnapshot(r1.store, (view) => view.repairMarker().verdict),

@@ -339,8 +339,8 @@ test('a suspended call starts again if a repair or a late fork changes what it m
   type Replica = ReturnType<typeof replica>
   const changes: readonly (readonly [(at: Replica) => void, number])[] = [
     [({ write }) => write(() => {}), 1],
-    [({ write }) => write((writer) => writer.repair({ kind: 'verdict', verdict: 'wrongBase' })), 2],
-    [({ write }) => write((writer) => writer.repair({ kind: 'code', code: Uint8Array.of(1) })), 2],
+    [({ write }) => write((writer) => writer.repair({ verdict: 'wrongBase' })), 2],
+    [({ write }) => write((writer) => writer.repair({ copyNumberMin: 1 })), 2],
     [({ sharedStatus }) => sharedStatus.incrementForksRevision(), 2],
   ]
   for (const [change, expected] of changes)

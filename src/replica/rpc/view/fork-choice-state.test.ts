@@ -11,7 +11,7 @@ test('the result cache is cleared when the fork schedule changes', () => {
     createResultCache(10_000, createMeterRegistry()),
     createRevisionReader(sharedStatus),
   )
-  const repairMarker = () => ({ verdict: 'trusted', repairs: 0, copyNumberMin: 0 }) as const
+  const repairMarker = () => ({ verdict: 'trusted', attempts: 0, copyNumberMin: 0 }) as const
   const fee = (now: number) =>
     cacheAt({ sequence: 1, machine: () => undefined, repairMarker }).get('fee', () => Uint8Array.of(now))?.[0]
   assert.deepEqual([fee(1), fee(2)], [1, 1])

@@ -31,7 +31,7 @@ type Revised = Stored & Pick<Snapshot, 'repairMarker'>
  * Returns a function that reads a snapshot's revision, once per commit.
  *
  * A block's hash does not fix everything that is served for it. After a fence, it may have a different frame, for
- * example with other senders or state. A repair withdraws or corrects the state below it. And a hard fork may be
+ * example with other senders or state. A repair withdraws or replaces the state below it. And a hard fork may be
  * announced after its first block, which changes the rules of calls and the blob fees.
  */
 export function createRevisionReader(sharedStatus: Pick<SharedStatus, 'forksRevision'>): RevisionOf {
@@ -39,8 +39,8 @@ export function createRevisionReader(sharedStatus: Pick<SharedStatus, 'forksRevi
   return (snapshot) => {
     const forks = sharedStatus.forksRevision()
     if (snapshot.sequence !== last.sequence || forks !== last.forks) {
-      const { verdict, repairs } = snapshot.repairMarker()
-      const revision = [forks, frameRevisionOf(snapshot), verdict, repairs].join()
+      const { verdict, copyNumberMin } = snapshot.repairMarker()
+      const revision = [forks, frameRevisionOf(snapshot), verdict, copyNumberMin].join()
       last = { sequence: snapshot.sequence, forks, revision }
     }
     return last.revision

@@ -149,7 +149,6 @@ function facade(underlying: Underlying): Omit<Snapshot, keyof ReturnType<typeof 
     retainedTo: () => underlying.current.retainedTo(),
     baseMarker: () => underlying.current.baseMarker(),
     repairMarker: () => underlying.current.repairMarker(),
-    corrections: (range) => underlying.current.corrections(range),
     stateSyncMarker: () => underlying.current.stateSyncMarker(),
     localRows: (number, wanted) => underlying.current.localRows(requireRetained(underlying, number), wanted),
     joinPoint: () => underlying.current.joinPoint(),

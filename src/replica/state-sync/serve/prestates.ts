@@ -28,20 +28,20 @@ export function createPrestateHandler(
 ): NonNullable<StateHandlers['prestate']> {
   const recent = new Map<BlockHash, BlockChanges>()
   let recentRevision = 0
-  let recentRepairs = 0
+  let recentRepairedAt = 0
   return ({ rlp, senders, chainConfig, revision }) =>
     inSnapshot(store, (snapshot) => {
       const mark = snapshot.stateSyncMarker()
-      const { repairs } = snapshot.repairMarker()
+      const { repairedAt } = snapshot
       requireTrusted(snapshot)
       if (snapshot.catchingUpTo !== undefined || !(mark ?? snapshot.baseMarker()))
         throw notReady('replica has no synced state for its chain')
       if (snapshot.holds === 'index' || (mark && !isEnd(mark.next))) return { rows: [] }
       if (readDisputeState(snapshot).revision !== revision)
         throw notReady('replica and master have not read the same fences')
-      if (recentRevision !== revision || recentRepairs !== repairs) recent.clear()
+      if (recentRevision !== revision || recentRepairedAt !== repairedAt) recent.clear()
       recentRevision = revision
-      recentRepairs = repairs
+      recentRepairedAt = repairedAt
       const block = { ...blockFromRlp(decodeRlp(rlp)), senders }
       if (senders.length !== block.transactions.length || senders.some(({ length }) => length !== 20))
         throw new Fault('state-sync/malformed', 'request must have one sender for each transaction')

@@ -1,27 +1,16 @@
 /**
- * Serves state sync requests from other members: ranges, bytecode, proofs, prestates and join points.
+ * Serves state sync requests from other members: ranges, bytecode, prestates and join points.
  * Each response is one short read.
  */
-import { describeBlock } from '#chain/block/block-ref.ts'
 import { refOf } from '#chain/block/frame.ts'
-import { prove } from '#chain/trie/proof.ts'
-import { ACCOUNTS, storageOwner } from '#chain/trie/rows.ts'
 import type { Exchange } from '#net/exchange.ts'
 import { compareBytes } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { type KeyValue, reading } from '#io/storage/key-value.ts'
-import {
-  decodeRange,
-  estimateSlotCount,
-  type PackedRange,
-  readPacks,
-} from '#store/base-state/synced-state.ts'
-import { isValidFor, readSyncMarker, type StateSyncMarker } from '#store/base-state/sync-marker.ts'
-import { HASH_BYTES, isEnd, isKey, splitKey, withChanges } from '#store/base-state/entries.ts'
-import { pack } from '#store/base-state/packs.ts'
-import { ByteWriter } from '#store/codec/bytes.ts'
+import { estimateSlotCount, readPacks } from '#store/base-state/synced-state.ts'
+import { isValidFor, readSyncMarker } from '#store/base-state/sync-marker.ts'
+import { HASH_BYTES, isEnd, isKey } from '#store/base-state/entries.ts'
 import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES } from '#store/rows/rows.ts'
-import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { createStateResponder, type StateHandlers } from '#link/codec/state-sync.ts'
 import { CODES_MAX } from '#replica/state-sync/limits.ts'
@@ -65,11 +54,7 @@ export function createStateServer(
           if (mark === undefined || !isValidFor(mark, snapshot))
             throw notReady('synced state changed during the request')
           if (compareBytes(from, mark.next) < 0)
-            return corrected(
-              { ...mark, ...readPacks(tx, mark, { from, packsMax: PACKS_MAX }) },
-              from,
-              snapshot,
-            )
+            return { ...mark, ...readPacks(tx, mark, { from, packsMax: PACKS_MAX }) }
           if (hasNoSource?.()) throw new Fault('state-sync/no-source', 'it has no source of state itself')
           return { ...mark, packs: NOTHING, to: from }
         }),
@@ -91,20 +76,6 @@ export function createStateServer(
         const state = snapshot.stateAt(snapshot.heads.head.number)
         return { codes: hashes.slice(0, CODES_MAX).flatMap((hash) => state.code(hash) ?? []) }
       }),
-    proof: ({ block, key }) =>
-      inSnapshot(store, (snapshot) => {
-        if (!isKey(key) || isEnd(key)) throw malformed()
-        const from = snapshot.proofsFrom()
-        if (from === undefined) return { nodes: [] }
-        const isKept = block.number >= from && snapshot.hashAt(block.number) === block.hash
-        const rows =
-          isKept && snapshot.catchingUpTo === undefined ? snapshot.trieRows(block.number) : undefined
-        if (rows === undefined) throw notReady(`replica has no trie for block ${describeBlock(block)}`)
-        const { account, slot } = splitKey(key)
-        return {
-          nodes: slot.length > 0 ? prove(rows, storageOwner(account), slot) : prove(rows, ACCOUNTS, account),
-        }
-      }),
     slotCount: ({ account }) =>
       withSyncedState(store, (_, mark) => {
         if (account.length !== HASH_BYTES) throw malformed()
@@ -114,20 +85,6 @@ export function createStateServer(
     prestate: createPrestateHandler(store),
     joinPoint: () => ({ point: reading(copy, offeredJoinPoint) }),
   })
-}
-
-/** Applies the store's corrections to packs that start at the key `from`. */
-function corrected(
-  packed: PackedRange & Pick<StateSyncMarker, 'since' | 'readAt'>,
-  from: Uint8Array,
-  snapshot: Snapshot,
-): typeof packed {
-  const corrections = snapshot.corrections({ from, to: packed.to })
-  if (corrections.length === 0) return packed
-  const out = new ByteWriter()
-  pack(withChanges(decodeRange(packed, from), corrections).entries, (bytes) => out.raw(bytes))
-  // A correction may have been read at a later block than the range.
-  return { ...packed, packs: out.done(), readAt: refOf(blockToRead(snapshot)) }
 }
 
 function malformed(): Fault {

@@ -9,7 +9,7 @@ import { rlpStrings } from '#chain/codec/rlp-fields.ts'
 import type { Header } from '#chain/header/header.ts'
 import { equalBytes } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
-import type { ProofSource, Source } from '#replica/state-sync/source.ts'
+import type { Source } from '#replica/state-sync/source.ts'
 import {
   END_KEY,
   type Entry,
@@ -20,11 +20,10 @@ import {
   type Range,
   splitKey,
 } from '#store/base-state/entries.ts'
-import { rowOf } from '#store/trie/find-wrong-leaves.ts'
+import { encodeAccount } from '#store/rows/rows.ts'
 import {
   type Account,
   fetchAccounts,
-  fetchProof,
   fetchSlots,
   estimateSlotCount,
   hasStorage,
@@ -36,11 +35,7 @@ import type { SnapRequester } from '#devp2p/peer.ts'
 /** Contracts whose storage is requested in one snap/1 request. */
 const CONTRACTS_MAX = 512
 
-export function clientSource(
-  name: string,
-  sendRequest: SnapRequester,
-  blockToRead: () => Header,
-): Source & ProofSource {
+export function clientSource(name: string, sendRequest: SnapRequester, blockToRead: () => Header): Source {
   return {
     name,
     async *ranges(from) {
@@ -52,7 +47,6 @@ export function clientSource(
       }
     },
     slotCount: (account) => estimateSlotCount(sendRequest, blockToRead(), account),
-    proof: (at, key) => fetchProof(sendRequest, at, key),
     codes: async (hashes) => rlpStrings((await sendRequest('codes', [hashes, PAGE_BYTES]))[0], 'codes'),
   }
 }
@@ -103,3 +97,14 @@ function interleave(
 }
 
 const NO_SLOTS: Page<Entry> = { items: [], hasMore: false }
+
+/** Encodes an account from the trie as in the state tables. */
+function rowOf({ nonce, balance, codeHash }: Account): Uint8Array {
+  return encodeAccount(padded(nonce, 8), padded(balance, 32), codeHash)
+}
+
+function padded(integer: Uint8Array, length: number): Uint8Array {
+  const out = new Uint8Array(length)
+  out.set(integer, length - integer.length)
+  return out
+}

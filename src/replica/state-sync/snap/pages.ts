@@ -21,8 +21,6 @@ const RESPONSE_BYTES = 256 << 10
 export const PAGE_BYTES: Uint8Array = rlpOf(RESPONSE_BYTES)
 /** About a hundred slots, enough to estimate a size within 10 %. */
 const SAMPLE_BYTES = rlpOf(4_096)
-/** A peer returns at least one leaf, however small the limit. */
-const ONE_LEAF_BYTES = rlpOf(1)
 const LAST_HASH = new Uint8Array(32).fill(0xff)
 const [NO_STORAGE, NO_CODE] = [fromHex(EMPTY_TRIE_ROOT), fromHex(EMPTY_CODE_HASH)]
 
@@ -107,26 +105,6 @@ export async function fetchSlots(
       })),
     }
   })
-}
-
-/**
- * Fetches the trie nodes on the path to a hashed key, without verifying them. They are the proof of the shortest
- * range that starts at that key.
- * @param key an account hash, or an account hash and a slot hash
- * @throws Fault state-sync/state-unavailable, and those of `sendRequest`
- */
-export async function fetchProof(
-  sendRequest: SnapRequester,
-  at: Header,
-  key: Uint8Array,
-): Promise<Uint8Array[]> {
-  const { account, slot } = splitKey(key)
-  const [, nodes] = await (slot.length === 0
-    ? sendRequest('accounts', [at.stateRoot, account, LAST_HASH, ONE_LEAF_BYTES])
-    : sendRequest('slots', [at.stateRoot, [account], slot, LAST_HASH, ONE_LEAF_BYTES]))
-  const proof = rlpStrings(nodes, 'a proof')
-  if (proof.length === 0) throw stateUnavailable(at)
-  return [...proof]
 }
 
 /**

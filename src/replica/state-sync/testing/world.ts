@@ -12,7 +12,7 @@ import type { KeyValue } from '#io/storage/key-value.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { encodeState, type FeedState, UNDISPUTED } from '#feed/fork-choice/machine-state.ts'
 import { checkSyncedState } from '#store/base-state/check-synced-state.ts'
-import type { RepairMarker } from '#store/base-state/corrections.ts'
+import type { RepairMarker } from '#store/base-state/repair-marker.ts'
 import { fractionBelow } from '#store/base-state/entries.ts'
 import type { ChunkReader } from '#store/chunks/lookup.ts'
 import { openStore } from '#store/open-store.ts'
@@ -27,17 +27,11 @@ import { importSource, markVerified } from '#replica/state-sync/import/import-so
 import { stageDump } from '#replica/state-sync/import/stage-dump.ts'
 import { runStateSyncer } from '#replica/state-sync/syncer.ts'
 import { createStateServer } from '#replica/state-sync/serve/state-server.ts'
-import { memberProofSource, memberSource } from '#replica/state-sync/member-source.ts'
+import { memberSource } from '#replica/state-sync/member-source.ts'
 import { clientSource } from '#replica/state-sync/snap/client-source.ts'
 import { parseEnode } from '#devp2p/enode.ts'
 import { dialSnap } from '#devp2p/peer.ts'
-import {
-  blockToRead,
-  ownChain,
-  type ProofSource,
-  type Source,
-  type SourceCandidate,
-} from '#replica/state-sync/source.ts'
+import { blockToRead, ownChain, type SourceCandidate } from '#replica/state-sync/source.ts'
 import { withSyncedState } from '#replica/state-sync/store-reads.ts'
 import { codeOf, createChangingChain, KEYS, type TestBlock, viewOf } from './changing-chain.ts'
 import { dumpOf, rowsOf, textsOf } from './dump.ts'
@@ -199,7 +193,7 @@ export class Replica {
   }
 
   /** Kills the running trie builder and starts a new one. */
-  buildTrie(sources: SourceCandidate<ProofSource>[] = [this.peer('the node', this.#world.node)]): this {
+  buildTrie(): this {
     this.#building.abort()
     const { signal } = (this.#building = new AbortController())
     const { store } = this
@@ -209,11 +203,6 @@ export class Replica {
       commit: (change) => store.commit(change) > 0,
       importTrie: this.importTrie,
       canWrite: () => true,
-      sources: () =>
-        sources.map(({ name, open }) => ({
-          name,
-          open: (until) => this.#world.clock.sleep(100, until).then(() => open(until)),
-        })),
       space: this.#world.space,
       sharedStatus: { setTrieConditions: (codes) => (this.conditions = codes), setTrieSecondsLeft() {} },
       condition: { set() {} },
@@ -243,18 +232,7 @@ export class Replica {
     return inSnapshot(this.store, (snapshot) => snapshot.repairMarker().verdict)
   }
 
-  proofsOf(server: Replica): SourceCandidate<ProofSource> {
-    const { node, clock } = this.#world
-    return {
-      name: 'a member',
-      open: async (signal) =>
-        memberProofSource('a member', (name, request) =>
-          clock.sleep(node.delayMs(), signal).then(() => server.request(name, request)),
-        ),
-    }
-  }
-
-  peer(name: string, node: SnapNode): SourceCandidate<Source & ProofSource> {
+  peer(name: string, node: SnapNode): SourceCandidate {
     const { clock } = this.#world
     const open = async (signal: AbortSignal) => {
       const deps = { clock, dialer: snapDialer(node, clock), chain: inSnapshot(this.store, ownChain) }

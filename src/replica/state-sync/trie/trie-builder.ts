@@ -3,7 +3,7 @@
  * in steps of a few milliseconds between blocks. The store keeps the build's cursor, so a kill costs one step.
  *
  * The root of the finished trie verifies the copy of the state as a whole. If it differs from the header's, readers
- * skip the copy until it has been repaired (repair.ts) and the roots match.
+ * skip the copy, and it is repaired as a damaged store is: discarded as a whole, and filled again by its sources.
  */
 import { Fault, messageOf } from '#lib/fault.ts'
 import { isDiskShortage, type SpaceClaim } from '#io/storage/disk-floor.ts'
@@ -13,17 +13,12 @@ import { type Conditions, createConditions } from '#telemetry/conditions.ts'
 import { isEnd } from '#store/base-state/entries.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { pauseAfter } from '#store/progress/throttle.ts'
-import { inSnapshot } from '#store/store.ts'
+import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import { type TrieStatus, triePermille } from '#store/trie/trie-status.ts'
-import { Repairer, type RepairDeps } from './repair.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
 
-const TRIE_CONDITIONS = [
-  'replica/wrong-state',
-  'trie/mismatch',
-  'trie/no-state',
-  'trie/stalled',
-  'snapshot/wrong-state',
-] as const
+const TRIE_CONDITIONS = ['replica/wrong-state', 'trie/mismatch', 'trie/no-state', 'trie/stalled'] as const
 type TrieCondition = (typeof TRIE_CONDITIONS)[number]
 
 /** The time for which a step should run, and so the longest that a new block waits for one. */
@@ -35,6 +30,13 @@ const POLL_INTERVAL_MS = 250
 /** How long gossip may take to find a source of state. */
 const NO_STATE_GRACE_MS = 15_000
 const LOG_EVERY_MS = 30_000
+/** If this many repairs have not helped, either all sources are wrong or a block has written the wrong value. */
+const REPAIR_ATTEMPTS_MAX = 2
+const FINDINGS = {
+  mismatch: 'it does not match the state root',
+  missingCode: "a contract's code is missing or damaged",
+  undecodable: 'a part of it cannot be decoded',
+}
 
 export interface TrieBuilderOptions {
   readonly syncDutyCyclePercent: number
@@ -42,7 +44,10 @@ export interface TrieBuilderOptions {
   readonly mayFindState: boolean
 }
 
-export interface TrieBuilderDeps extends RepairDeps {
+export interface TrieBuilderDeps {
+  readonly store: Pick<Store, 'snapshot' | 'hasPartialState' | 'buildTrie' | 'rebuildTrie' | 'trieStatus'>
+  /** Commits a change. Returns false if the store cannot be written now. */
+  readonly commit: (change: (writer: StoreWriter) => void) => boolean
   /** Reports whether the applier has caught up, and is between two commits. */
   readonly canWrite: () => boolean
   /** Imports the trie of the store's base snapshot, if it has one. It awaits `pace` before each write. */
@@ -50,6 +55,8 @@ export interface TrieBuilderDeps extends RepairDeps {
   readonly space: SpaceClaim
   readonly sharedStatus: Pick<SharedStatus, 'setTrieConditions' | 'setTrieSecondsLeft'>
   readonly condition: LabelledGauge<{ code: TrieCondition[] }>
+  readonly clock: Clock
+  readonly log: Logger
   readonly meter: Meter
 }
 
@@ -71,9 +78,8 @@ class TrieBuilder {
   readonly #deps: TrieBuilderDeps
   readonly #conditions: Conditions<TrieCondition>
   readonly #showProgress: (status: TrieStatus) => void
-  /** Identifies the base state. Each one gets its own attempts at a repair and at an import. */
+  /** Identifies the base state. Each one gets its own attempt at an import. */
   #baseId: string | undefined
-  #repairer: Repairer
   #hasTriedImport = false
   #wasCopying = false
   #withoutStateSinceMs: number | undefined
@@ -82,7 +88,6 @@ class TrieBuilder {
   constructor(options: TrieBuilderOptions, deps: TrieBuilderDeps) {
     this.#options = options
     this.#deps = deps
-    this.#repairer = new Repairer(deps)
     this.#showProgress = createProgress(deps)
     this.#conditions = createConditions(TRIE_CONDITIONS, {
       log: deps.log,
@@ -143,10 +148,29 @@ class TrieBuilder {
       case 'waiting':
         return POLL_INTERVAL_MS
       default:
-        this.#repairer.distrust(step)
-        this.#showVerdict()
-        return (await this.#repairer.repair(step, signal)) ? 0 : POLL_INTERVAL_MS
+        this.#repair(FINDINGS[step.kind])
+        return POLL_INTERVAL_MS
     }
+  }
+
+  /** Makes readers skip the base state, and has it replaced unless that has failed too often. */
+  #repair(reason: string): void {
+    const { store, commit, log } = this.#deps
+    const { verdict, attempts, copy } = inSnapshot(store, (snapshot) => ({
+      ...snapshot.repairMarker(),
+      copy: snapshot.stateSyncMarker(),
+    }))
+    if (verdict === 'wrongRows') return
+    // A store that started at genesis has no copy, only its own rows.
+    if (!store.hasPartialState() || attempts >= REPAIR_ATTEMPTS_MAX)
+      return void commit((writer) => writer.repair({ verdict: 'wrongRows' }))
+    // On a snapshot, the first attempt replaces an imported trie. Only a newer snapshot can replace the chunks.
+    if (copy === undefined && verdict === 'wrongBase') return
+    const discarded = copy && { copyNumberMin: copy.copyNumber + 1 }
+    if (!commit((writer) => writer.repair({ verdict: 'wrongBase', attempts: attempts + 1, ...discarded })))
+      return
+    store.rebuildTrie()
+    log.warn('the copy of the state is wrong: replacing it', { reason })
   }
 
   async #paceImport(signal: AbortSignal): Promise<void> {
@@ -197,8 +221,7 @@ class TrieBuilder {
     this.#wasCopying = isCopying
     const id = inSnapshot(store, (snapshot) => snapshot.baseMarker()?.id ?? snapshot.first().hash)
     if (id !== (this.#baseId ?? id)) {
-      if (store.trieStatus().kind === 'mismatch') store.rebuildTrie()
-      this.#repairer = new Repairer(this.#deps)
+      if (inSnapshot(store, (snapshot) => snapshot.repairMarker().attempts) > 0) store.rebuildTrie()
       this.#hasTriedImport = false
     }
     this.#baseId = id
@@ -207,8 +230,7 @@ class TrieBuilder {
   /** Makes readers use the copy again. The commit also shows the trie to those that hold an older snapshot. */
   #trust(block: number): void {
     const { commit, log } = this.#deps
-    commit((writer) => writer.repair({ kind: 'verdict', verdict: 'trusted' }))
-    this.#repairer = new Repairer(this.#deps)
+    commit((writer) => writer.repair({ verdict: 'trusted', attempts: 0 }))
     log.info('state trie complete: its root matches the header', { block })
   }
 
@@ -222,13 +244,9 @@ class TrieBuilder {
   }
 
   #showVerdict(): void {
-    const { verdict, repairs, isOnSnapshot } = inSnapshot(this.#deps.store, (snapshot) => ({
-      ...snapshot.repairMarker(),
-      isOnSnapshot: snapshot.baseMarker() !== undefined,
-    }))
+    const { verdict } = inSnapshot(this.#deps.store, (snapshot) => snapshot.repairMarker())
     this.#conditions.set('trie/mismatch', verdict !== 'trusted')
     this.#conditions.set('replica/wrong-state', verdict === 'wrongRows')
-    this.#conditions.set('snapshot/wrong-state', isOnSnapshot && repairs > 0)
   }
 }
 

@@ -2,23 +2,16 @@
  * Starts the trie builder (`--trie`). It runs in the applier thread, because that is the only
  * writer of the store.
  */
-import { join } from 'node:path'
 import { openSyncedStateReader } from '#service/replica/synced-state.ts'
-import { resolveSecret } from '#runtime/secret.ts'
-import { transportFor } from '#runtime/tls.ts'
 import { type LocationSettings, openChunkReader, usesSnapshots } from '#service/snapshot/locations.ts'
 import { importSnapshotTrie } from '#service/snapshot/replica.ts'
-import { KeccakStream } from '#wasm/keccak-stream.ts'
 import type { Scope } from '#lib/scope.ts'
 import { createSpaceClaim } from '#io/node/disk/free-space.ts'
 import { floorOf } from '#io/storage/disk-floor.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
-import { createRandom } from '#io/node/random/random.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
-import { createPeerDialer } from '#devp2p/rlpx/dialer.ts'
-import { loadOrCreateNodeKey } from '#devp2p/rlpx/node-key.ts'
-import { createProofSources, type DiscoveredPeers } from '#replica/state-sync/sources.ts'
+import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
 import {
   runTrieBuilder,
   type TrieBuilderDeps,
@@ -51,7 +44,7 @@ export async function openBaseSources(
 /** Builds the trie in the background once the store is open. Without `--trie`, it only reports earlier findings. */
 export function startTrieBuilder(
   options: Settings,
-  deps: Omit<TrieBuilderDeps, 'sources' | 'space' | 'importTrie'> & {
+  deps: Omit<TrieBuilderDeps, 'space' | 'importTrie'> & {
     readonly kv: KeyValue
     readonly store: Store
     readonly sharedStatus: SharedStatus
@@ -60,28 +53,14 @@ export function startTrieBuilder(
   scope: Scope,
 ): void {
   const { store, sharedStatus, clock } = deps
-  const sources: TrieBuilderDeps['sources'] = () =>
-    createProofSources(
-      { ...options, secret: resolveSecret(options) },
-      {
-        ...deps,
-        transport: transportFor(options),
-        random: createRandom(),
-        dialer: createPeerDialer(
-          loadOrCreateNodeKey(join(options.dataPath, 'node.key')),
-          () => new KeccakStream(),
-        ),
-      },
-    )
   scope.spawn('build the state trie', async (signal) => {
     while (sharedStatus.sequence() === 0) await clock.sleep(POLL_INTERVAL_MS, signal)
-    const { verdict, repairs } = inSnapshot(store, (snapshot) => snapshot.repairMarker())
-    if (!options.trie && verdict === 'trusted' && repairs === 0) return
+    const { verdict } = inSnapshot(store, (snapshot) => snapshot.repairMarker())
+    if (!options.trie && verdict === 'trusted') return
     await runTrieBuilder(
       options,
       {
         ...deps,
-        sources,
         importTrie: (pace, until) => importSnapshotTrie(options, { ...deps, pace }, until),
         space: createSpaceClaim(options.dataPath, floorOf('trieBuild', options), () =>
           deps.kv.reusableBytes?.(),

@@ -135,23 +135,20 @@ test('an attached replica with --trie', { ...needs('geth'), timeout: scaled(600_
     const code = fromHex((await result(twin, ...readCode)) as string)
     copy.write((tx) => replaceParts(tx, 'code', keccak256(code), code.with(0, 0)))
     await copy.close()
-    // Without a source, the build cannot get past the damaged code, so the kill is certain to interrupt it.
+    // Without a source, the copy cannot be replaced, so the kill is certain to interrupt the repair.
     r1 = await pool.replica('r1', '--trie', '--state=sync', '--state-sync-enode', NO_NODE, ...FAST)
-    await untilReported((permille = 0) => permille > 0 && permille < 1_000, 'trie/mismatch')
+    await untilReported((permille = 0) => permille < 1_000, 'trie/mismatch')
     assert.ok(await isForwarded(gateway, ...readSlot))
     assert.ok(await isForwarded(gateway, ...proofAt('latest')))
     await isForwarded(gateway, ...readCode)
     await r1.process.kill('SIGKILL')
   })
 
-  await step("resumes after kill -9, and repairs the copy with the node's proofs", async () => {
-    r1 = await pool.replica('r1', '--trie', ...FAST)
+  await step('resumes after kill -9, and copies the state from the node again', async () => {
+    r1 = await pool.replica('r1', '--trie', '--state=sync', ...FAST)
     await network.block()
     await untilReported((permille) => permille === 1_000)
-    assert.match(
-      r1.process.log,
-      /replaced missing or damaged code.*corrected wrong state.*state trie complete/s,
-    )
+    assert.match(r1.process.log, /state trie complete/s)
     await untilAtHead(gateway)
     for (const [method, params] of [readSlot, readCode, ['eth_getBalance', [holder, 'latest']]] as const)
       assert.equal(await isForwarded(gateway, method, params), false)
@@ -200,7 +197,7 @@ test('an attached replica with --trie', { ...needs('geth'), timeout: scaled(600_
     )
   })
 
-  await step('drops the trie when the option is removed, and keeps the corrections', async () => {
+  await step('drops the trie when the option is removed, and keeps the new copy', async () => {
     await r1.process.stop()
     r1 = await pool.replica('r1', ...FAST)
     await untilReported((permille) => permille === undefined)
