@@ -67,6 +67,7 @@ export const LONG_FILES: readonly string[] = [
   'test/bench/scale/scale.e2e.test.ts',
   'test/bench/workload/workload.e2e.test.ts',
   'test/chaos/hosts/network.e2e.test.ts',
+  'test/chaos/power/disk.e2e.test.ts',
   'tools/gossip/playground.e2e.test.ts',
   // Simulation scenarios, besides the fixed seeds and those that once found a bug.
   'test/sim/attached.e2e.test.ts',
