@@ -12,7 +12,7 @@ import { RootBuilder } from '#chain/trie/root-builder.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { equalBytes, fromHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import { type Entry, FIRST_KEY, fractionBelow, splitKey } from '#store/base-state/entries.ts'
+import { type Entry, FIRST_KEY, fractionBelow } from '#store/base-state/entries.ts'
 import type { SnapRequester } from '#devp2p/peer.ts'
 
 /** Size of the accounts, slots or code requested in one snap/1 request. */
