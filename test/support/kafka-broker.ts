@@ -50,11 +50,9 @@ export class KafkaBroker {
     const lines = Object.entries(settings).map(([name, value]) => `${name}=${value}`)
     writeFileSync(this.#properties, `${lines.join('\n')}\n`)
     const format = ['kafka.tools.StorageTool', 'format', '-t', CLUSTER_ID, '-c', this.#properties]
-    const { status, stderr, stdout } = spawnSync('java', [
-      ...javaOptions(),
-      ...format,
-      ...(options.format ?? []),
-    ])
+    const { status, stderr, stdout } = spawnSync(
+      ...this.#java([...javaOptions(), ...format, ...(options.format ?? [])]),
+    )
     if (status !== 0) throw new Error(`cannot format Kafka's data directory: ${stderr}${stdout}`)
   }
 

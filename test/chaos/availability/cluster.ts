@@ -321,7 +321,7 @@ export async function until(
 }
 
 /** Returns the body of a successful response, or undefined. */
-async function get(url: string): Promise<string | undefined> {
+export async function get(url: string): Promise<string | undefined> {
   try {
     const response = await fetch(url, { signal: AbortSignal.timeout(scaled(PROBE_MS)) })
     const body = await response.text()

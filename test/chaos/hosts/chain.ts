@@ -39,6 +39,8 @@ export interface ChainOptions {
   readonly isRealTime: boolean
   readonly clientGeth?: string
   readonly blockTimeMs?: number
+  /** Default: `HOLDERS`. */
+  readonly holders?: number
 }
 
 const USUAL: ChainOptions = { finalizedBehind: 8, reorgDepths: [1], isRealTime: true }
@@ -65,7 +67,10 @@ export class Chain {
 
   static async start(builder: Host, clients: readonly Host[], options = USUAL): Promise<Chain> {
     const chain = new Chain(options)
-    const holders = Array.from({ length: HOLDERS }, (_, i) => [holder(i), { balance: holding(i) }])
+    const holders = Array.from({ length: options.holders ?? HOLDERS }, (_, i) => [
+      holder(i),
+      { balance: holding(i) },
+    ])
     chain.network = await Network.start({
       clients: clients.length,
       hosts: [builder, ...clients],
