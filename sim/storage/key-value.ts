@@ -62,7 +62,7 @@ export function createStoreDisk(): StoreDisk {
           const isLast = random.chance(faults.killAtCommit)
           if (isLast && random.chance(0.5)) kill(incarnation, 'before')
           const result = kv.write(change)
-if (++commits % COMMITS_PER_CHECKPOINT === 0) kv.sync()
+          if (++commits % COMMITS_PER_CHECKPOINT === 0) kv.sync()
           for (const listener of listeners) listener()
           if (isLast) kill(incarnation, 'after')
           if (faults.killInSwitch > 0 && isMidReorg(kv) && random.chance(faults.killInSwitch))

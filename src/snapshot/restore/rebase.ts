@@ -121,10 +121,10 @@ async function rebase(own: readonly Manifest[], deps: RebaseDeps, signal: AbortS
   const { store, commit, clock, log, held } = deps
   const next = inSnapshot(store, (view) => own.find((one) => canRebaseOnto(one, view)))
   if (next !== undefined && held() === undefined && commit((writer) => writer.setBaseSnapshot(next))) {
-// The chunks of the previous snapshot are deleted once the sweep has ended.
-store.sync()
+    // The chunks of the previous snapshot are deleted once the sweep has ended.
+    store.sync()
     log.info('rebasing store onto newer snapshot', { snapshot: next.id, block: describeBlock(next.block) })
-}
+  }
   const needsSweep = (): boolean => inSnapshot(store, (view) => Boolean(view.baseMarker()?.next.length))
   while (held() !== 'localLayer' && needsSweep()) {
     const untilMs = clock.nowMs() + SWEEP_MS
