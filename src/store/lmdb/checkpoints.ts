@@ -20,6 +20,8 @@ import { storeLimits } from './limits.ts'
 export const RECORD_AT = 1_024
 const CACHE_ID_BYTES = 32
 const RECORD_BYTES = COMMIT.bytes + CACHE_ID_BYTES + 4
+/** The checkpoint of a store that starts empty after a power cut. */
+export const NO_COMMIT = Buffer.alloc(COMMIT.bytes)
 const NO_RECORD = Buffer.alloc(RECORD_BYTES)
 
 /**
@@ -65,15 +67,15 @@ function pageCacheId(file: number): Buffer {
 }
 
 export interface CheckpointSource {
-  /** Holds the newest commit as a reader. */
-  read(): { release(): void }
+  /** Holds the newest commit as a reader. Without it, the only checkpoint is `NO_COMMIT`. */
+  readonly read: (() => { release(): void }) | undefined
   /** Returns a counter of the bytes that commits have written. */
   writtenBytes(): number
 }
 
 interface Checkpoint {
   readonly commit: Buffer
-  readonly reader: { release(): void }
+  readonly reader: { release(): void } | undefined
   readonly writtenBytes: number
 }
 
@@ -139,7 +141,7 @@ export class Checkpoints {
     )
       return false
     if (this.#failure === undefined) settle(this.#file)
-    this.#durable?.reader.release()
+    this.#durable?.reader?.release()
     closeSync(this.#file)
     return true
   }
@@ -158,9 +160,9 @@ export class Checkpoints {
   *#steps(): Generator<void> {
     clearInterval(this.#timer)
     this.#timer = undefined
-    const { commit } = readLastCommit(this.#path, this.#file)
+    const commit = this.#source.read ? readLastCommit(this.#path, this.#file).commit : NO_COMMIT
     if (this.#durable?.commit.equals(commit)) return
-    const own = { commit, reader: this.#source.read(), writtenBytes: this.#source.writtenBytes() }
+    const own = { commit, reader: this.#source.read?.(), writtenBytes: this.#source.writtenBytes() }
     this.#newest = own
     let unneeded: Checkpoint | undefined = own
     try {
@@ -172,7 +174,7 @@ export class Checkpoints {
       unneeded = this.#durable
       this.#durable = own
     } finally {
-      unneeded?.reader.release()
+      unneeded?.reader?.release()
     }
   }
 

@@ -147,6 +147,20 @@ test('a store that was closed keeps its last commit on another machine', async (
   await copy.close()
 })
 
+test('a cache is empty after a power cut, and keeps its rows after a clean stop', async () => {
+  const [path, model] = [newStore(), memoryKeyValue()]
+  const kv = open(path, { isDisposable: true })
+  writeDrawn(createPrng(2), kv, model)
+  const unclean = imageOf(path)
+  await kv.close()
+  assert.notEqual(contents(model), '')
+  for (const [image, expected] of [[unclean, ''], [imageOf(path), contents(model)]] as const) {
+    const copy = open(newStore(image), { isDisposable: true })
+    assert.equal(contents(copy), expected)
+    await copy.close()
+  }
+})
+
 test('after a failed sync, writes stop and the store resumes from the checkpoint before it', async (t) => {
   const [path, model, random] = [newStore(), memoryKeyValue(), createPrng(3)]
   const kv = open(path)

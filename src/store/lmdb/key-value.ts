@@ -10,8 +10,8 @@ import { assert } from '#lib/assert.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { type KeyValue, type ReadTx, TABLES, type Table, type WriteTx } from '#io/storage/key-value.ts'
 import { lockDirectory } from '#io/node/disk/directory-lock.ts'
-import { Checkpoints, findCheckpoint, settle } from './checkpoints.ts'
-import { checkFormat, damaged, dataFile, PAGE_BYTES, readLastCommit, withFile } from './data-file.ts'
+import { Checkpoints, findCheckpoint, NO_COMMIT, settle } from './checkpoints.ts'
+import { checkFormat, damaged, dataFile, discardStore, PAGE_BYTES, readLastCommit, withFile } from './data-file.ts'
 import { Buffers, Instructions, type NativeTable } from './native.ts'
 import { createFloorCheck, diskLow, openReserve } from './reserve.ts'
 import { type Context, Transaction, type Tables } from './transaction.ts'
@@ -29,8 +29,8 @@ export interface LmdbOptions {
    * at its last checkpoint. `kill -9` loses nothing either way.
    */
   readonly durable: boolean
-  /** Set for a store that is never opened again, and so needs no checkpoints. */
-  readonly isScratch?: true
+  /** Set for a cache or a scratch store. It takes no checkpoints, and is empty after a power cut. */
+  readonly isDisposable?: true
   /**
    * `random` turns read-ahead off, whose pages would evict needed ones once the file has outgrown memory (decision 12).
    * Omit it only to scan a whole file. All threads of a process share the setting of the first that opens the file.
@@ -128,6 +128,10 @@ function prepareFile({ path, mode, durable, onRecovered }: LmdbOptions, file: nu
     const message = `the store in ${path} must first resume from its checkpoint: start the process that writes it`
     throw new Fault('store/not-found', message, { path })
   }
+if (checkpoint?.equals(NO_COMMIT)) {
+discardStore(path)
+return 0
+}
   if (mode === 'writer' && (checkpoint || durable)) settle(file, checkpoint)
   if (checkpoint) onRecovered?.()
   return readLastCommit(path, file).usedBytes
@@ -226,7 +230,7 @@ function keyValue(options: LmdbOptions, { root, tables, usedBytesMax, unlock }: 
   }
   const isUnsynced = isWriter && !durable
   const checkpoints =
-    isUnsynced && !options.isScratch ? new Checkpoints(path, { read, writtenBytes }) : undefined
+    isUnsynced ? new Checkpoints(path, { read: options.isDisposable ? undefined : read, writtenBytes }) : undefined
   const reserve = isUnsynced ? openReserve(dataFile(path)) : undefined
   const checkFloor = createFloorCheck(path, floorBytes)
   const instructions = new Instructions(environment.address, () => reserve?.row())

@@ -31,7 +31,7 @@ export function openScratch(path: string, scope: Pick<Scope, 'defer'>, floorByte
     path: join(path, 'store'),
     mode: 'writer',
     durable: false,
-    isScratch: true,
+    isDisposable: true,
     floorBytes,
   })
   scope.defer(() => scratch.close().finally(remove))

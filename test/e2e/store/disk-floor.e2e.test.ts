@@ -123,7 +123,7 @@ test('doctor says what the free space is enough for', { skip }, (t) => {
 
 test('fetched state stays within its limit, and bytecode is evicted whole', async (t) => {
   const path = directory(t)
-  const kv = openLmdb({ path, mode: 'writer', durable: false })
+  const kv = openLmdb({ path, mode: 'writer', durable: false, isDisposable: true })
   const [base, first] = [openBaseStore(kv, 4 * MIB), '0x01' as BlockHash]
   const codes: Extract<FetchedValue, { kind: 'code' }>[] = []
   for (let round = 0; round < 1_000; round++) {

@@ -213,6 +213,7 @@ function readOnlyStore(requireStore: () => Store): Store {
     flushDiffLayers: rejectWrites,
     finishRestart: rejectWrites,
     dropTrie: rejectWrites,
+    sync: rejectWrites,
     buildTrie: rejectWrites,
     rebuildTrie: rejectWrites,
     importTrie: rejectWrites,
