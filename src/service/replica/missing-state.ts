@@ -44,7 +44,14 @@ export function startMissingStateFetcher(
 ): MissingStateFetcher | undefined {
   if (replica.masters.length === 0) return undefined
   const [path, floorBytes] = [basePath(replica), floorOf('fetchedState', replica)]
-  const kv = openRefillable({ path, mode: 'writer', durable: false, isDisposable: true, access: 'random', floorBytes })
+  const kv = openRefillable({
+    path,
+    mode: 'writer',
+    durable: false,
+    isDisposable: true,
+    access: 'random',
+    floorBytes,
+  })
   scope.defer(() => kv.close())
   const request = createMasterClient(
     {

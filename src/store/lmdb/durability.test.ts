@@ -154,7 +154,10 @@ test('a cache is empty after a power cut, and keeps its rows after a clean stop'
   const unclean = imageOf(path)
   await kv.close()
   assert.notEqual(contents(model), '')
-  for (const [image, expected] of [[unclean, ''], [imageOf(path), contents(model)]] as const) {
+  for (const [image, expected] of [
+    [unclean, ''],
+    [imageOf(path), contents(model)],
+  ] as const) {
     const copy = open(newStore(image), { isDisposable: true })
     assert.equal(contents(copy), expected)
     await copy.close()

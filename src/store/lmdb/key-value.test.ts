@@ -208,7 +208,12 @@ test('one process can write three stores with the largest memory map', async () 
 
 test('writes stop before the memory map is full, and resume with a larger map', async () => {
   const mapStepBytes = 16 << 20
-  const options = { path: join(directory, 'map'), mode: 'writer', durable: false, isDisposable: true } as const
+  const options = {
+    path: join(directory, 'map'),
+    mode: 'writer',
+    durable: false,
+    isDisposable: true,
+  } as const
   let rows = 0
   for (const steps of [1, 2]) {
     const kv = openLmdb({ ...options, mapBytes: steps * mapStepBytes })

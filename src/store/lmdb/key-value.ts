@@ -11,7 +11,15 @@ import { Fault, messageOf } from '#lib/fault.ts'
 import { type KeyValue, type ReadTx, TABLES, type Table, type WriteTx } from '#io/storage/key-value.ts'
 import { lockDirectory } from '#io/node/disk/directory-lock.ts'
 import { Checkpoints, findCheckpoint, NO_COMMIT, settle } from './checkpoints.ts'
-import { checkFormat, damaged, dataFile, discardStore, PAGE_BYTES, readLastCommit, withFile } from './data-file.ts'
+import {
+  checkFormat,
+  damaged,
+  dataFile,
+  discardStore,
+  PAGE_BYTES,
+  readLastCommit,
+  withFile,
+} from './data-file.ts'
 import { Buffers, Instructions, type NativeTable } from './native.ts'
 import { createFloorCheck, diskLow, openReserve } from './reserve.ts'
 import { type Context, Transaction, type Tables } from './transaction.ts'
@@ -128,10 +136,10 @@ function prepareFile({ path, mode, durable, onRecovered }: LmdbOptions, file: nu
     const message = `the store in ${path} must first resume from its checkpoint: start the process that writes it`
     throw new Fault('store/not-found', message, { path })
   }
-if (checkpoint?.equals(NO_COMMIT)) {
-discardStore(path)
-return 0
-}
+  if (checkpoint?.equals(NO_COMMIT)) {
+    discardStore(path)
+    return 0
+  }
   if (mode === 'writer' && (checkpoint || durable)) settle(file, checkpoint)
   if (checkpoint) onRecovered?.()
   return readLastCommit(path, file).usedBytes
@@ -229,8 +237,9 @@ function keyValue(options: LmdbOptions, { root, tables, usedBytesMax, unlock }: 
     return writtenPages * PAGE_BYTES
   }
   const isUnsynced = isWriter && !durable
-  const checkpoints =
-    isUnsynced ? new Checkpoints(path, { read: options.isDisposable ? undefined : read, writtenBytes }) : undefined
+  const checkpoints = isUnsynced
+    ? new Checkpoints(path, { read: options.isDisposable ? undefined : read, writtenBytes })
+    : undefined
   const reserve = isUnsynced ? openReserve(dataFile(path)) : undefined
   const checkFloor = createFloorCheck(path, floorBytes)
   const instructions = new Instructions(environment.address, () => reserve?.row())
