@@ -47,6 +47,8 @@ export async function waitUntilWell(cluster: PowerCluster, traffic: Traffic): Pr
     return isWell(JSON.parse(stdout)) ? undefined : describeStatus(JSON.parse(stdout))
   }
   for (const endMs = performance.now() + scaled(RECOVERY_MS); ; await sleep(POLL_MS)) {
+    const stuck = cluster.logLines().find(({ message }) => message.startsWith('child process keeps failing'))
+    assert.ok(stuck === undefined, `the cluster needs an operator: a ${stuck?.member} keeps failing`)
     const amiss = await findAmiss()
     if (amiss === undefined) return
     assert.ok(performance.now() < endMs, `the cluster needs an operator: ${amiss}`)
@@ -68,7 +70,8 @@ export async function takeInventory(cluster: PowerCluster, machines: readonly Ma
   const historyFrom: Record<string, number> = {}
   for (const name of machines) {
     const cwd = cluster.dataDir(name)
-    const paths = globSync('{master,replica}/**/data.mdb', { cwd })
+    // `base` is only a cache of fetched state.
+    const paths = globSync('{master,replica}/**/data.mdb', { cwd, exclude: ['replica/base'] })
     assert.ok(paths.length > 0, `${name} has no stores`)
     for (const path of paths) storesCreatedMs[`${name}/${path}`] = statSync(join(cwd, path)).birthtimeMs
     historyFrom[name] = await waitFor(`the metrics of ${name}`, RECOVERY_MS, async () => {
