@@ -9,7 +9,7 @@ import { CHAIN, type PowerCluster } from './cluster.ts'
 import type { Machine } from './cuts.ts'
 import { findStepsBack, type HeadRead, TAGS } from './judge.ts'
 
-const PAUSE_MS = 250
+const PAUSE_MS = 500
 const TIMEOUT_MS = 5_000
 
 export class Traffic {
