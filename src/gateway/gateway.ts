@@ -130,6 +130,7 @@ export interface WorkerDeps {
 export interface GatewayDeps {
   /** Undefined for a standalone gateway, which belongs to no gateway group. */
   readonly sharing?: GroupConfig | undefined
+  readonly durableHead?: HeadDeps['durableHead']
   readonly worker?: WorkerDeps | undefined
   readonly transport: Transport
   readonly peers?: PeerTable
@@ -285,6 +286,7 @@ function createCluster({ options, deps, monitoring: { metrics, conditions }, sco
     requestFeedEnd: (address, requested) => links.get(address)?.requestFeedEnd(requested),
     giveUp: (address) => silentLoad.abandon(links.get(address)),
     hasStandIn: () => standIn.isAvailable() || (deps.outside?.upstream.length ?? 0) > 0,
+    durableHead: deps.durableHead,
     learn: feedMoves.notify,
     moved: newHeads.notify,
   }
@@ -491,6 +493,8 @@ function headInputOf({ address, group, member, roundTrip }: Link, status: Status
     head: status.head,
     routable: status.phase === 'ready',
     isStale: status.conditions?.includes('feed/stale'),
+    isAheadOfFeed: status.conditions?.includes('feed/truncated'),
+    rollbacks: status.kind === 'status' ? status.rollbacks : undefined,
     timeoutMs: statusTimeoutMs(roundTrip),
   }
 }

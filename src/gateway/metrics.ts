@@ -25,6 +25,7 @@ export const GATEWAY_CONDITIONS = [
   'gateway/no-control-store',
   'gateway/zero-length-leases',
   'gateway/feed-missing',
+  'feed/truncated',
   'gateway/no-masters',
   'gateway/part-missing',
   'gateway/differs-from-node',

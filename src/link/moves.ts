@@ -2,6 +2,7 @@
 import type { Connection } from '#io/net/transport.ts'
 import { encodeToCaller } from '#link/codec/link.ts'
 import type { LinkServerDeps } from './server-deps.ts'
+import type { HeadMove } from '#chain/block/head-move.ts'
 
 export interface MoveSender {
   /** Starts the subscription and sends the moves that the server still retains. */
@@ -17,20 +18,20 @@ export function createMoveSender(
   connection: Pick<Connection, 'send'>,
   { moves = () => [] }: Pick<LinkServerDeps, 'moves'>,
 ): MoveSender {
-  /** Feed position of the last move sent. Undefined until the caller subscribes. */
-  let lastSent: number | undefined
+  let isStarted = false
+  let lastSent: HeadMove | undefined
   const flush = (): void => {
-    if (lastSent === undefined) return
-    const after = lastSent
-    for (const move of moves()) {
-      if (move.position <= after) continue
+    if (!isStarted) return
+    const retained = moves()
+    // Not by position, because a feed that has lost its tail reuses positions.
+    for (const move of retained.slice(retained.findLastIndex((one) => one === lastSent) + 1)) {
       connection.send(encodeToCaller({ kind: 'headMoved', ...move }))
-      lastSent = move.position
+      lastSent = move
     }
   }
   return {
     start() {
-      lastSent ??= -1
+      isStarted = true
       flush()
     },
     flush,

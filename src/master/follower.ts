@@ -78,7 +78,7 @@ export interface Follower {
    *
    * @throws Fault master/foreign-client, master/foreign-generation, master/foreign-cluster,
    *   master/duplicate-id, master/foreign-chain, master/fenced, master/quorum-mismatch, master/no-state,
-   *   master/missing-method, store/foreign, feed/replaced
+   *   master/missing-method, store/foreign, feed/replaced, feed/truncated
    */
   run(signal: AbortSignal): Promise<void>
   phase(): Phase
@@ -202,7 +202,7 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   const { readBack, work, onRecord } = createFeedReader(session, given)
   const { folder } = deps
   const blockTime = createBlockTime()
-  const safeReports = new SafeReports(() => readBack.heads()?.safe)
+  const safeReports = new SafeReports(() => readBack.heads())
   forwarding.spawn('poll', (until) => pollClient(session, safeReports, blockTime, until))
   const accept: ChainSource['accept'] = (found) =>
     retryForever(session, () => chain.accept(found), forwarding.signal)
@@ -227,7 +227,7 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
     },
     accept,
   }
-  const identity = await joinFeed(options, { link, readBack, chain: retried, random: deps.random }, signal)
+  const identity = await joinFeed(options, { link, readBack, chain: retried, folder }, signal)
   const publisher = new Publisher({
     ...deps,
     link,

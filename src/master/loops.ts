@@ -256,7 +256,7 @@ export async function pollClient(
       if (head === undefined || head.hash !== session.processedHead?.hash) session.headChanged.notify()
       if (isDue && (!session.isDevNode || isBeyondRevertDepth(finalized, head))) {
         finality = { safe, finalized }
-        reader?.(safeReports.filter(safe, client.connection?.().id), finalized)
+        reader?.(safeReports.filter(safe, client.connection?.().id, head?.number), finalized)
         await session.finality?.observe({ head, finalized, connection })
       }
       await reportChain(session, head, { ...finality, blockTimeMs: blockTime.medianMs() ?? 0 })

@@ -25,6 +25,7 @@ export const MASTER_CONDITIONS = [
   'feed/disputed',
   'feed/unconfirmed',
   'feed/unreachable',
+  'feed/truncated',
   'feed/silent',
   'maintenance/overdue',
 ] as const satisfies readonly ConditionCode[]

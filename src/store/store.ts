@@ -157,6 +157,8 @@ export interface StoreWriter {
   repair(repair: Repair): void
   /** Sets the safe, finalized and verified blocks. Only apply and undo move the head. */
   setFinality(finality: Omit<Heads, 'head'>): void
+  /** The next feed position to read, within this transaction. */
+  position(): number
   /** Stores the fork-choice state, which may have any size, and the next feed position to read. */
   setMachine(position: number, state: Uint8Array): void
   /**

@@ -98,6 +98,7 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
     setFinality(finality: Omit<Heads, 'head'>) {
       status.heads = { ...finality, head: status.heads.head }
     },
+    position: () => status.position,
     setMachine(position, state) {
       status.position = position
       putMachine(tx, state)

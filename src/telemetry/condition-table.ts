@@ -157,6 +157,14 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'warn',
   },
+  'feed/truncated': {
+    message: 'the feed has lost its newest records: waiting for the masters to publish those blocks again',
+    resolved: 'continuing on the feed after the loss of its newest records',
+    remedy:
+      'check that a master runs and that its node has caught up; on Kafka, set flush.messages=1 on the topic',
+    ready: 'ready',
+    level: 'warn',
+  },
   'feed/silent': {
     message: 'the feed is connected, but delivers no records',
     resolved: 'the feed is delivering records again',

@@ -19,6 +19,23 @@ export interface DecidedHead {
   readonly finalized: BlockRef
 }
 
+/** The feed positions at which fork choice last lowered the head and the safe block, or 0 if it never has. */
+export type Rollbacks = Readonly<Record<'head' | 'safe', number>>
+
+/**
+ * Returns true if `next` has a lower head or safe block than `served`, although its feed has not lowered that block
+ * since. If `next` is the later one, the feed has lost the record that decided `served`.
+ */
+export function fallsShortOf(
+  served: DecidedHead,
+  next: DecidedHead,
+  rollbacks: Rollbacks | undefined,
+): boolean {
+  const isShort = (tag: keyof Rollbacks): boolean =>
+    next[tag].number < served[tag].number && rollbacks !== undefined && rollbacks[tag] <= served.position
+  return isShort('head') || isShort('safe')
+}
+
 type Ordered = Pick<DecidedHead, 'position' | 'step'>
 
 /** Returns true for a head that comes from a node, and not from the feed. */

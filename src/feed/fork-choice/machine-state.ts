@@ -10,6 +10,7 @@ import { Fault, messageOf } from '#lib/fault.ts'
 import type { Dispute } from './effects.ts'
 import type { Fence, FramePart, HeadEvent, Phase } from '#feed/records/records.ts'
 import type { SideBlock } from './tree.ts'
+import type { Rollbacks } from '#chain/block/decided-head.ts'
 
 const VERSION = 1
 
@@ -62,6 +63,7 @@ export interface FeedState {
   leader: string | undefined
   /** The highest number that the head ever had. */
   highest: number
+  rollbacks?: Rollbacks
   readonly producers: Map<string, ProducerState>
   /**
    * The delta hashes of the latest complete frames, oldest first, for comparison with other masters' reports.
@@ -120,9 +122,9 @@ export function encodeState({ state, side }: StoredState): Uint8Array {
     leader,
     highest,
   }
-  const { agree, dispute, fenced, voidFrom, revision } = state
+  const { agree, dispute, fenced, voidFrom, revision, rollbacks } = state
   const trust = { agree, dispute, fenced, voidFrom, revision }
-  return utf8(JSON.stringify({ ...heads, ...trust, producers, firstFrames, side }))
+  return utf8(JSON.stringify({ ...heads, ...trust, rollbacks, producers, firstFrames, side }))
 }
 
 /**

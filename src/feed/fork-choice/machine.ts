@@ -18,11 +18,13 @@ import { BlockTree, type SideBlock } from './tree.ts'
 import { countVotes, type Proposal, proposals } from './disputes/agreement.ts'
 import { detectDispute, forgetFirstFrames } from './disputes/disputes.ts'
 import { isFenced, applyFence, validateFence } from './disputes/fence.ts'
+import type { Rollbacks } from '#chain/block/decided-head.ts'
 
 /**
  * A cluster has only a few masters. Above this limit, the producer that has been silent longest is evicted.
  */
 const PRODUCERS_MAX = 64
+const NO_ROLLBACKS: Rollbacks = { head: 0, safe: 0 }
 
 /** What fork choice has decided. */
 export interface FeedHeads {
@@ -42,6 +44,7 @@ export interface FeedMachine {
   step(position: number, record: FeedRecord): FeedEffect[]
   /** Returns the current heads, or undefined before the generation record. */
   heads(): FeedHeads | undefined
+  rollbacks(): Rollbacks
   leader(): string | undefined
   /** The schema that masters write: the highest on the feed. Undefined until the generation record. */
   schema(): number | undefined
@@ -144,13 +147,19 @@ function machine(restored: MachineState | undefined): FeedMachine {
           { position },
         )
       }
-      return applyRecord(current, position, record).concat(prune(state, tree))
+      const before = { head: state.head, safe: state.safe }
+      const effects = applyRecord(current, position, record).concat(prune(state, tree))
+      for (const tag of ['head', 'safe'] as const)
+        if (state[tag].number < before[tag].number)
+          state.rollbacks = { ...NO_ROLLBACKS, ...state.rollbacks, [tag]: position }
+      return effects
     },
     heads() {
       if (current === undefined) return undefined
       const { head, safe, finalized, floor } = current.state
       return { head, safe, finalized, floor }
     },
+    rollbacks: () => current?.state.rollbacks ?? NO_ROLLBACKS,
     leader: () => current?.state.leader,
     schema: () => current?.state.schema,
     rank(id, hasRules = () => true) {

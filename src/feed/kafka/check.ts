@@ -17,7 +17,7 @@ export interface KafkaCheck {
   readonly topic: KafkaTopic | undefined
   /** Why the feed cannot be used, and what to do. */
   readonly problem: string | undefined
-  /** Why the feed would not survive the loss of a broker. */
+  /** Why the feed would not survive a power cut or the loss of a broker. */
   readonly warnings: readonly string[]
 }
 

@@ -40,7 +40,7 @@ export interface KafkaValue {
 }
 
 /** A broker handles the requests of a connection one at a time, so those that may wait get a connection each. */
-type Channel = string | symbol
+export type Channel = string | symbol
 
 export class KafkaPartition {
   readonly id: string
@@ -182,6 +182,11 @@ export class KafkaPartition {
     )
     const partitions = results.flatMap((dir) => dir.topics.flatMap((topic) => topic.partitions))
     return partitions.reduce((sum, { partitionSize }) => sum + Number(partitionSize), 0)
+  }
+
+  /** Returns false if the next request on a channel opens a connection. */
+  isConnected(channel: Channel): boolean {
+    return this.#connections.get(channel)?.isClosed() === false
   }
 
   /** Closes the connection of a channel. */

@@ -14,9 +14,10 @@ import type { KafkaSecurity } from './address.ts'
 import type { BrokerDeps } from './broker.ts'
 import { openKafkaClient } from './client.ts'
 import { BATCH_BYTES_MAX } from './limits.ts'
-import type { KafkaPartition, KafkaRecord } from './partition.ts'
+import type { Channel, KafkaPartition, KafkaRecord } from './partition.ts'
 import { openTopic, type TopicOptions } from './topic.ts'
 import { batchesOf } from '#io/record-log/batches.ts'
+import { equalBytes } from '#lib/bytes.ts'
 
 /** Size of one fetch, which its last batch may exceed. Measured throughput at this size: 982 MB/s. */
 const FETCH_BYTES_MAX = 8 << 20
@@ -48,6 +49,7 @@ export async function openKafkaRecordLog(options: KafkaLogOptions): Promise<Trim
 
 class KafkaLog implements TrimmableLog {
   readonly #partition: KafkaPartition
+  #newestRead: KafkaRecord | undefined
 
   constructor(partition: KafkaPartition) {
     this.#partition = partition
@@ -56,6 +58,7 @@ class KafkaLog implements TrimmableLog {
   async append(records: readonly Uint8Array[]): Promise<readonly number[]> {
     const positions: number[] = []
     for (const batch of batchesOf(records, BATCH_BYTES_MAX)) {
+      if (!this.#partition.isConnected('appends')) await this.#checkNewestRead('appends')
       const first = await this.#partition.append(
         batch.map((value) => ({ value, headers: new Map([[CHECKSUM, encodeChecksum(value)]]) })),
       )
@@ -66,7 +69,7 @@ class KafkaLog implements TrimmableLog {
 
   async read(from: number, { maxBytes }: { readonly maxBytes: number }): Promise<readonly LogRecord[]> {
     const limits = { maxBytes: Math.min(maxBytes, FETCH_BYTES_MAX), waitMs: NO_WAIT_MS }
-    const fetch = () => this.#fetchInRange(from, true, () => this.#partition.fetch('reads', from, limits))
+    const fetch = () => this.#fetchInRange(from, true, () => this.#fetch('reads', from, limits))
     let fetched = await fetch()
     // A new leader withholds the newest records until it has caught up, but `bounds` fails until then.
     if (fetched.length === 0 && from < (await this.bounds()).next) fetched = await fetch()
@@ -87,7 +90,7 @@ class KafkaLog implements TrimmableLog {
     try {
       while (!signal.aborted) {
         const fetching = this.#fetchInRange(next, false, () =>
-          this.#partition.fetch(channel, next, { maxBytes: FETCH_BYTES_MAX, waitMs: FETCH_WAIT_MS }),
+          this.#fetch(channel, next, { maxBytes: FETCH_BYTES_MAX, waitMs: FETCH_WAIT_MS }),
         )
         const fetched = (await orAborted(fetching, signal)) ?? []
         if (fetched.length === 0) continue
@@ -125,6 +128,31 @@ class KafkaLog implements TrimmableLog {
     return this.#partition.close()
   }
 
+  async #fetch(...[channel, from, limits]: Parameters<KafkaPartition['fetch']>): Promise<KafkaRecord[]> {
+    if (!this.#partition.isConnected(channel)) await this.#checkNewestRead(channel)
+    const records = await this.#partition.fetch(channel, from, limits)
+    const last = records.at(-1)
+    if (last !== undefined && last.position > (this.#newestRead?.position ?? -1)) this.#newestRead = last
+    return records
+  }
+
+  /**
+   * Connects a channel, and checks that no broker has restarted without its newest records between two requests.
+   *
+   * @throws Fault feed/lost, upon which the caller opens a new log and compares it with what it has read
+   */
+  async #checkNewestRead(channel: Channel): Promise<void> {
+    if (this.#newestRead === undefined) return
+    const { position, value } = this.#newestRead
+    const { first, next } = await this.bounds()
+    if (position < first) return
+    const limits = { maxBytes: 1, waitMs: NO_WAIT_MS }
+    const [found] = position < next ? await this.#partition.fetch(channel, position, limits) : []
+    if (found !== undefined && equalBytes(found.value, value)) return
+    this.#partition.release(channel)
+    throw new Fault('feed/lost', `the brokers have lost the record at position ${position}`, { position })
+  }
+
   /**
    * Runs a fetch and classifies an "out of range" error, which Kafka reports both past the end and before the
    * first retained record.
@@ -153,7 +181,7 @@ export function outOfRangeFault(from: number, { first, next }: LogBounds): Fault
   const detail = { from, first, next }
   if (from > next)
     return new Fault(
-      'feed/damaged',
+      'feed/lost',
       `the feed ends at position ${next - 1}, but ${from - 1} was read before: the brokers have lost records`,
       detail,
     )

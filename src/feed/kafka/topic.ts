@@ -8,6 +8,7 @@ import type { KafkaTopic } from './broker.ts'
 import type { KafkaClient } from './client.ts'
 import { BATCH_BYTES_MAX } from './limits.ts'
 import { KafkaPartition } from './partition.ts'
+import { kafkaCodes } from './faults.ts'
 
 /** One batch holds a part of a frame or several small records. */
 const MESSAGE_BYTES = 8 << 20
@@ -22,6 +23,8 @@ interface Rule {
   readonly holds: (value: string) => boolean
   /** Ignored for a topic that may delete old records. */
   readonly isRetention?: true
+  /** What a topic without the setting risks. It is then accepted with a warning. */
+  readonly risk?: string
 }
 
 /**
@@ -44,6 +47,13 @@ const ALWAYS: readonly Rule[] = [
     wanted: String(MESSAGE_BYTES),
     holds: (value) => Number(value) > BATCH_BYTES_MAX,
   },
+  // By default, brokers acknowledge a record before they sync it. Some managed ones do not offer this setting.
+  {
+    setting: 'flush.messages',
+    wanted: '1',
+    holds: (value) => value === '1',
+    risk: 'a power cut can lose acknowledged records',
+  },
 ]
 /** Ensures that a broker that missed an acknowledged record never becomes the leader. */
 const TWO_REPLICAS: readonly Rule[] = [
@@ -64,7 +74,7 @@ export interface TopicOptions {
   readonly mayCreate: boolean
   /** Accept a topic whose retention deletes old records. */
   readonly allowRetention?: boolean
-  /** Receives a message if the topic would not survive the loss of a broker, although the cluster could. */
+  /** Receives a message if the topic could lose records in a power cut, or with a broker. */
   readonly warn?: ((message: string) => void) | undefined
 }
 
@@ -99,7 +109,7 @@ export async function openTopic(client: KafkaClient, options: TopicOptions): Pro
 }
 
 /**
- * Reads a topic's settings. A `problem` makes it unusable as a feed, while `warnings` concern the loss of a broker.
+ * Reads a topic's settings. A `problem` makes it unusable as a feed, while `warnings` concern its durability.
  *
  * @throws Fault feed/lost, feed/rejected
  */
@@ -121,9 +131,16 @@ export async function inspectTopic(
     const problem = `the topic ${name} has ${partitions} partitions, but a feed needs exactly one: delete the topic, and a master creates it again`
     return { problem, warnings, minInSync }
   }
-  const broken = rulesFor(replicas, allowRetention).filter(
+  const command = `kafka-configs.sh --bootstrap-server ${client.where} --alter --entity-type topics --entity-name ${name} --add-config`
+  const unmet = rulesFor(replicas, allowRetention).filter(
     ({ setting, holds }) => !holds(settings.get(setting) ?? ''),
   )
+  for (const { setting, wanted, risk } of unmet)
+    if (risk !== undefined)
+      warnings.push(
+        `the topic ${name} lacks ${setting}=${wanted}, so ${risk}; set it with: ${command} ${setting}=${wanted}`,
+      )
+  const broken = unmet.filter(({ risk }) => risk === undefined)
   if (broken.length === 0) return { problem: undefined, warnings, minInSync }
   const mismatches = broken.map(
     ({ setting, wanted }) => `${setting} is ${settings.get(setting)}, not ${wanted}`,
@@ -132,7 +149,7 @@ export async function inspectTopic(
   const hint = broken.some(({ isRetention }) => isRetention)
     ? ' (or accept the loss of old records with --accept-history-loss)'
     : ''
-  const problem = `the topic ${name} cannot hold a feed (${mismatches.join('; ')}); correct it with: kafka-configs.sh --bootstrap-server ${client.where} --alter --entity-type topics --entity-name ${name} --add-config ${corrections}${hint}`
+  const problem = `the topic ${name} cannot hold a feed (${mismatches.join('; ')}); correct it with: ${command} ${corrections}${hint}`
   return { problem, warnings, minInSync }
 }
 
@@ -142,10 +159,7 @@ export async function inspectTopic(
  */
 async function createTopic(client: KafkaClient, name: string): Promise<KafkaTopic | undefined> {
   const fewest = client.bootstrap.length >= REPLICAS_WANTED ? REPLICAS_WANTED : 1
-  for (
-    let replicas = REPLICAS_WANTED;
-    !(await client.create(name, replicas, wantedOf(rulesFor(replicas, false))));
-  )
+  for (let replicas = REPLICAS_WANTED; !(await tryCreate(client, name, replicas)); )
     if (--replicas < fewest)
       throw new Fault(
         'feed/topic-missing',
@@ -156,6 +170,18 @@ async function createTopic(client: KafkaClient, name: string): Promise<KafkaTopi
   for (const endMs = performance.now() + NEW_TOPIC_WAIT_MS; ; await sleep(POLL_INTERVAL_MS)) {
     const topic = await client.topic(name)
     if (topic !== undefined || performance.now() > endMs) return topic
+  }
+}
+
+/** Creates the topic, without the optional settings if the brokers forbid them. Returns false if brokers are missing. */
+async function tryCreate(client: KafkaClient, name: string, replicas: number): Promise<boolean> {
+  const rules = rulesFor(replicas, false)
+  try {
+    return await client.create(name, replicas, wantedOf(rules))
+  } catch (error) {
+    if (!kafkaCodes(error).some((code) => code === 'POLICY_VIOLATION' || code === 'INVALID_CONFIG'))
+      throw error
+    return client.create(name, replicas, wantedOf(rules.filter(({ risk }) => risk === undefined)))
   }
 }
 

@@ -163,7 +163,8 @@ export class CoordinatorTerm {
     if (head === undefined || this.#switcher.isPausingHead()) return
     const isEnd = bound !== undefined
     const proposed = isEnd ? end : ready
-    if (proposed === undefined || !sameHead(head, proposed)) this.step({ kind: 'ready', head, isEnd })
+    if (proposed === undefined || !sameHead(head, proposed))
+      this.step({ kind: 'ready', head, isEnd, rollbacks: this.#deps.feeds.rollbacksAt(head) })
   }
 
   /** Returns the load of the whole group. */
@@ -232,7 +233,7 @@ export class CoordinatorTerm {
     const ceiling = this.#ceiling && latest(this.#ceiling, ledger.floor)
     const isServable = ceiling && (feeds.holders(ceiling).length > 0 || feeds.follow.isPossible())
     if (isNodeHead(ceiling)) return ceiling
-    if (ceiling && isServable) return nextAfter(ceiling, this.#own())
+    if (ceiling && isServable) return nextAfter(ceiling, this.#own(), feeds.rollbacksAt(this.#own()))
     // A master's status may have reached the previous coordinator first.
     if (clock.nowMs() < inheritedUntilMs - this.followers.times.heartbeatMs) return undefined
     const known = lastKnown(this.state)

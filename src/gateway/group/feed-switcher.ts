@@ -1,6 +1,7 @@
 /**
  * Feed switch and failover: the coordinator moves the group to another feed at an operator's request, or when
- * the served feed has fallen behind. The served head is paused while a replica of the other feed is queried
+ * the served feed has fallen behind. A feed that has lost its tail counts as another one, because it reuses
+ * positions. The served head is paused while a replica of the other feed is queried
  * to check that its chain contains the served blocks.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
@@ -106,6 +107,7 @@ export class FeedSwitcher {
     if (served !== undefined && switchesOf(served) < switchesOf(ledger.floor)) return undefined
     const response =
       order === undefined || order.response === SWITCHED ? undefined : this.#executeOrder(order, served)
+    if (phase.kind === 'open' && this.#attempt === undefined) this.#rejoin(phase.served)
     if (served !== undefined && this.#attempt === undefined) this.#failOver(served)
     return response
   }
@@ -151,6 +153,13 @@ export class FeedSwitcher {
     const isDue = clock.nowMs() >= this.#waitsSinceMs + PAUSE_EVERY_LEASES * this.#settings.leaseDurationMs
     if (isDue && served.head.number - to.head.number <= NEAR_BLOCKS) this.#waitsSinceMs = clock.nowMs()
     return `${to.feed} ${OBJECTION_MESSAGES[early]}`
+  }
+
+  /** Switches to the served feed itself, once it has regained the served blocks at an earlier position. */
+  #rejoin(served: GroupHead): void {
+    if (!this.#deps.feeds.hasLost(served)) return
+    const to = this.#candidates().find(({ feed }) => feed === served.feed)
+    if (to !== undefined && objectionByNumbers(served, to) === undefined) this.#compare(served, to)
   }
 
   #failOver(served: GroupHead): void {

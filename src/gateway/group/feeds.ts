@@ -4,9 +4,14 @@
 import type { HeadMove } from '#chain/block/head-move.ts'
 import { covers, type NeededPart, unionOf } from '#chain/part.ts'
 import type { Random } from '#io/random.ts'
-import type { DecidedHead } from '#chain/block/decided-head.ts'
-import { feedPositionOf, type GroupHead, indexOf, switchesOf } from '#gateway/head/leases/messages.ts'
-import { countHoldingReplicas, hasReachedEnd, servedHead } from '#gateway/head/machine/served-head.ts'
+import { type Rollbacks, sameHead } from '#chain/block/decided-head.ts'
+import { type GroupHead, indexOf, switchesOf, withinFeed } from '#gateway/head/leases/messages.ts'
+import {
+  countHoldingReplicas,
+  hasLostHead,
+  hasReachedEnd,
+  servedHead,
+} from '#gateway/head/machine/served-head.ts'
 import { type Entry, holdersOf, partOf } from '#gateway/head/machine/streams.ts'
 import { createFeedView, type FeedInput, type FeedView, reportStall } from '#gateway/head/feed-view.ts'
 import type { ServableFeed } from './codec.ts'
@@ -98,6 +103,19 @@ export class Feeds {
     return this.#feeds.get(feed)?.view.replicas(load) ?? { ...NO_REPLICAS, load }
   }
 
+  /** Returns the rollbacks of a head's feed, if that is the head which the replicas have. */
+  rollbacksAt(head: GroupHead | undefined): Rollbacks | undefined {
+    if (head === undefined) return undefined
+    const { head: own, rollbacks } = this.replicas(head.feed, 0)
+    return own && sameHead(own, withinFeed(head)) ? rollbacks : undefined
+  }
+
+  /** See `hasLostHead`. Only the coordinator's views have seen every head that was served since they read the end. */
+  hasLost(served: GroupHead): boolean {
+    const state = this.#feeds.get(served.feed)?.view.state
+    return state !== undefined && hasLostHead(state, withinFeed(served))
+  }
+
   holders(head: GroupHead): readonly Entry[] {
     const state = this.#feeds.get(head.feed)?.view.state
     return state === undefined ? [] : holdersOf(state, withinFeed(head))
@@ -169,8 +187,4 @@ export class Feeds {
   #nonce(): number {
     return Math.floor(this.#deps.random.unit() * 2 ** 32)
   }
-}
-
-function withinFeed(head: GroupHead): DecidedHead {
-  return { ...head, position: feedPositionOf(head) }
 }

@@ -10,7 +10,7 @@ import type { HeadMove } from '#chain/block/head-move.ts'
 import { Fault } from '#lib/fault.ts'
 import type { GroupStore } from './store.ts'
 import type { Scope } from '#lib/scope.ts'
-import { type DecidedHead, isNodeHead } from '#chain/block/decided-head.ts'
+import { type DecidedHead, fallsShortOf, isNodeHead } from '#chain/block/decided-head.ts'
 import { nameOf } from '#gateway/head/leases/authority.ts'
 import { nextAfter } from '#gateway/head/leases/coordinator.ts'
 import { objectionByNumbers } from '#gateway/head/leases/succession.ts'
@@ -24,6 +24,8 @@ import {
   latest,
   type Peer,
   switchesOf,
+  type ToHolder,
+  withinFeed,
 } from '#gateway/head/leases/messages.ts'
 import type { FeedInput } from '#gateway/head/feed-view.ts'
 import { bindTo, type Head, type HeadDeps, CurrentHead } from '#gateway/head/head.ts'
@@ -138,7 +140,10 @@ export class GatewayGroup implements Head {
     this.#lease = new ReadLease({
       ...deps,
       times: () => this.#route.times,
-      send: (message) => this.#send(message),
+      send: (message) =>
+        this.#send(
+          message.kind === 'report' ? { ...message, high: message.high ?? this.#restored() } : message,
+        ),
       suspended: () => this.#election?.lead?.suspended(),
     })
     const listening = Promise.withResolvers<void>()
@@ -357,6 +362,15 @@ export class GatewayGroup implements Head {
       this.#dialFailure = undefined
       return
     }
+    const { durableHead } = this.#deps
+    if (durableHead === undefined || message.kind === 'requestReport') return this.#receiveAsHolder(message)
+    // G7. The old lease stays in use meanwhile.
+    durableHead.save(message.kind === 'close' ? message.target : message.head, () =>
+      this.#receiveAsHolder(message),
+    )
+  }
+
+  #receiveAsHolder(message: ToHolder): void {
     if (this.#lease.receive(message)) this.#withoutLeaseMs = 0
     if (message.kind !== 'lease') return
     if (this.#isCutOff) this.#updateCutOff()
@@ -375,6 +389,7 @@ export class GatewayGroup implements Head {
     this.refresh()
     const { head } = this.#current
     this.#feeds.reportStall(head?.feed)
+    this.#current.reportLoss(head !== undefined && this.hasAuthority() && this.#feeds.hasLost(head))
     const load = this.#election?.lead?.load() ?? this.#deps.load()
     this.#current.reportSource(this.#feeds.follow, this.#feeds.replicas(head?.feed ?? '', load))
     const unheldMs = this.#deps.clock.nowMs() - Math.max(this.#heldMs, this.#fitMs)
@@ -472,6 +487,12 @@ export class GatewayGroup implements Head {
       : last
   }
 
+  /** Returns the last head of the previous incarnation, unless the group has left its feed. */
+  #restored(): GroupHead | undefined {
+    const election = this.#election
+    return this.#deps.durableHead?.restored((election?.lead?.state.ledger ?? election?.record)?.floor.feed)
+  }
+
   /** Returns true if this gateway could serve a head. */
   #isFit(): boolean {
     if (this.#feeds.summaries().some(({ head }) => head !== null) || this.#first() !== undefined) return true
@@ -508,8 +529,14 @@ export class GatewayGroup implements Head {
     const leased = this.#lease.head()
     if (!this.#isCutOff) return before?.isOwn && !(leased && hasReached(leased, before)) ? before : leased
     const own = this.#own()
+    const last = before ?? this.#deps.durableHead?.restored(own?.feed)
+    const isShort =
+      own &&
+      last &&
+      (own.finalized.number < last.finalized.number ||
+        fallsShortOf(withinFeed(last), own, this.#feeds.rollbacksAt(own)))
     const head: MarkedHead | undefined =
-      own && (before === undefined || (hasReached(own, before) && isLater(own, before))) ? own : before
+      own && (last === undefined || (hasReached(own, last) && isLater(own, last) && !isShort)) ? own : last
     return head === undefined || head.isOwn ? head : { ...head, isOwn: true }
   }
 
@@ -525,7 +552,7 @@ export class GatewayGroup implements Head {
   /** Like `#own`, but undefined if no coordinator would move to that head. */
   #proposal(): GroupHead | undefined {
     const [own, leased] = [this.#own(), this.#lease.head()]
-    return own && leased && nextAfter(leased, own) !== own ? undefined : own
+    return own && leased && this.#nextAfter(leased, own) !== own ? undefined : own
   }
 
   /**
@@ -540,8 +567,15 @@ export class GatewayGroup implements Head {
         : own.feed === (floor ?? this.#feeds.summaries()[0])?.feed
     const hasWaited = this.#deps.clock.nowMs() >= this.#fitMs + this.#settings.leaseDurationMs
     const leased = this.#lease.head()
-    if (leased !== undefined) return floor ?? nextAfter(leased, own)
-    return isBest || hasWaited ? (floor ?? this.#first()) : undefined
+    if (leased !== undefined) return floor ?? this.#nextAfter(leased, own)
+    const first = isBest || hasWaited ? (floor ?? this.#first()) : undefined
+    const restored = this.#deps.durableHead?.restored(first?.feed)
+    if (first === undefined || restored === undefined) return first
+    return floor ? latest(floor, restored) : this.#nextAfter(restored, first)
+  }
+
+  #nextAfter(served: GroupHead, own: GroupHead | undefined): GroupHead {
+    return nextAfter(served, own, this.#feeds.rollbacksAt(own))
   }
 
   /**
@@ -553,7 +587,7 @@ export class GatewayGroup implements Head {
     const nowMs = this.#deps.clock.nowMs()
     const [own, served] = [this.#own(), this.#current.head]
     if (this.#isCutOff || own === undefined || nowMs >= untilMs + recoveryMs) return 0
-    return served === undefined || this.#lease.isRequesting() || isLater(nextAfter(served, own), served)
+    return served === undefined || this.#lease.isRequesting() || isLater(this.#nextAfter(served, own), served)
       ? tickMs
       : 0
   }
@@ -573,7 +607,7 @@ function describe(gateways: readonly Peer[] = []): string {
  */
 function hasReached(head: GroupHead, own: GroupHead): boolean {
   if (isNodeHead(head) || isNodeHead(own)) return objectionByNumbers(own, head) === undefined
-  if (head.feed === own.feed)
+  if (head.feed === own.feed && (switchesOf(head) === switchesOf(own) || objectionByNumbers(own, head)))
     return !isLater({ ...own, position: feedPositionOf(own) }, { ...head, position: feedPositionOf(head) })
   return objectionByNumbers(own, head) === undefined
 }

@@ -113,6 +113,7 @@ export function createFeedView(nonce: number, deps: FeedViewDeps, changed: () =>
     held: () => held,
     replicas: (load) => ({
       head: servedHead(state),
+      rollbacks: state.rollbacks,
       hold: (head) => holdersOf(state, head).length > 0,
       isDisputed: held?.reason === STALL_MESSAGES.disputed,
       load,

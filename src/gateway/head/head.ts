@@ -8,7 +8,7 @@ import type { Burst } from '#chain/block/head-context.ts'
 import type { HeadMove } from '#chain/block/head-move.ts'
 import type { Logger } from '#io/logger.ts'
 import { type DecidedHead, isNodeHead, sameHead } from '#chain/block/decided-head.ts'
-import { servedHead } from '#gateway/head/machine/served-head.ts'
+import { hasLostHead, servedHead } from '#gateway/head/machine/served-head.ts'
 import { type Entry, groupsOf, holdersOf } from '#gateway/head/machine/streams.ts'
 import { createFeedView, reportStall, type FeedInput, type FeedViewDeps } from './feed-view.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
@@ -16,6 +16,9 @@ import { Outages } from './outages.ts'
 import { createWaitQueue, type WaitQueue } from './waits.ts'
 import { createLocalHead } from './local-head.ts'
 import { FollowNode, type FollowPolicy, type NodesView, type ReplicasView } from './machine/follow-node.ts'
+import type { DurableHead } from './durable-head.ts'
+import { indexOf, withinFeed } from './leases/messages.ts'
+import { objectionByNumbers } from './leases/succession.ts'
 
 /** What requests need of a head. */
 export interface HeadView {
@@ -69,6 +72,8 @@ export type NodeReports = NodesView & { readonly feed: string | undefined }
 
 export interface HeadDeps extends FeedViewDeps {
   readonly followNode: FollowPolicy
+  /** Undefined if the gateway has no directory to write to. */
+  readonly durableHead?: DurableHead | undefined
   /** Returns the masters' reports, given the served feed. */
   readonly nodes: (feed?: string) => NodeReports
   /** Returns this gateway's part of `ReplicasView.load`. */
@@ -83,19 +88,51 @@ export function createHead(nonce: number, deps: HeadDeps): Head {
   const waits = createWaitQueue(deps.clock)
   const current = new CurrentHead(deps)
   const follow = new FollowNode(deps.followNode)
+  let feed: string | undefined
+  /** The newest head, with its feed position. It is served once it is on disk. */
+  let chosen: DecidedHead | undefined
+  /** As in a group, heads are served under an index, which keeps rising when the feed reuses positions. */
+  let switches = 0
+  const indexed = <T extends { readonly position: number }>(one: T): T =>
+    switches === 0 ? one : { ...one, position: indexOf(switches, one.position) }
+  const holdersAt = (head: DecidedHead) => holdersOf(view.state, withinFeed(head))
+  const serve = (head: DecidedHead): void => void (current.set(head, holdersAt(head)) && waits.wake())
+  const next = (served: DecidedHead, replicas: ReplicasView): DecidedHead => {
+    const own = hasLostHead(view.state, served) ? replicas.head : undefined
+    if (own === undefined || objectionByNumbers(served, own) || own.safe.number < served.safe.number)
+      return follow.next(served, replicas)
+    switches++
+    return own
+  }
+  const first = (replicas: ReplicasView): DecidedHead | undefined => {
+    const restored = deps.durableHead?.restored(feed)
+    const known = restored && withinFeed(restored)
+    const head = follow.first(known, replicas, true)
+    return head && known && !isNodeHead(head) ? next(known, replicas) : head
+  }
   const refresh = (): void => {
     reportStall(deps, view.held())
-    follow.observe(deps.nodes(), current.head)
+    const nodes = deps.nodes()
+    feed ??= nodes.feed
+    follow.observe(nodes, chosen)
     const replicas = view.replicas(deps.load())
-    const head = current.head ? follow.next(current.head, replicas) : follow.first(undefined, replicas, true)
-    if (head !== undefined && current.set(head, holdersOf(view.state, head))) waits.wake()
+    const before = chosen
+    chosen = before ? next(before, replicas) : first(replicas)
+    const head = chosen === before ? undefined : chosen && indexed(chosen)
+    if (head && feed) deps.durableHead?.save({ ...head, feed }, () => serve(head))
+    const served = feed && deps.durableHead ? current.head : (head ?? current.head)
+    if (served !== undefined) serve(served)
+    current.reportLoss(chosen !== undefined && hasLostHead(view.state, chosen))
     current.reportSource(follow, replicas)
     local.changed()
   }
   const view = createFeedView(nonce, deps, refresh)
   const local = createLocalHead(
-    () => servedHead(view.state),
-    (head) => holdersOf(view.state, head),
+    () => {
+      const own = servedHead(view.state)
+      return own && indexed(own)
+    },
+    holdersAt,
     deps.clock,
   )
   return {
@@ -107,8 +144,11 @@ export function createHead(nonce: number, deps: HeadDeps): Head {
     local,
     lagMs: () => follow.lagMs(),
     refresh,
-    take: view.take,
-    takeMove: (move) => deps.learn?.(move),
+    take(input, of) {
+      feed = of ?? feed
+      view.take(input)
+    },
+    takeMove: (move) => deps.learn?.(indexed(move)),
     wait: waits.wait,
     watch: waits.watch,
     close: view.close,
@@ -157,6 +197,13 @@ export class CurrentHead<H extends DecidedHead = DecidedHead> {
     countMove(metrics, log, before?.head, head.head)
     moved(head)
     return true
+  }
+
+  /** Updates the condition for a head that the feed has lost. A node head has a condition of its own. */
+  reportLoss(isLost: boolean): void {
+    this.#deps.conditions.set('feed/truncated', isLost && !isNodeHead(this.head), {
+      block: this.head?.head.number,
+    })
   }
 
   /** Updates the conditions that say whether the head follows the node, or could and does not. */

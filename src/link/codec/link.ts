@@ -31,6 +31,7 @@ import {
   writeMasterStatus,
   writePending,
 } from './master-status.ts'
+import type { Rollbacks } from '#chain/block/decided-head.ts'
 
 /** Maximum interval between two statuses of a server. */
 export const STATUS_INTERVAL_MS = 100
@@ -158,6 +159,8 @@ export interface ReplicaStatus {
   readonly syncProgress?: readonly SyncProgress[] | undefined
   /** Feed position of the join point that the replica offers to new replicas. */
   readonly joinFrom?: number | undefined
+  /** Sent only together with `settings`. */
+  readonly rollbacks?: Rollbacks | undefined
   /**
    * The JSON-RPC settings in effect and the suggested priority fee, as `name=value` pairs between spaces. Another
    * release may define other names.
@@ -389,7 +392,9 @@ function writeStatus(out: LinkWriter, status: ReplicaStatus): Uint8Array {
   const { syncProgress = [], joinFrom } = status
   out.optionalU64(joinFrom).optionalU64(status.backfilledFrom).u8(syncProgress.length)
   for (const { what, permille, secondsLeft } of syncProgress) out.text(what).u32(permille).u32(secondsLeft)
-  if (status.settings !== undefined) out.text(status.settings)
+  if (status.settings === undefined) return out.done()
+  out.text(status.settings)
+  if (status.rollbacks !== undefined) out.u64(status.rollbacks.head).u64(status.rollbacks.safe)
   return out.done()
 }
 
@@ -420,5 +425,6 @@ function readStatus(reader: LinkReader): ReplicaStatus {
       secondsLeft: reader.u32(),
     })),
     ...(reader.remaining() > 0 && { settings: reader.text() }),
+    ...(reader.remaining() > 0 && { rollbacks: { head: reader.u64(), safe: reader.u64() } }),
   }
 }

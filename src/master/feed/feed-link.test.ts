@@ -138,7 +138,7 @@ async function join(id: string, log: RecordLog, waitForClient = async (): Promis
   const opened = await FeedLink.open((record) => readBack.apply(record), deps, signal)
   readBack.claimEpoch()
   const chain = { newFeed: () => waitForClient().then(() => GENERATION), async accept() {} }
-  const joined = joinFeed({ cluster: undefined }, { link: opened, readBack, chain, random }, signal)
+  const joined = joinFeed({ cluster: undefined }, { link: opened, readBack, chain }, signal)
   await Promise.all([joined, clock.advance(0).then(() => clock.advance(1_000))])
 }
 

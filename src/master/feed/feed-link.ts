@@ -7,7 +7,7 @@
  * because a feed that has lost records reuses their positions.
  */
 import { assert } from '#lib/assert.ts'
-import { equalBytes } from '#lib/bytes.ts'
+import { digestOf, hasLost } from '#feed/records/truncation.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { orAborted } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
@@ -140,7 +140,7 @@ export class FeedLink {
   /**
    * Reconnects and reads to the end, retrying forever with backoff.
    *
-   * @throws Fault feed/replaced, feed/too-old, the errors of `onRecord`, and the signal's reason
+   * @throws Fault feed/replaced, feed/truncated, feed/too-old, the errors of `onRecord`, and the signal's reason
    */
   recover(signal: AbortSignal): Promise<void> {
     if (this.#recovering === undefined) this.#deps.metrics.feedReconnects.add(1)
@@ -218,9 +218,21 @@ export class FeedLink {
           found,
         },
       )
-    if (this.#last !== undefined) await verifyLastRecord(this.#last, this.#current)
+    if (this.#last !== undefined) await this.#verify(this.#last)
     await this.#deliverToEnd()
     this.#openSinceMs = this.#deps.clock.nowMs()
+  }
+
+  /** @throws Fault feed/truncated, because all that the master has derived from the lost records is void */
+  async #verify({ position, bytes }: LogRecord): Promise<void> {
+    if (!(await hasLost(this.#log(), { position, digest: digestOf(bytes) }))) return
+    this.#deps.conditions.set('feed/unreachable', false)
+    this.#deps.conditions.set('feed/truncated', true, { position })
+    throw new Fault(
+      'feed/truncated',
+      `the feed has lost its newest records, including position ${position}: this master exits, and publishes those blocks again when it is restarted`,
+      { position },
+    )
   }
 
   async #reopenUntilDone(signal: AbortSignal): Promise<void> {
@@ -253,29 +265,6 @@ export class FeedLink {
 }
 
 /**
- * Verifies that the feed still has the last record that was read. A feed that is merely shorter causes a
- * retry, because a partitioned broker reports a stale end.
- *
- * @throws Fault feed/damaged, feed/replaced
- */
-async function verifyLastRecord({ position, bytes }: LogRecord, log: RecordLog): Promise<void> {
-  if (position < (await log.bounds()).first) return
-  const [found] = await log.read(position, { maxBytes: 1 })
-  if (found === undefined)
-    throw new Fault(
-      'feed/damaged',
-      `the feed ends before position ${position}, which this master has read. If its newest records are permanently lost, restart the masters`,
-      { position },
-    )
-  if (!equalBytes(found.bytes, bytes))
-    throw new Fault(
-      'feed/replaced',
-      `the feed has lost records: position ${position} now holds a different record than this master read. Restart the master`,
-      { position },
-    )
-}
-
-/**
  * Returns whether reconnecting can fix an error. It fixes faults of the connection and of the host's disk,
  * but not a wrong feed or position, bad records, or bugs.
  */
@@ -284,4 +273,4 @@ export function isTransient(error: unknown): boolean {
   return TRANSIENT.some((area) => code.startsWith(area)) && !PERMANENT.includes(code)
 }
 const TRANSIENT: readonly string[] = ['feed/', 'net/', 'disk/']
-const PERMANENT: readonly string[] = ['feed/replaced', 'feed/too-old', 'feed/foreign']
+const PERMANENT: readonly string[] = ['feed/replaced', 'feed/truncated', 'feed/too-old', 'feed/foreign']

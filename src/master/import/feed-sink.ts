@@ -90,7 +90,7 @@ export async function openFeedSink(
   readBack.claimEpoch()
   const own = genesisFeed(genesis, genesis.header)
   const chain = { newFeed: async () => own, accept: (feed: Generation) => acceptGenesisFeed(feed, own) }
-  const identity = await joinFeed(options, { link, readBack, chain, random: deps.random }, scope.signal)
+  const identity = await joinFeed(options, { link, readBack, chain }, scope.signal)
   const agree = readBack.trust().agree()
   if (agree > 1)
     throw new Fault(

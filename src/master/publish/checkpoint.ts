@@ -2,12 +2,12 @@
  * Checkpoints of a master's view of the feed. After a restart the master reads only the newer records, which
  * works even if the feed has dropped the old ones.
  *
- * A checkpoint is used only if it is intact and its last record matches the feed. Otherwise the master reads
- * the feed from the start. The file is replaced atomically and an older checkpoint remains valid, so a crash
- * at any point is safe.
+ * A checkpoint is used only if it is intact and its last record matches the feed. A few older ones are kept for a
+ * feed that loses its tail, and without any the master reads the feed from the start. Files are replaced atomically,
+ * so a crash at any point is safe.
  */
-import { keccak256 } from '#wasm/keccak.ts'
-import { type Hex, toHex, utf8 } from '#lib/bytes.ts'
+import { CHECKPOINT_SLOTS, checkpointSlot, digestOf, hasLost, lastCommon } from '#feed/records/truncation.ts'
+import { type Hex, utf8 } from '#lib/bytes.ts'
 import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
 import { messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
@@ -72,33 +72,47 @@ export function resumeFromCheckpoint({
     await onOpen?.(identity)
     const bytes = await folder.readAll(CHECKPOINT_FILE)
     if (bytes === undefined) return 0
-    const found = decodeCheckpoint(bytes)
-    const reason =
-      found === undefined
-        ? 'it is corrupt, or from another release'
-        : await mismatchReason(found, feed, identity)
-    if (found === undefined || reason !== undefined) {
+    const saved = decodeCheckpoint(bytes)
+    if (saved?.identity !== identity) {
+      const reason = saved ? 'it belongs to another feed' : 'it is corrupt, or from another release'
       log.warn('ignoring feed checkpoint; reading the feed from the start', { reason })
       return 0
     }
-    readBack.restore(found.state)
-    log.info('resuming feed from checkpoint', { position: found.position + 1 })
-    return found.position + 1
+    const found = await commonCheckpoint(saved, { folder, feed })
+    const position = (found?.position ?? -1) + 1
+    if (found !== undefined) readBack.restore(found.state)
+    if (found === saved) log.info('resuming feed from checkpoint', { position })
+    else
+      log.warn('the feed has lost its newest records; reading it from an earlier position', {
+        code: 'feed/truncated',
+        lost: saved.position,
+        position,
+      })
+    return position
   }
 }
 
-async function mismatchReason(
-  { identity, position, digest }: Checkpoint,
-  feed: RecordLog,
-  found: string,
-): Promise<string | undefined> {
-  if (identity !== found) return 'it belongs to another feed'
-  const { first } = await feed.bounds()
-  if (position < first) return undefined // already dropped; reading the next record shows whether that one still exists
-  const [record] = await feed.read(position, { maxBytes: 1 })
-  return record !== undefined && digestOf(record.bytes) === digest
-    ? undefined
-    : 'its last record differs from the record on the feed'
+/** Reads a checkpoint, by default the newest. Returns undefined if it is missing or cannot be decoded. */
+export async function readCheckpoint(folder: Disk, file = CHECKPOINT_FILE): Promise<Checkpoint | undefined> {
+  const bytes = await folder.readAll(file)
+  return bytes && decodeCheckpoint(bytes)
+}
+
+/** Returns `newest`, or if the feed has lost its last record, the last checkpoint that the two have in common. */
+export async function commonCheckpoint(
+  newest: Checkpoint,
+  { folder, feed }: { readonly folder: Disk; readonly feed: RecordLog },
+): Promise<Checkpoint | undefined> {
+  if (!(await hasLost(feed, newest))) return newest
+  const older = await Promise.all(CHECKPOINT_SLOTS.map((slot) => readCheckpoint(folder, fileOf(slot))))
+  return lastCommon(
+    feed,
+    older.flatMap((one) => (one?.identity === newest.identity ? one : [])),
+  )
+}
+
+function fileOf(slot: number): string {
+  return `${CHECKPOINT_FILE}.${slot}`
 }
 
 /**
@@ -125,6 +139,12 @@ export async function saveCheckpoints(
     if (checkpoint === undefined || checkpoint.position === savedPosition) continue
     try {
       const { position } = checkpoint
+      const slot = checkpointSlot(
+        savedPosition ?? (await readCheckpoint(folder))?.position ?? position,
+        position,
+      )
+      const previous = slot === undefined ? undefined : await folder.readAll(CHECKPOINT_FILE)
+      if (previous !== undefined) await folder.replace(fileOf(slot as number), previous)
       await folder.replace(CHECKPOINT_FILE, encodeCheckpoint(checkpoint))
       savedPosition = position
       metrics.checkpoint.set(position)
@@ -143,8 +163,4 @@ export async function saveCheckpoints(
 export function createCheckpoint(identity: string, readBack: ReadBack): Checkpoint | undefined {
   const [last, state] = [readBack.last(), readBack.state()]
   return last && state && { identity, position: last.position, digest: digestOf(last.bytes), state }
-}
-
-function digestOf(bytes: Uint8Array): Hex {
-  return toHex(keccak256(bytes))
 }

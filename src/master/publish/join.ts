@@ -3,16 +3,18 @@
  * its id. The master adopts the feed's generation record, or writes one if the feed is empty. If two masters
  * write one concurrently, both adopt the first. Nothing else is published before this.
  */
-import { toHex } from '#lib/bytes.ts'
+import { fromHex, utf8 } from '#lib/bytes.ts'
 import { assert } from '#lib/assert.ts'
 import { Fault } from '#lib/fault.ts'
-import type { Random } from '#io/random.ts'
-import { encodeRecord } from '#feed/codec/record.ts'
+import type { Disk } from '#io/storage/disk.ts'
+import { decodeRecord, encodeRecord } from '#feed/codec/record.ts'
 import { isWithin, rangeText, RECORD_VERSIONS_WRITTEN } from '#net/versions.ts'
 import { type FeedLink, isTransient } from '#master/feed/feed-link.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import type { ChainSource } from '#master/source/chain-source.ts'
 import type { StoreIdentity } from '#store/identity.ts'
+import { digestOf } from '#feed/records/truncation.ts'
+import { readCheckpoint } from './checkpoint.ts'
 
 const CLUSTER_ID_BYTES = 8
 
@@ -26,7 +28,8 @@ interface JoinDeps {
   readonly link: FeedLink
   readonly readBack: ReadBack
   readonly chain: Pick<ChainSource, 'newFeed' | 'accept'>
-  readonly random: Random
+  /** The master's data directory. */
+  readonly folder?: Disk | undefined
 }
 
 /**
@@ -78,13 +81,20 @@ export async function joinFeed(
 /** Writes a generation record and reads it back, unless the feed has gained one in the meantime. */
 async function writeGeneration(
   options: JoinOptions,
-  { link, readBack, chain, random }: JoinDeps,
+  { link, readBack, chain, folder }: JoinDeps,
 ): Promise<void> {
-  const cluster = options.cluster ?? toHex(random.bytes(CLUSTER_ID_BYTES)).slice(2)
-  const feed = { ...(await chain.newFeed()), generation: options.generation ?? 1 }
+  // If the feed has lost even its first record, stores that have read it need the same cluster and start block.
+  const saved = folder && (await readCheckpoint(folder))
+  const lost = saved?.identity === link.identity ? decodeRecord(fromHex(saved.state.generation)) : undefined
+  const cluster =
+    options.cluster ?? lost?.cluster ?? digestOf(utf8(link.identity)).slice(-2 * CLUSTER_ID_BYTES)
+  const feed =
+    lost?.body.kind === 'generation'
+      ? lost.body
+      : { ...(await chain.newFeed()), generation: options.generation ?? 1 }
   await link.readToEnd() // waiting for the node may have taken hours
   if (readBack.generation() !== undefined) return
-  const settings = { ...feed.settings, agree: options.agree ?? 1 }
+  const settings = { ...feed.settings, agree: options.agree ?? feed.settings.agree }
   await link.append([encodeRecord(readBack.envelope({ ...feed, settings }, cluster))])
   await link.readToEnd()
 }

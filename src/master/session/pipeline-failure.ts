@@ -7,6 +7,8 @@ import { masterLimits } from '#master/limits.ts'
 import { type Session, setPhase } from './session.ts'
 
 const TURN_MS = masterLimits.restartTurnMs.value
+/** A restart is certain to cure a truncated feed, and the nodes are pruning the states of the lost blocks meanwhile. */
+const TRUNCATED_TURN_MS = 5_000
 /** After these faults, a master must not act as a member of its cluster at all. */
 const EXCLUDING =
   /^(options\/|handshake\/|store\/(foreign|locked)|master\/(fenced|duplicate-id|foreign-|quorum-mismatch|old-schema))/
@@ -23,13 +25,13 @@ export function mayOutlive({ options }: Session, error: unknown): boolean {
 export function restartDelayMs(
   id: string,
   masters: readonly string[],
-  { wallMs, minMs }: Record<'wallMs' | 'minMs', number>,
+  { wallMs, minMs, turnMs = TURN_MS }: Record<'wallMs' | 'minMs', number> & { readonly turnMs?: number },
 ): number {
   const order = [...new Set([id, ...masters])].sort()
-  const roundMs = order.length * TURN_MS
+  const roundMs = order.length * turnMs
   return order.length === 1
     ? minMs
-    : minMs + roundMs - ((wallMs + minMs - order.indexOf(id) * TURN_MS) % roundMs)
+    : minMs + roundMs - ((wallMs + minMs - order.indexOf(id) * turnMs) % roundMs)
 }
 
 /** Reports the failure, and resolves when the master should exit or the signal is aborted. */
@@ -39,10 +41,12 @@ export async function forwardUntilRestart(
   signal: AbortSignal,
 ): Promise<void> {
   const { clock } = session.deps
+  const isTruncated = faultCode(error) === 'feed/truncated'
   // Another restart is unlikely to cure a fault that has kept this run from reaching the node's head.
-  const mayRecur = session.processedHead === undefined && faultCode(error) !== 'feed/replaced'
+  const mayRecur = session.processedHead === undefined && faultCode(error) !== 'feed/replaced' && !isTruncated
   const minMs = mayRecur ? masterLimits.restartBackoffMs.value : 0
-  const delayMs = restartDelayMs(session.options.id, masters, { wallMs: clock.wallMs(), minMs })
+  const turnMs = isTruncated ? TRUNCATED_TURN_MS : TURN_MS
+  const delayMs = restartDelayMs(session.options.id, masters, { wallMs: clock.wallMs(), minMs, turnMs })
   session.heartbeatNow = session.onFinality = session.clusterHead = () => undefined
   setPhase(session, 'syncing')
   session.conditions.set('master/pipeline-failed', true, {

@@ -17,7 +17,7 @@ for (const [name, events, expected] of [
   ],
 ] as const)
   test(`SafeReports ${name}`, () => {
-    const reports = new SafeReports(() => block(257))
+    const reports = new SafeReports(() => ({ head: block(260), safe: block(257) }))
     let connection = 1
     const published = [...events].flatMap((event) => {
       if (event === 'reconnect') connection++
@@ -26,3 +26,11 @@ for (const [name, events, expected] of [
     })
     assert.deepEqual(published, expected)
   })
+
+test('SafeReports withholds lower blocks while a restarted node imports lost blocks again', () => {
+  const reports = new SafeReports(() => ({ head: block(260), safe: block(257) }))
+  const published = (head: number, safe: number) => reports.filter(block(safe), 1, head)?.number
+  for (let head = 250; head < 260; head++) assert.equal(published(head, head - 3), undefined)
+  assert.equal(published(260, 257), 257)
+  assert.equal(published(261, 250), 250)
+})

@@ -3,22 +3,31 @@
  *
  * A restarted node has forgotten its safe block, and reports an older one until its consensus client sets it again.
  * So the first report on a connection is withheld if it is below the feed's safe block, for as long as it is repeated.
+ * A node that has also lost blocks passes through older safe blocks while it imports them again, which are withheld too.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 
+type Heads = Readonly<Record<'head' | 'safe', BlockRef>>
+
 export class SafeReports {
-  readonly #ofFeed: () => BlockRef | undefined
+  readonly #ofFeed: () => Heads | undefined
   #last: { readonly connection: number | undefined } | undefined
   #withheld: BlockRef | undefined
+  /** The feed's head when this connection began, if the node was behind it and has not passed it since. */
+  #replaysTo: number | undefined
 
-  constructor(ofFeed: () => BlockRef | undefined) {
+  constructor(ofFeed: () => Heads | undefined) {
     this.#ofFeed = ofFeed
   }
 
   /** Returns the block to publish, or undefined to keep the previous one. */
-  filter(safe: BlockRef | undefined, connection: number | undefined): BlockRef | undefined {
-    if (this.#last === undefined || this.#last.connection !== connection)
-      this.#withheld = safe && safe.number < (this.#ofFeed()?.number ?? 0) ? safe : undefined
+  filter(safe: BlockRef | undefined, connection: number | undefined, head = Infinity): BlockRef | undefined {
+    const feed = this.#ofFeed()
+    const isFirst = this.#last === undefined || this.#last.connection !== connection
+    if (isFirst && feed !== undefined && head < feed.head.number) this.#replaysTo = feed.head.number
+    if (head > (this.#replaysTo ?? Infinity)) this.#replaysTo = undefined
+    if (isFirst || this.#replaysTo !== undefined)
+      this.#withheld = safe && safe.number < (feed?.safe.number ?? 0) ? safe : undefined
     else if (safe?.hash !== this.#withheld?.hash) this.#withheld = undefined
     this.#last = { connection }
     return this.#withheld === undefined ? safe : undefined

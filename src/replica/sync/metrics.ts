@@ -13,6 +13,7 @@ export const REPLICA_CONDITIONS = [
   'replica/catching-up',
   'feed/disputed',
   'feed/unreachable',
+  'feed/truncated',
   'feed/silent',
   'feed/low-retention',
   'fork/stopped',

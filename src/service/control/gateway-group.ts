@@ -18,6 +18,8 @@ import { type gatewayGroupOptions, LEASE_DURATION_MS } from '#gateway/group/opti
 import type { GroupConfig } from '#gateway/gateway.ts'
 import type { ControlSettings } from './open.ts'
 import { parseGroupName, controlOptionError } from '#options/roles/control.ts'
+import { DurableHead } from '#gateway/head/durable-head.ts'
+import { checksum } from '#io/node/checksum/crc32c.ts'
 
 /**
  * Rejects the default address of a gateway whose control store is on other machines, as its group probably is.
@@ -72,6 +74,30 @@ export async function openGroupConfig(
   scope.defer(() => control.close())
   const directory = await directoryOf(`${values.group}-${values.id}`, values)
   return { settings, control, hardState: await openOwnHardState(directory, values.control, runtime) }
+}
+
+/**
+ * Opens the files in which a gateway keeps its served head. A standalone gateway has no lasting id, so it is known by
+ * its port, and keeps none if that changes with each start.
+ */
+export async function openDurableHead(
+  values: Partial<ControlSettings> &
+    Readonly<Record<'id' | 'group' | 'host', string>> & { readonly port: number },
+  worker: number,
+  runtime: Runtime,
+): Promise<DurableHead | undefined> {
+  const { control, group, id, host, port } = values
+  if (control === undefined && port === 0) return undefined
+  const name = control === undefined ? `${host}-${port}-${worker}` : `${group}-${id}`
+  try {
+    return await DurableHead.open({ ...runtime, checksum, disk: createDisk(await directoryOf(name, values)) })
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
+    runtime.log.warn('cannot keep the served head on disk: set --control-cache-dir to a writable directory', {
+      error: error.message,
+    })
+    return undefined
+  }
 }
 
 async function directoryOf(name: string, values: Partial<ControlSettings>): Promise<string> {

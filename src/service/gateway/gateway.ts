@@ -19,7 +19,12 @@ import { openPorts } from './ports.ts'
 import { startPrimary } from '#service/gateway/processes/primary.ts'
 import { checkProcesses } from '#options/roles/gateway-workers.ts'
 import { type ClusterAccess, type Serving, startGatewayIn } from './serving.ts'
-import { checkGroupAddress, generateGatewayId, openGroupConfig } from '#service/control/gateway-group.ts'
+import {
+  checkGroupAddress,
+  generateGatewayId,
+  openDurableHead,
+  openGroupConfig,
+} from '#service/control/gateway-group.ts'
 import { checkMethodLists } from '#gateway/forward/prefer-node.ts'
 import type { Invocation } from '#cluster-file/machine.ts'
 
@@ -83,7 +88,8 @@ async function serveAlone(
   runtime: Runtime,
 ): Promise<Serving> {
   const sharing = await openGroupConfig(values, port, runtime)
-  const gateway = await startGatewayIn(runtime, values, { ...members, sharing })
+  const durableHead = await openDurableHead(values, 0, runtime)
+  const gateway = await startGatewayIn(runtime, values, { ...members, sharing, durableHead })
   return { ...gateway, ...(await openPorts(values, gateway, { ...runtime, collectReports })) }
 }
 

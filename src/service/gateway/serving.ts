@@ -47,7 +47,9 @@ export interface Serving extends Pick<Gateway, 'failReadiness' | 'answerWaiting'
 export async function startGatewayIn(
   runtime: Runtime,
   values: GatewayValues,
-  deps: MemberSources & Pick<GatewayDeps, 'sharing' | 'worker'> & Partial<Pick<GatewayDeps, 'meter'>>,
+  deps: MemberSources &
+    Pick<GatewayDeps, 'sharing' | 'worker' | 'durableHead'> &
+    Partial<Pick<GatewayDeps, 'meter'>>,
 ): Promise<Gateway> {
   const { log, clock, meter, random, transport, peers, secret, scope } = runtime
   const outside = openExternalEndpoints(values, scope)

@@ -40,6 +40,7 @@ import {
   feedAndScheduleOptions,
   type SnapshotTask,
 } from './task.ts'
+import { lastCommon } from '#feed/records/truncation.ts'
 
 /** Pause between two holds, in which the replica can rebase onto the previous snapshot. */
 const REBASE_PAUSE_MS = 1_500
@@ -188,7 +189,7 @@ async function prepareCheckpoint(
       replayAsMaster({ from, end: joined.position }, { feed, step })
   for (const read of sources) {
     const from = await read().then((bytes) => bytes && decodeCheckpoint(bytes))
-    if (from?.identity === identity.feed && from.position + 1 >= first) return startFrom(from)
+    if (from?.identity === identity.feed && (await lastCommon(feed, [from]))) return startFrom(from)
   }
   if (first === 0) return startFrom(undefined)
   const reason = path === undefined ? '' : `, and ${path} is unreadable, too old or from another feed`

@@ -14,7 +14,8 @@ import {
   type Checkpoint,
   CHECKPOINT_FILE,
   createCheckpoint,
-  decodeCheckpoint,
+  commonCheckpoint,
+  readCheckpoint,
   encodeCheckpoint,
 } from '#master/publish/checkpoint.ts'
 import { recordsBetween } from '#snapshot/repository/feed-coverage.ts'
@@ -81,7 +82,9 @@ export async function restoreMaster(
   feedScope.defer(() => feed.close())
   const disk = createDisk(options.dataPath, floorOf('metadata'))
   const repository = await openRepository(options, scope.signal)
-  const saved = await disk.readAll(CHECKPOINT_FILE).then((bytes) => bytes && decodeCheckpoint(bytes))
+  const newest = await readCheckpoint(disk)
+  const isOwn = newest?.identity === (await feed.identity())
+  const saved = newest && isOwn ? await commonCheckpoint(newest, { folder: disk, feed }) : newest
   const restore = async ({ checkpoint }: Manifest): Promise<void> =>
     disk.replace(CHECKPOINT_FILE, await repository.get(checkpoint as Blob))
   const cursor = saved && { feed: saved.identity, position: saved.position + 1 }

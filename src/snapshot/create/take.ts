@@ -26,6 +26,7 @@ import { type LayerDeps, writeLayers, writeTrie } from './layers.ts'
 import { readState, type StateDeps } from './read-state.ts'
 import { notReady, type PinnedBlock, pinHead, readForkChoiceState, storeMoved } from './pinned-block.ts'
 import { wasReverted } from './reverted-block.ts'
+import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
 
 /** Attempts at one snapshot, whose block may be removed by a reorg before it is finalized. */
 const ATTEMPTS_MAX = 20
@@ -161,6 +162,7 @@ async function publish(
     generation,
     feed,
     position: joined.position,
+    lastDigest: toHex(decodeFeedProgress(joined.machine).lastDigest),
     block: refOf(header),
     stateRoot: toHex(header.stateRoot),
     takenAtMs,

@@ -5,20 +5,29 @@
 import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
+import { hasLost } from '#feed/records/truncation.ts'
 
 const READ_BYTES_MAX = 4 << 20
 /** Enough to include a few heartbeats from each master. */
 const RECENT_RECORDS = 64
 
 /** Returns the reason why the feed cannot be joined at a snapshot, or undefined if it can. */
-export type JoinCheck = (snapshot: Pick<Manifest, 'feed' | 'position'>) => string | undefined
+export type JoinCheck = (snapshot: Manifest) => string | undefined
 
 /**
- * Creates a join check from the feed's identity and bounds. It reads no records, so it does not detect a gap.
+ * Creates a join check for `snapshots` from the feed's identity and bounds, and the last record of each. It does not
+ * detect a gap.
  */
-export async function joinCheckFromBounds(feed: RecordLog): Promise<JoinCheck> {
+export async function joinCheckFromBounds(
+  feed: RecordLog,
+  snapshots: readonly Manifest[],
+): Promise<JoinCheck> {
   const [identity, { first, next }] = [await feed.identity(), await feed.bounds()]
+  const lost = new Set<string>()
+  for (const { id, feed: own, position, lastDigest: digest } of snapshots)
+    if (own === identity && digest && (await hasLost(feed, { position: position - 1, digest }))) lost.add(id)
   return (snapshot) => {
+    if (lost.has(snapshot.id)) return 'the feed has lost the record at which it was taken'
     if (snapshot.feed !== identity || snapshot.position > next) return 'it belongs to another feed'
     return snapshot.position < first ? 'the feed has been trimmed past it' : undefined
   }
@@ -32,7 +41,7 @@ export async function joinCheckFromRecords(
   feed: RecordLog,
   snapshots: readonly Manifest[],
 ): Promise<(snapshot: Manifest) => string | undefined> {
-  const byBounds = await joinCheckFromBounds(feed)
+  const byBounds = await joinCheckFromBounds(feed, snapshots)
   const from = Math.min(...snapshots.filter((one) => !byBounds(one)).map(({ position }) => position))
   const precedesGap = await gapCheckFrom(feed, from)
   return (snapshot) =>

@@ -115,7 +115,7 @@ export async function restoreIfNeeded(
   if (cursor && (cursor.feed !== (await feed.identity()) || cursor.position >= (await feed.bounds()).first))
     return
   const { found, faults } = await repository.list('manifests')
-  const checkJoin = await joinCheckFromBounds(feed)
+  const checkJoin = await joinCheckFromBounds(feed, found)
   const usable = found.filter((one) => (needs === 'state' || one.checkpoint) && checkJoin(one) === undefined)
   const isStored = usable.length > 1 ? await repository.inventory([]) : () => true
   // A store never goes back to an older snapshot, so one that lacks a chunk is the last choice.

@@ -34,6 +34,8 @@ export interface Manifest {
   readonly feed: string
   /** The feed position of the next record to read. */
   readonly position: number
+  /** Keccak-256 of the record before `position`, which shows whether the feed has lost it. */
+  readonly lastDigest?: Hex | undefined
   readonly block: BlockRef
   readonly stateRoot: Hex
   /** Unix time in milliseconds. */

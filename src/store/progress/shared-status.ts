@@ -15,6 +15,7 @@ import {
 } from '#telemetry/condition-table.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { SHARED_SETTINGS_BYTES, SharedSettings } from './shared-settings.ts'
+import type { Rollbacks } from '#chain/block/decided-head.ts'
 
 const FIELDS = {
   sequence: 0,
@@ -43,6 +44,8 @@ const FIELDS = {
   trieSeconds: 23,
   syncedStateOpen: 24,
   backfillConditions: 25,
+  headRollback: 26,
+  safeRollback: 27,
 } as const
 const FIELDS_BYTES = 8 * Object.keys(FIELDS).length
 
@@ -76,6 +79,9 @@ export interface SharedStatus {
    */
   headAtMs(): number
   setHeadAtMs(wallMs: number): void
+  /** They are set before the commit that lowers a block. */
+  rollbacks(): Rollbacks
+  setRollbacks(rollbacks: Rollbacks): void
   /** The end of the feed at startup, which is the target of catch-up. */
   feedEnd(): number
   setFeedEnd(position: number): void
@@ -203,6 +209,11 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     },
     applied: () => get('applied'),
     setApplied: (position) => set('applied', position),
+    rollbacks: () => ({ head: get('headRollback'), safe: get('safeRollback') }),
+    setRollbacks({ head, safe }) {
+      set('headRollback', head)
+      set('safeRollback', safe)
+    },
     headAtMs: () => get('headAt'),
     setHeadAtMs: (wallMs) => set('headAt', Math.floor(wallMs)),
     feedEnd: () => get('feedEnd'),

@@ -4,7 +4,13 @@
  * Inputs are always recorded, but nothing is sent or decided without authority. All times are readings of the
  * coordinator's monotonic clock.
  */
-import { isNodeHead, mayFollowNodeHead, sameHead } from '#chain/block/decided-head.ts'
+import {
+  fallsShortOf,
+  isNodeHead,
+  mayFollowNodeHead,
+  type Rollbacks,
+  sameHead,
+} from '#chain/block/decided-head.ts'
 import {
   compareRounds,
   continues,
@@ -16,6 +22,7 @@ import {
   switchesOf,
   type ToCoordinator,
   type ToHolder,
+  withinFeed,
 } from './messages.ts'
 
 /** Clock drift bound. Safety requires that no clock runs faster than another by more than this factor. */
@@ -81,6 +88,9 @@ export interface Coordinator {
   writing: Ledger | undefined
   ready: GroupHead | undefined
   end: GroupHead | undefined
+  /** Those that came with `ready`, and with `end`. */
+  rollbacks?: Rollbacks | undefined
+  endRollbacks?: Rollbacks | undefined
 }
 
 export type CoordinatorInput =
@@ -92,8 +102,14 @@ export type CoordinatorInput =
   /**
    * Enough replicas or nodes have this head. `isEnd` means that no earlier term has leased a later one: it has reached
    * this gateway's ceiling, or the end of the feed and the nodes' heads as they were read in this term.
+   * `rollbacks` accompanies a head of the replicas.
    */
-  | { readonly kind: 'ready'; readonly head: GroupHead; readonly isEnd: boolean }
+  | {
+      readonly kind: 'ready'
+      readonly head: GroupHead
+      readonly isEnd: boolean
+      readonly rollbacks?: Rollbacks | undefined
+    }
   /**
    * Switches to a head of another feed that was compared with `from`. Ignored unless `from` is still
    * `lastKnown`.
@@ -210,7 +226,8 @@ function recordInput(view: Coordinator, input: CoordinatorInput, nowMs: number):
       return
     case 'ready':
       view.ready = input.head
-      if (input.isEnd) view.end = input.head
+      view.rollbacks = input.rollbacks
+      if (input.isEnd) Object.assign(view, { end: input.head, endRollbacks: input.rollbacks })
       return
     case 'switch':
       if (input.from === 'any' || (phase.kind !== 'closing' && sameHead(lastKnown(view), input.from)))
@@ -268,9 +285,9 @@ function takeOver(view: Coordinator, nowMs: number): void {
   else if (ledger.members.every((id) => gateways.get(id)?.report !== undefined)) {
     for (const gateway of gateways.values()) gateway.untilMs = -Infinity
     // The proposal may predate the report of a node head, and so was not checked against it (N5).
-    view.phase = { kind: 'open', served: isNodeHead(known) ? known : nextAfter(known, ready) }
+    view.phase = { kind: 'open', served: isNodeHead(known) ? known : nextAfter(known, ready, view.rollbacks) }
   } else if (nowMs >= view.inheritedUntilMs && end !== undefined && switchesOf(end) === switchesOf(known)) {
-    const served = nextAfter(known, end)
+    const served = nextAfter(known, end, view.endRollbacks)
     // A node head bounds only the block, and may predate a report with a later position.
     const isBound = !(isNodeHead(end) || isNodeHead(known)) || served.head.number >= end.head.number
     if (isBound) view.phase = { kind: 'open', served }
@@ -290,11 +307,17 @@ export function lastKnown({ phase, ledger, gateways }: Coordinator): GroupHead {
  * Returns `proposed` if it may follow `served`, otherwise `served`. As in ../machine/head-switch.ts, the
  * finalized block never decreases, and replicas may correct the head at the served position.
  */
-export function nextAfter(served: GroupHead, proposed: GroupHead | undefined): GroupHead {
+export function nextAfter(
+  served: GroupHead,
+  proposed: GroupHead | undefined,
+  rollbacks?: Rollbacks,
+): GroupHead {
   const mayFollow =
     proposed !== undefined &&
     !isLater(served, proposed) &&
-    (!(isNodeHead(served) || isNodeHead(proposed)) || mayFollowNodeHead(served, proposed)) &&
+    (isNodeHead(served) || isNodeHead(proposed)
+      ? mayFollowNodeHead(served, proposed)
+      : !fallsShortOf(withinFeed(served), proposed, rollbacks)) &&
     proposed.finalized.number >= served.finalized.number
   return mayFollow ? proposed : served
 }
@@ -344,7 +367,7 @@ function beginHeadSwitch(view: Coordinator, nowMs: number): Send[] {
   const { phase, ledger, writing = ledger } = view
   const isSwitching = switchesOf(writing.floor) > switchesOf(ledger.floor)
   if (phase.kind !== 'open' || isSwitching) return []
-  const target = nextAfter(latest(phase.served, ledger.floor), view.ready)
+  const target = nextAfter(latest(phase.served, ledger.floor), view.ready, view.rollbacks)
   if (sameHead(target, phase.served)) return []
   const awaited = awaitedAt(view, nowMs)
   if (awaited.some((id) => view.gateways.get(id)?.isSuspect ?? true)) return []

@@ -32,6 +32,11 @@ export function feedPositionOf({ position }: DecidedHead): number {
   return position % POSITIONS_PER_FEED
 }
 
+/** Replaces the index of a head by its feed position. */
+export function withinFeed(head: DecidedHead): DecidedHead {
+  return { ...head, position: feedPositionOf(head) }
+}
+
 /** Compares by position and step, then by block number, because a head can be corrected at the same position. */
 export function isLater(a: DecidedHead, b: DecidedHead): boolean {
   return (compareHeads(a, b) || a.head.number - b.head.number) > 0

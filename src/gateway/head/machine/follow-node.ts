@@ -7,7 +7,9 @@
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import {
   type DecidedHead,
+  fallsShortOf,
   isNodeHead,
+  type Rollbacks,
   mayFollowNodeHead,
   sameHead,
   stepAfter,
@@ -49,6 +51,7 @@ export interface NodesView {
 export interface ReplicasView {
   /** The newest head that enough replicas have had. */
   readonly head: DecidedHead | undefined
+  readonly rollbacks?: Rollbacks | undefined
   /** Returns true if a live replica can serve a head. */
   readonly hold: (head: DecidedHead) => boolean
   /** True if members claim different heads for one feed position. */
@@ -69,6 +72,8 @@ export class FollowNode {
   #seenMs = new Map<string, number>()
   #heads = ''
   #wasFollowing = false
+  /** The highest safe block that a node has reported. */
+  #safeMax = 0
   /** By node: the last reported chain that had the served head. */
   readonly #servedChains = new Map<string, Node>()
   /** A node's block that is not served yet, and since when. */
@@ -98,6 +103,7 @@ export class FollowNode {
         nodes.flatMap(({ blocks }) => blocks.map((one) => [one.hash, this.#seenAt(one)] as const)),
       )
     this.#heads = heads
+    this.#safeMax = Math.max(this.#safeMax, ...nodes.map(({ safe }) => safe.number))
     for (const node of nodes)
       if (served && hasBlock(node, served.head)) this.#servedChains.set(node.clientId, node)
     const newest = this.#candidate(served)?.head
@@ -185,7 +191,8 @@ export class FollowNode {
     if (this.#bound?.block === undefined) this.#bound = { block: candidate?.head, sinceMs: nowMs }
     const { block, sinceMs } = this.#bound
     const isEnough = own && (block && candidate ? this.#hasPassed(own.head, block) : !isNodeHead(known))
-    if (isAtEnd && isEnough) return own
+    const isLessSafe = own && known && isNodeHead(known) && own.safe.number < known.safe.number
+    if (isAtEnd && isEnough && !isLessSafe) return own
     if (candidate === undefined || !this.isPossible() || replicas.isDisputed) return undefined
     if (nowMs < (own === undefined ? startedMs : sinceMs) + SETTLE_MS) return undefined
     return this.#firstNodeHead(
@@ -205,11 +212,12 @@ export class FollowNode {
   }
 
   /** N5: returns true if the replicas' head may follow the served one. */
-  #mayReturn(served: DecidedHead, own: DecidedHead, { hold }: ReplicasView): boolean {
+  #mayReturn(served: DecidedHead, own: DecidedHead, { hold, rollbacks }: ReplicasView): boolean {
     if (own.position < served.position || own.finalized.number < served.finalized.number) return false
-    if (!isNodeHead(served)) return true
-    // As on the feed, the safe block moves back only if no node reports it any longer.
-    const reported = this.#available.map((node) => node.safe.number)
+    if (!isNodeHead(served)) return !fallsShortOf(served, own, rollbacks)
+    // As on the feed, the safe block moves back only if no node reports it any longer. A node that has restarted
+    // together with this gateway has merely forgotten it.
+    const reported = this.#safeMax < served.safe.number ? [] : this.#available.map((node) => node.safe.number)
     const safe = Math.min(served.safe.number, reported.length > 0 ? Math.max(...reported) : Infinity)
     return (
       mayFollowNodeHead(served, own) && own.safe.number >= safe && hold(own) && !this.#isOrphaned(own.head)

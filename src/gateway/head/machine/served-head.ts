@@ -10,7 +10,7 @@
  */
 import { covers } from '#chain/part.ts'
 import { type ClaimsEffect, stepClaims, CLAIM_TIMEOUT_MS } from './claims.ts'
-import type { DecidedHead } from '#chain/block/decided-head.ts'
+import { type DecidedHead, fallsShortOf, isNodeHead, type Rollbacks } from '#chain/block/decided-head.ts'
 import { createHeadSwitch, type HeadSwitch, stepHeadSwitch } from './head-switch.ts'
 import { livenessTickMs, stepLiveness } from './liveness.ts'
 import {
@@ -22,6 +22,7 @@ import {
 import {
   routableStreams,
   createStreams,
+  type Entry,
   groupsOf,
   holdersOf,
   removeStream,
@@ -77,6 +78,8 @@ export interface ServedHead extends Streams {
   readonly blockTime: BlockTimeEstimate
   /** The end of the feed at startup. Nothing is served until it is known. */
   startEnd: number | undefined
+  /** As reported by the replicas that had the served head when it was chosen. */
+  rollbacks?: Rollbacks | undefined
   requestedMs: number
   /** When the head last moved, or became free to move. A stall is timed from then. */
   movedMs: number
@@ -113,6 +116,16 @@ export function hasReachedEnd({ headSwitch: { from, served } }: ServedHead): boo
   return from !== undefined && served !== undefined && served.position >= from
 }
 
+/** Returns true if the feed has lost the position of a head that was served before its end was read, or from this view. */
+export function hasLostHead(view: ServedHead, served: DecidedHead): boolean {
+  const own = servedHead(view)
+  if (own === undefined || !hasReachedEnd(view)) return false
+  const isEarlier = own.position < served.position
+  // A node head may have the position of a record that decided nothing.
+  if (isNodeHead(served)) return isEarlier && (view.startEnd as number) <= served.position
+  return isEarlier || fallsShortOf(served, own, view.rollbacks)
+}
+
 /** Returns the ids of the streams that can serve the served head; none while no head is served. */
 export function holders(view: ServedHead): string[] {
   const served = servedHead(view)
@@ -142,20 +155,40 @@ export function step(view: ServedHead, input: HeadInput): HeadEffect[] {
       if (input.nonce === view.nonce) view.startEnd ??= input.next
       break
     case 'readEnd':
-      Object.assign(view, { nonce: input.nonce, startEnd: undefined, requestedMs: Number.NEGATIVE_INFINITY })
-      view.headSwitch.from = undefined
+      readEndAgain(view, input.nonce)
       break
     case 'tick':
       view.armedMs = Number.POSITIVE_INFINITY
       for (const id of stepLiveness(view.liveness, input)) effects.push({ kind: 'evict', id })
       break
   }
+  if (mayBeTruncated(view)) readEndAgain(view, (view.nonce + 1) >>> 0)
   requestFeedEnd(view, nowMs, effects)
   const heads = countClaims(view, nowMs, effects)
   propose(view, heads, nowMs, effects)
   detectStall(view, heads, nowMs, effects)
   arm(view, heads, nowMs, effects)
   return effects
+}
+
+function readEndAgain(view: ServedHead, nonce: number): void {
+  Object.assign(view, { nonce, startEnd: undefined, requestedMs: Number.NEGATIVE_INFINITY })
+  view.headSwitch.from = undefined
+}
+
+/** Returns true if no replica is at the served position, although one has as high a block. The feed's end will tell. */
+function mayBeTruncated(view: ServedHead): boolean {
+  const { from, served } = view.headSwitch
+  if (from === undefined || served === undefined) return false
+  const heads = streamsOnFeed(view).map(([, { head }]) => head)
+  return (
+    heads.every(({ position }) => position < served.position) &&
+    heads.some(({ head }) => head.number >= served.head.number)
+  )
+}
+
+function streamsOnFeed(view: ServedHead): readonly Entry[] {
+  return routableStreams(view).filter(([, { isAheadOfFeed }]) => !isAheadOfFeed)
 }
 
 function requestFeedEnd(view: ServedHead, nowMs: number, effects: HeadEffect[]): void {
@@ -184,11 +217,13 @@ function countClaims(view: ServedHead, nowMs: number, effects: HeadEffect[]): re
 
 /** Proposes the newest head that may be served and that enough replicas have. */
 function propose(view: ServedHead, heads: readonly Head[], nowMs: number, effects: HeadEffect[]): void {
-  const able = routableStreams(view)
+  const able = streamsOnFeed(view)
   const end = view.startEnd
   if (end !== undefined && view.headSwitch.from === undefined) {
     const positions = able.flatMap(([, { applied, head }]) => (applied >= end ? [head.position] : []))
     if (positions.length > 0) {
+      // The whole feed now leads to an earlier position than the served one, so it has lost its tail.
+      if (Math.max(...positions) < (servedHead(view)?.position ?? 0)) view.headSwitch.served = undefined
       stepHeadSwitch(view.headSwitch, { kind: 'endApplied', position: Math.min(...positions) })
       view.movedMs = nowMs
     }
@@ -203,6 +238,8 @@ function propose(view: ServedHead, heads: readonly Head[], nowMs: number, effect
     const served = stepHeadSwitch(view.headSwitch, { kind: 'propose', head: one.head })
     if (served.length === 0) continue
     effects.push(...served)
+    view.rollbacks =
+      holdersOf(view, one.head).find(([, stream]) => !stream.isAheadOfFeed)?.[1].rollbacks ?? view.rollbacks
     view.movedMs = nowMs
     observeBlock(view.blockTime, one.head.head.number, nowMs)
     return

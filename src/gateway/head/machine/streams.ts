@@ -4,7 +4,13 @@
  */
 import { type NeededPart, type Part, unionOf } from '#chain/part.ts'
 import { type Claims, createClaims, isTrusted, type Role, stepClaims, vouchesFor } from './claims.ts'
-import { type DecidedHead, isNodeHead, sameHead } from '#chain/block/decided-head.ts'
+import {
+  type DecidedHead,
+  fallsShortOf,
+  isNodeHead,
+  type Rollbacks,
+  sameHead,
+} from '#chain/block/decided-head.ts'
 import { createLiveness, isAlive, type Liveness, STATUS_TIMEOUT_MS, stepLiveness } from './liveness.ts'
 
 /**
@@ -34,12 +40,15 @@ export interface Status {
   readonly routable: boolean
   /** Set if its feed has been silent for too long. */
   readonly isStale?: boolean | undefined
+  /** Set if the feed has lost records that it has read. Its positions then mean nothing, and it has no vote. */
+  readonly isAheadOfFeed?: boolean | undefined
+  readonly rollbacks?: Rollbacks | undefined
   /** How long the stream may now be silent. Default: as long as on a LAN. */
   readonly timeoutMs?: number
   readonly nowMs: number
 }
 
-export interface Stream {
+export interface Stream extends Pick<Status, 'isAheadOfFeed' | 'rollbacks'> {
   readonly group: string
   readonly role: Role
   readonly holds: Part
@@ -65,7 +74,7 @@ export function createStreams(): Streams {
 
 /** Records a status, and returns whether it contains anything new. Most statuses are only heartbeats. */
 export function recordStatus(view: Streams, status: Status): boolean {
-  const { id, group, role, applied, head, passed = [], routable, nowMs } = status
+  const { id, group, role, applied, head, passed = [], routable, isAheadOfFeed, rollbacks, nowMs } = status
   const isVoter = routable && role === 'replica'
   const isStale = status.isStale === true
   const before = view.streams.get(id)
@@ -74,6 +83,7 @@ export function recordStatus(view: Streams, status: Status): boolean {
     isAlive(view.liveness, id) &&
     before?.applied === applied &&
     before.isStale === isStale &&
+    before.isAheadOfFeed === isAheadOfFeed &&
     sameHead(before.head, head) &&
     passed.length === 0
   view.streams.set(id, {
@@ -82,12 +92,16 @@ export function recordStatus(view: Streams, status: Status): boolean {
     holds: status.holds ?? 'all',
     applied,
     head,
-    votesUntilMs: isVoter ? nowMs + VOTE_KEPT_MS : 0,
+    votesUntilMs: isVoter && !isAheadOfFeed ? nowMs + VOTE_KEPT_MS : 0,
+    isAheadOfFeed,
+    rollbacks,
     isStale,
   })
   const { timeoutMs = STATUS_TIMEOUT_MS.min } = status
   stepLiveness(view.liveness, isVoter ? { kind: 'seen', id, nowMs, timeoutMs } : { kind: 'left', id })
-  if (routable && !isRepeated)
+  if (isAheadOfFeed || head.position < (before?.head.position ?? 0))
+    stepClaims(view.claims, { kind: 'left', group })
+  if (routable && !isRepeated && !isAheadOfFeed)
     for (const one of [...passed, head])
       stepClaims(view.claims, { kind: 'claim', group, role, head: one, nowMs })
   return !isRepeated
@@ -137,10 +151,11 @@ export function holdersOf({ streams, liveness, claims }: Streams, head: DecidedH
     return routableStreams({ streams, liveness, claims }).filter(
       ([, stream]) => stream.head.head.hash === head.head.hash,
     )
-  return [...streams].filter(
-    ([id, stream]) =>
-      isAlive(liveness, id) &&
-      stream.head.position >= head.position &&
-      vouchesFor(claims, stream.group, head),
-  )
+  const holds = (stream: Stream): boolean =>
+    stream.isAheadOfFeed
+      ? stream.head.head.hash === head.head.hash
+      : stream.head.position >= head.position &&
+        !fallsShortOf(head, stream.head, stream.rollbacks) &&
+        vouchesFor(claims, stream.group, head)
+  return [...streams].filter(([id, stream]) => isAlive(liveness, id) && holds(stream))
 }

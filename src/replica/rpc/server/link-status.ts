@@ -65,6 +65,7 @@ export function linkStatus({
       phase: isServing && snapshot.catchingUpTo === undefined ? 'ready' : 'catchingUp',
       applied,
       head,
+      rollbacks: sharedStatus.rollbacks(),
       announcedNumber: sharedStatus.announcedNumber(),
       verifiedNumber: snapshot.heads.verified.number,
       historyFrom: snapshot.historyFrom,

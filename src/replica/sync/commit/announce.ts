@@ -27,10 +27,12 @@ export function announcingStep(
 ): AnnouncingStep {
   /** The head of each master's node, by master ID. */
   const reported = new Map<string, { readonly number: number; readonly atMs: number }>()
+  sharedStatus.setRollbacks(machine.rollbacks())
   return (position, record) => {
     const { body, producer } = record
     const before = machine.headOf(producer)?.number ?? 0
     const effects = machine.step(position, record)
+    sharedStatus.setRollbacks(machine.rollbacks())
     const atMs = clock.nowMs()
     // A master whose head is still higher reports it again in its next heartbeat.
     if (effects.some((effect) => effect.kind === 'headMoved' && effect.to.number < effect.from.number))

@@ -46,6 +46,7 @@ import { UnappliedFrames } from '#replica/sync/side-chain/unapplied-frames.ts'
 import { sideBlocksRetainedAbove } from '#feed/fork-choice/tree.ts'
 import type { ForkTracker } from '#replica/sync/commit/fork-schedule.ts'
 import type { AnnouncedSettings } from '#replica/sync/commit/announced-settings.ts'
+import { digestOf, type RecordRef } from '#feed/records/truncation.ts'
 
 /** Maximum number of blocks in one transaction. */
 const BLOCKS_PER_COMMIT_MAX = 64
@@ -105,6 +106,7 @@ export class Applier {
   /** Set when the feed has skipped to a newer start block. */
   #reset: StoreReset | undefined
   #wasReset = false
+  #isClosed = false
 
   constructor(options: ApplierOptions, deps: ApplierDeps, start: StartingPoint) {
     this.#deps = deps
@@ -125,6 +127,14 @@ export class Applier {
   /** Next position to read. */
   position(): number {
     return this.#position
+  }
+  /** Returns the last record that this applier has processed, which the store may not reflect yet. */
+  lastRead(): RecordRef | undefined {
+    return this.#lastRecord && { position: this.#position - 1, digest: digestOf(this.#lastRecord) }
+  }
+  /** Stops other tasks from writing through this applier, because another one will replace it. */
+  close(): void {
+    this.#isClosed = true
   }
   /** Returns why the applier is halted, or undefined if it is not. */
   halted(): string | undefined {
@@ -219,7 +229,7 @@ export class Applier {
 
   /** Reports whether other tasks may write the store now. */
   canCommit(): boolean {
-    return this.#reset === undefined && !this.#writer.hasPlan()
+    return !this.#isClosed && this.#reset === undefined && !this.#writer.hasPlan()
   }
 
   /**

@@ -7,7 +7,6 @@ import type { Part } from '#chain/part.ts'
 import { trimFrame } from '#store/rows/trim-frame.ts'
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { isProven } from '#chain/block/frame.ts'
-import { keccak256 } from '#wasm/keccak.ts'
 import { assert } from '#lib/assert.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Memory } from '#io/memory.ts'
@@ -18,7 +17,7 @@ import { type BulkApply, inSnapshot } from '#store/store.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import type { ApplierOptions, ApplierDeps } from './applier.ts'
-import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
+import { writeFeedState } from '#replica/sync/commit/feed-checkpoints.ts'
 import { type AnnouncingStep, announcingStep } from '#replica/sync/commit/announce.ts'
 import { PendingHeadChange } from '#replica/sync/reorg/pending-head-change.ts'
 import { createHeartbeatBuffer, type HeartbeatBuffer } from '#replica/sync/commit/heartbeat-buffer.ts'
@@ -233,12 +232,7 @@ export class CatchUpBatch {
     this.#bulk.finish((writer) => {
       sideChain.write(writer, obsolete)
       writer.setFinality({ safe: heads.safe, finalized: heads.finalized, verified: this.#verified })
-      const state = {
-        decidedAt: this.#decidedAt,
-        lastDigest: keccak256(lastRecord),
-        machine: machine.encode(),
-      }
-      writer.setMachine(position + 1, encodeFeedProgress(state))
+      writeFeedState(writer, machine, { position: position + 1, decidedAt: this.#decidedAt, lastRecord })
     })
     metrics.blocksApplied.add(this.#applied.size)
     metrics.head.set(heads.head.number)

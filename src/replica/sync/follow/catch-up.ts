@@ -25,7 +25,7 @@ import {
 import type { StartReader } from '#replica/sync/read-ahead/prepared-frame.ts'
 import { catchUpBudget } from '#replica/sync/read-ahead/memory-budget.ts'
 import { RecordStream } from '#replica/sync/read-ahead/record-stream.ts'
-import { type StartingPoint, readStartingPoint } from './starting-point.ts'
+import { isAheadOfFeed, type StartingPoint, readStartingPoint } from './starting-point.ts'
 import { type StoreReset, resetStore } from '#replica/sync/commit/reset-store.ts'
 import { createHeartbeatBuffer } from '#replica/sync/commit/heartbeat-buffer.ts'
 import { readRange } from '#replica/sync/read-ahead/read-range.ts'
@@ -50,6 +50,8 @@ const LIMITS: CatchUpLimits = {
 
 export interface CatchUpDeps extends CatchUpBatchDeps {
   readonly feed: RecordLog
+  /** Called first if the feed has lost records that the store has applied (rejoin.ts). */
+  readonly rejoin?: () => Promise<void>
   /** Starts a thread that reads a range of the feed ahead. */
   readonly startReader?: StartReader | undefined
 }
@@ -69,6 +71,10 @@ export async function catchUp(
   finishPlannedCommit(options, deps)
   store.dropAboveHead()
   const marked = interruptedTarget(deps)
+  if (deps.rejoin !== undefined && (await isAheadOfFeed(store, feed))) {
+    if (marked !== undefined) throw incompleteBatch(marked)
+    await deps.rejoin()
+  }
   const { next } = await feed.bounds()
   const found = readStartingPoint(store)
   if (marked === undefined && next - found.position < blocksMin) return found

@@ -8,7 +8,6 @@
  */
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { type Frame, isProven, type Level } from '#chain/block/frame.ts'
-import { keccak256 } from '#wasm/keccak.ts'
 import { assert } from '#lib/assert.ts'
 import type { WriteSpace } from '#io/storage/key-value.ts'
 import type { Clock } from '#io/clock.ts'
@@ -19,7 +18,7 @@ import type { Heads } from '#store/identity.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import type { ApplierMetrics } from '#replica/sync/metrics.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
-import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
+import { writeFeedState } from '#replica/sync/commit/feed-checkpoints.ts'
 import type { PendingHeadChange } from '#replica/sync/reorg/pending-head-change.ts'
 import { BATCHED_ROWS_MAX, exceedsRowLimit, ROWS_PER_COMMIT_MAX } from '#store/progress/commit-size.ts'
 import type { SideChainStore } from '#replica/sync/side-chain/side-chain-store.ts'
@@ -219,8 +218,7 @@ export class CommitWriter {
 
   #writeFeedState(writer: StoreWriter, { position, decidedAt, lastRecord }: ReadProgress): void {
     if (lastRecord === undefined) return // set once any record has been processed
-    const state = { decidedAt, lastDigest: keccak256(lastRecord), machine: this.#machine.encode() }
-    writer.setMachine(position, encodeFeedProgress(state))
+    writeFeedState(writer, this.#machine, { position, decidedAt, lastRecord })
   }
 
   #undoAndApply(writer: StoreWriter, blocks: HeadChangeBlocks): UndoApplyResult {

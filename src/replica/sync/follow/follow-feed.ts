@@ -20,11 +20,13 @@ import { createFeedHealth } from './feed-health.ts'
 import { readChainPace } from './chain-watch.ts'
 import { catchUp } from './catch-up.ts'
 import type { StartReader } from '#replica/sync/read-ahead/prepared-frame.ts'
-import { joinTrimmedFeed, matchFeed, prepareStore } from './starting-point.ts'
+import { isAheadOfFeed, joinTrimmedFeed, matchFeed, prepareStore } from './starting-point.ts'
 import { describeDispute } from '#feed/fork-choice/disputes/disputes.ts'
 import { createForkTracker, type ForkTracker } from '#replica/sync/commit/fork-schedule.ts'
 import { AnnouncedSettings } from '#replica/sync/commit/announced-settings.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
+import { hasLost } from '#feed/records/truncation.ts'
+import { rejoinFeed } from './rejoin.ts'
 
 const RECONNECT_MS_MIN = 100
 const RECONNECT_MS_MAX = 1_000
@@ -120,13 +122,18 @@ export async function followFeed(
   while (!signal.aborted) {
     try {
       current = await deps.openLog()
+      applier &&= await resume(applier, current, deps)
       if (applier === undefined) {
         const feed = current
+        const rejoin = (): Promise<void> => {
+          reportTruncated(deps)
+          return rejoinFeed(options, { ...deps, feed, moved, onRecords: health.onRecords }, signal)
+        }
         await retryWhileDiskFull(() => open(deps, feed, signal), deps, signal)
         shareTraceFormat()
         forks = createForkTracker(genesis?.config, deps)
         const start = await retryWhileDiskFull(
-          () => catchUp(options, { ...deps, feed, forks }, signal),
+          () => catchUp(options, { ...deps, feed, forks, rejoin }, signal),
           deps,
           signal,
         )
@@ -138,7 +145,9 @@ export async function followFeed(
         conditions.set('replica/no-masters', deps.hasNoStateSource === true && needsState)
         sharedStatus.setSequence(start.sequence)
         deps.onApplier?.(applier)
-      } else await matchFeed(store, genesis, current)
+        sharedStatus.setApplied(start.position)
+        conditions.set('feed/truncated', false)
+      }
       sharedStatus.setFeedEnd((await current.bounds()).next)
       conditions.set('feed/unreachable', false)
       pauseMs = RECONNECT_MS_MIN
@@ -155,6 +164,21 @@ export async function followFeed(
       current = undefined
     }
   }
+}
+
+/** Returns the applier if it can continue after a reconnect, or undefined if it has read records that are lost. */
+async function resume(applier: Applier, feed: RecordLog, deps: FollowContext): Promise<Applier | undefined> {
+  await matchFeed(deps.store, deps.genesis, feed)
+  const last = applier.lastRead()
+  if (!(await (last ? hasLost(feed, last) : isAheadOfFeed(deps.store, feed)))) return applier
+  applier.close()
+  reportTruncated(deps)
+  return undefined
+}
+
+function reportTruncated({ conditions, store, sharedStatus }: FollowContext): void {
+  conditions.set('feed/unreachable', false)
+  conditions.set('feed/truncated', true, { position: sharedStatus.applied(), block: headNumber(store) })
 }
 
 function headNumber(store: Store): number {

@@ -10,7 +10,7 @@ import { headerFromRlp } from '#chain/header/header-rlp.ts'
 import { Lookup } from '#chain/state-view.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { assert } from '#lib/assert.ts'
-import { equalBytes, toHex } from '#lib/bytes.ts'
+import { toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { createFeedMachine, type FeedMachine, restoreFeedMachine } from '#feed/fork-choice/machine.ts'
@@ -25,6 +25,7 @@ import { decodeFeedProgress, encodeFeedProgress } from '#store/progress/feed-pro
 import { SideChainStore } from '#replica/sync/side-chain/side-chain-store.ts'
 import { commonAncestorNumber, readPlan, type CommitPlan } from '#store/progress/commit-plan.ts'
 import { traceFormatField } from '#chain/trace-format.ts'
+import { hasLost } from '#feed/records/truncation.ts'
 
 /** The state of the store when sync starts. */
 export interface StartingPoint {
@@ -179,7 +180,7 @@ function matchGenesis(generation: Generation, genesis: GenesisBlock): void {
 }
 
 /**
- * Checks that the store was created from this feed and can continue on it.
+ * Checks that the store was created from this feed and that the feed is not trimmed past it.
  * @throws Fault replica/foreign-genesis, feed/replaced, feed/too-old
  */
 export async function matchFeed(
@@ -195,11 +196,7 @@ export async function matchFeed(
       `store has chain ID ${identity.chainId}, but the genesis file has chain ID ${genesis.config.chainId}: use a matching store and genesis file`,
     )
   }
-  const snapshot = store.snapshot()
-  const { position } = snapshot
-  const stored = snapshot.machine()
-  snapshot.release()
-  assert(stored !== undefined, 'an initialised store has fork-choice state')
+  const position = inSnapshot(store, (snapshot) => snapshot.position)
   const feed = await log.identity()
   const { first, next } = await log.bounds()
   if (first > position) {
@@ -209,8 +206,7 @@ export async function matchFeed(
       { first, position },
     )
   }
-  const { lastDigest } = decodeFeedProgress(stored)
-  if (feed === identity.feed && next >= position && (await isLast(log, first, position, lastDigest))) return
+  if (feed === identity.feed) return
   throw new Fault(
     'feed/replaced',
     `store was created from a different feed (${identity.feed}, read to position ${position}): check --feed and --generation. If they are correct, delete the store's directory to resync`,
@@ -218,11 +214,13 @@ export async function matchFeed(
   )
 }
 
-/** Checks that the feed still has the last applied record at the same position, unless it was trimmed. */
-async function isLast(log: RecordLog, first: number, position: number, digest: Uint8Array): Promise<boolean> {
-  if (position - 1 < first) return true
-  const [record] = await log.read(position - 1, { maxBytes: 1 })
-  return record !== undefined && equalBytes(keccak256(record.bytes), digest)
+/** Returns true if the feed has lost the last record that an initialised store has applied. */
+export function isAheadOfFeed(store: Store, log: RecordLog): Promise<boolean> {
+  const last = inSnapshot(store, (snapshot) => ({
+    position: snapshot.position - 1,
+    digest: toHex(decodeFeedProgress(snapshot.machine() as Uint8Array).lastDigest),
+  }))
+  return hasLost(log, last)
 }
 
 function restore(snapshot: Snapshot): StartingPoint {

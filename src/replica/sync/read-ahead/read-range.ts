@@ -1,5 +1,5 @@
 /** Reads a range of existing feed records in batches of bounded size. */
-import { assert } from '#lib/assert.ts'
+import { Fault } from '#lib/fault.ts'
 import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
 
 /** Size of one feed read during catch-up, plus at most one record. */
@@ -17,7 +17,7 @@ export async function* readRange(
 ): AsyncGenerator<readonly LogRecord[]> {
   for (let at = from; at < end && !signal.aborted; ) {
     const records = await feed.read(at, { maxBytes })
-    assert(records.length > 0, 'a feed returns records below its end')
+    if (records.length === 0) throw new Fault('feed/lost', `the feed no longer reaches position ${at}`)
     yield records.filter(({ position }) => position < end)
     at += records.length
   }

@@ -3,7 +3,7 @@
  * and settings from its primary. It stops when the primary says so.
  */
 import type { Socket } from 'node:net'
-import { openGroupConfig } from '#service/control/gateway-group.ts'
+import { openDurableHead, openGroupConfig } from '#service/control/gateway-group.ts'
 import type { ControlSettings } from '#service/control/open.ts'
 import type { Access } from '#service/gateway/access.ts'
 import { closeListeners } from '#service/gateway/drain.ts'
@@ -83,6 +83,7 @@ export async function runWorker(
     directory,
     usesGossip: setup.usesGossip,
     sharing: (await openGroupConfig(values, port, runtime)) ?? groupOfWorkers(setup, port, primary),
+    durableHead: await openDurableHead(values, setup.index, runtime),
     worker,
     meter: { ...meter, render: () => primary.request('metrics', undefined) },
   })

@@ -1,0 +1,129 @@
+/**
+ * Keeps the newest served head on disk, so that a gateway that restarts serves nothing below it, even if the feed and
+ * the nodes have lost blocks in the same power cut (docs/decisions/0094).
+ *
+ * Two files are overwritten in turn, which costs one `fdatasync` and leaves the other file intact if a write is torn.
+ * Each has a checksum in its first line, and JSON in its second.
+ *
+ * Invariant: a head is on disk before it is served, unless the disk fails or takes longer than `SYNC_WAIT_MS`.
+ */
+import { sameHead } from '#chain/block/decided-head.ts'
+import type { Clock, Timer } from '#io/clock.ts'
+import { createProblemLog, type Logger } from '#io/logger.ts'
+import type { Disk, DiskFile } from '#io/storage/disk.ts'
+import { utf8 } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Scope } from '#lib/scope.ts'
+import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
+import { type GroupHead, isLater } from './leases/messages.ts'
+
+const FILES = ['served-head.0', 'served-head.1']
+/** A slow disk must not stall the head. This is well below the time in which a gateway must confirm a head switch. */
+const SYNC_WAIT_MS = 100
+
+interface Saved {
+  readonly sequence: number
+  readonly head: GroupHead
+}
+
+interface Deps {
+  readonly disk: Disk
+  readonly checksum: (bytes: Uint8Array) => number
+  readonly clock: Clock
+  readonly log: Logger
+  readonly scope: Scope
+}
+
+export class DurableHead {
+  readonly #files: readonly DiskFile[]
+  readonly #deps: Deps
+  readonly #problem: ReturnType<typeof createProblemLog>
+  readonly #restored: GroupHead | undefined
+  readonly #waiting: (() => void)[] = []
+  #sequence: number
+  #newest: GroupHead | undefined
+  #writing: Promise<void> | undefined
+  /** Set while callers wait for the disk. */
+  #timer: Timer | undefined
+
+  /** Reads the files, and keeps them open until the scope closes. @throws Fault disk/* */
+  static async open(deps: Deps): Promise<DurableHead> {
+    const { disk, checksum, scope, log } = deps
+    const files: DiskFile[] = []
+    let newest: Saved | undefined
+    for (const name of FILES) {
+      const [sum, json = ''] = decodeUtf8Lossy((await disk.readAll(name)) ?? new Uint8Array()).split('\n')
+      const saved =
+        json !== '' && sum === String(checksum(utf8(json))) ? (JSON.parse(json) as Saved) : undefined
+      if (saved === undefined && sum !== '')
+        log.warn('ignoring a damaged copy of the served head', { file: name })
+      if (saved !== undefined && saved.sequence > (newest?.sequence ?? 0)) newest = saved
+      const file = await disk.open(name)
+      scope.defer(() => file.close())
+      files.push(file)
+    }
+    await disk.syncDirectory()
+    return new DurableHead(files, newest, deps)
+  }
+
+  private constructor(files: readonly DiskFile[], saved: Saved | undefined, deps: Deps) {
+    this.#files = files
+    this.#deps = deps
+    this.#restored = saved?.head
+    this.#sequence = saved?.sequence ?? 0
+    this.#problem = createProblemLog(deps.log, {
+      message:
+        'cannot save the served head; it may move back if the feed loses records while this gateway is down',
+      resolved: 'saved the served head',
+    })
+    deps.scope.defer(() => this.#writing)
+    if (saved)
+      deps.log.info('restored the served head', { feed: saved.head.feed, block: saved.head.head.number })
+  }
+
+  /** Returns the last head of the previous run, if it belongs to this feed. */
+  restored(feed: string | undefined): GroupHead | undefined {
+    return this.#restored?.feed === feed ? this.#restored : undefined
+  }
+
+  /** Calls `then` once this head or a later one is on disk, which may be at once. Calls keep their order. */
+  save(head: GroupHead, then: () => void): void {
+    const newest = this.#newest
+    if (newest === undefined || !(sameHead(newest, head) || isLater(newest, head))) {
+      this.#newest = head
+      this.#writing ??= this.#writeNewest()
+    }
+    if (this.#timer === undefined) then()
+    else this.#waiting.push(then)
+  }
+
+  async #writeNewest(): Promise<void> {
+    this.#timer = this.#deps.clock.after(SYNC_WAIT_MS, () => this.#release())
+    for (let head: GroupHead | undefined; head !== this.#newest; ) {
+      head = this.#newest as GroupHead
+      await this.#write({ sequence: this.#sequence + 1, head })
+    }
+    this.#writing = undefined
+    this.#release()
+  }
+
+  async #write(saved: Saved): Promise<void> {
+    const file = this.#files[saved.sequence % FILES.length] as DiskFile
+    const json = JSON.stringify(saved)
+    try {
+      await file.write(0, [utf8(`${this.#deps.checksum(utf8(json))}\n${json}\n`)])
+      await file.sync()
+      this.#sequence = saved.sequence
+      this.#problem.resolved()
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+      this.#problem.report({ error: error.message })
+    }
+  }
+
+  #release(): void {
+    this.#timer?.cancel()
+    this.#timer = undefined
+    for (const then of this.#waiting.splice(0)) then()
+  }
+}

@@ -1,0 +1,58 @@
+/**
+ * Keeps earlier states of fork choice in the store, so that it can rejoin a trimmed feed that has lost its tail
+ * (follow/rejoin.ts). They are rows of the side-chain table, which snapshots and join points include.
+ */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { FeedMachine } from '#feed/fork-choice/machine.ts'
+import { RETAINED_BLOCKS } from '#feed/fork-choice/tree.ts'
+import { CHECKPOINT_SLOTS, checkpointSlot, type RecordRef } from '#feed/records/truncation.ts'
+import { fromUtf8, toHex, utf8 } from '#lib/bytes.ts'
+import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
+import type { StoreWriter } from '#store/store.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+
+/** The state of fork choice after a record. */
+export interface FeedCheckpoint extends RecordRef {
+  readonly decidedAt: number
+  readonly machine: string
+  readonly canonical: readonly BlockRef[]
+}
+
+interface Progress {
+  /** The next position to read. */
+  readonly position: number
+  readonly decidedAt: number
+  readonly lastRecord: Uint8Array
+}
+
+/** Writes the feed position with the state of fork choice, and keeps a copy if a checkpoint is due. */
+export function writeFeedState(
+  writer: StoreWriter,
+  machine: FeedMachine,
+  { position, decidedAt, lastRecord }: Progress,
+): void {
+  const slot = checkpointSlot(writer.position(), position)
+  const state = { decidedAt, lastDigest: keccak256(lastRecord), machine: machine.encode() }
+  writer.setMachine(position, encodeFeedProgress(state))
+  if (slot === undefined) return
+  const checkpoint: FeedCheckpoint = {
+    position: position - 1,
+    digest: toHex(state.lastDigest),
+    decidedAt,
+    machine: fromUtf8(state.machine),
+    canonical: machine.canonical().slice(-1 - RETAINED_BLOCKS),
+  }
+  writer.putSide(keyOf(slot), utf8(JSON.stringify(checkpoint)))
+}
+
+/** Reads the store's checkpoints, in no particular order. */
+export function readFeedCheckpoints(stored: Pick<StoreWriter, 'side'>): FeedCheckpoint[] {
+  return CHECKPOINT_SLOTS.flatMap((slot) => {
+    const bytes = stored.side(keyOf(slot))
+    return bytes === undefined ? [] : (JSON.parse(fromUtf8(bytes)) as FeedCheckpoint)
+  })
+}
+
+function keyOf(slot: number): Uint8Array {
+  return utf8(`checkpoint-${slot}`)
+}

@@ -1,0 +1,204 @@
+/**
+ * Returns a store to a feed that has lost records which the store has applied (docs/decisions/0094).
+ *
+ * The store is not rolled back, because its synced state, its base snapshot and its callers rely on its finalized
+ * block. Instead, fork choice runs from the last checkpoint that the store has in common with the feed, until the
+ * masters have published as much as was lost. One ordinary head change then leads from the store's chain to the feed's.
+ *
+ * Invariant: nothing is written before that commit, so an interrupted attempt is simply repeated.
+ */
+import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
+import type { CompleteFrame, FeedEffect } from '#feed/fork-choice/effects.ts'
+import {
+  createFeedMachine,
+  type FeedHeads,
+  type FeedMachine,
+  restoreFeedMachine,
+} from '#feed/fork-choice/machine.ts'
+import { RETAINED_BLOCKS, sideBlocksRetainedAbove } from '#feed/fork-choice/tree.ts'
+import type { FramePart, Generation, Rebase, RecordBody } from '#feed/records/records.ts'
+import { lastCommon } from '#feed/records/truncation.ts'
+import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
+import { utf8 } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { type FeedCheckpoint, readFeedCheckpoints } from '#replica/sync/commit/feed-checkpoints.ts'
+import { planReset, resetStore } from '#replica/sync/commit/reset-store.ts'
+import { PendingHeadChange } from '#replica/sync/reorg/pending-head-change.ts'
+import { UnappliedFrames } from '#replica/sync/side-chain/unapplied-frames.ts'
+import { inSnapshot } from '#store/store.ts'
+import type { ApplierDeps, ApplierOptions } from './applier.ts'
+import { CommitWriter } from './commit-writer.ts'
+import { readStartingPoint, type StartingPoint } from './starting-point.ts'
+
+/** How far the feed's head may pass the store's while its finalized block is still lower. */
+const FINALITY_WAIT_BLOCKS = 64
+
+type Options = ApplierOptions & { readonly isLocalStore?: boolean | undefined }
+type Deps = ApplierDeps & { readonly feed: RecordLog; readonly onRecords: () => void }
+
+/**
+ * Reads the feed until the store can continue on it. The store must have no unfinished commit.
+ *
+ * @throws Fault feed/too-old, feed/replaced, store/*, the errors of the feed, and the signal's reason
+ */
+export async function rejoinFeed(options: Options, deps: Deps, signal: AbortSignal): Promise<void> {
+  const { feed, store } = deps
+  // A checkpoint lacks the parts of a frame that is being published, which may be needed.
+  const checkpoints = inSnapshot(store, readFeedCheckpoints)
+  const isTrimmed = (await feed.bounds()).first > 0
+  const whole = checkpoints.filter((one) => machineAt(one).unfinished().size === 0)
+  const common =
+    (await lastCommon(feed, whole)) ?? (isTrimmed ? await lastCommon(feed, checkpoints) : undefined)
+  if (common === undefined && isTrimmed)
+    throw new Fault(
+      'feed/too-old',
+      "the feed has lost or trimmed every record at which this store has a checkpoint: delete the store's directory",
+    )
+  const replay = new Replay(options, deps, common)
+  for await (const records of feed.tail((common?.position ?? -1) + 1, signal)) {
+    deps.onRecords()
+    if (records.some((record) => replay.step(record))) return
+  }
+  signal.throwIfAborted()
+}
+
+function machineAt({ machine, canonical }: FeedCheckpoint): FeedMachine {
+  return restoreFeedMachine(utf8(machine), canonical)
+}
+
+/** Runs fork choice beside the store, and collects the frames that the store lacks. */
+class Replay {
+  readonly #options: Options
+  readonly #deps: Deps
+  readonly #stored: StartingPoint
+  readonly #storedChain: ReadonlySet<BlockHash>
+  /** The store cannot undo this block. */
+  readonly #floor: number
+  readonly #machine: FeedMachine
+  readonly #frames: UnappliedFrames
+  /** Blocks that have a frame in the side-chain store, which the feed may not know. */
+  readonly #side: BlockRef[]
+  #decidedAt: number
+  /** A fence has voided the store's frames from this number on. */
+  #voidFrom: number | undefined
+
+  constructor(options: Options, deps: Deps, from: FeedCheckpoint | undefined) {
+    const { machine, sideChain, heads } = (this.#stored = readStartingPoint(deps.store))
+    this.#options = options
+    this.#deps = deps
+    this.#storedChain = new Set(machine.canonical().map(({ hash }) => hash))
+    this.#floor = sideBlocksRetainedAbove((machine.heads() as FeedHeads).floor.number, heads.head.number)
+    this.#voidFrom = machine.voidFrom()
+    this.#side = machine.side().map(({ block }) => block)
+    this.#machine = from === undefined ? createFeedMachine() : machineAt(from)
+    this.#decidedAt = from?.decidedAt ?? 0
+    this.#frames = new UnappliedFrames(sideChain, options.verify, deps)
+    for (const producer of machine.unfinished().keys()) sideChain.dropParts(producer)
+    for (const [producer, count] of this.#machine.unfinished())
+      for (let index = 0; index < count; index++) sideChain.keepPart(producer, index, new Uint8Array())
+  }
+
+  /** Processes the next record. Returns true if the store now continues after it. */
+  step(record: LogRecord): boolean {
+    const decoded = decodeRecord(record.bytes)
+    for (const effect of this.#machine.step(record.position, decoded)) {
+      if (effect.kind === 'adopted' && !this.#isOwn(effect))
+        throw replaced('belongs to another cluster or chain')
+      const start = effect.kind === 'adopted' ? effect.generation : effect.kind === 'rebased' && effect.rebase
+      if (start && this.#resetTo(start, record)) return true
+      if (start || effect.kind === 'headMoved' || effect.kind === 'finalityMoved')
+        this.#decidedAt = record.position
+      this.#collect(effect, decoded.body)
+    }
+    const { head, finalized } = this.#machine.heads() as FeedHeads
+    const lead = head.number - this.#stored.heads.head.number
+    // A master may need its store to publish the blocks that finalize.
+    const awaitsFinality =
+      finalized.number < this.#stored.heads.finalized.number && !this.#options.isLocalStore
+    if (lead < (awaitsFinality ? FINALITY_WAIT_BLOCKS : 0)) return false
+    if (this.#machine.voidFrom() === undefined && this.#commit(record)) return true
+    if (lead > RETAINED_BLOCKS) throw replaced('has a chain that this store cannot follow')
+    return false
+  }
+
+  #isOwn({ cluster, generation }: FeedEffect & { kind: 'adopted' }): boolean {
+    const identity = this.#deps.store.identity()
+    return identity?.cluster === cluster && identity.genesisHash === generation.genesisHash
+  }
+
+  /** Resets the store if the feed now starts at a block that no frames connect with it, as after any gap. */
+  #resetTo({ base, baseHeader, startBlock }: Generation | Rebase, record: LogRecord): boolean {
+    if (startBlock === undefined || base.number < this.#floor || this.#has(base)) return false
+    const rebase = { kind: 'rebase', after: this.#stored.heads.head, base, baseHeader, startBlock } as const
+    resetStore(this.#deps, planReset(record, rebase, this.#machine))
+    this.#deps.moved([], [{ position: record.position, change: 'cut' }])
+    return true
+  }
+
+  #has({ number, hash }: BlockRef): boolean {
+    return this.#storedChain.has(hash) && number < (this.#voidFrom ?? Infinity)
+  }
+
+  #collect(effect: FeedEffect, body: RecordBody): void {
+    const { sideChain } = this.#stored
+    switch (effect.kind) {
+      case 'partKept':
+        if (effect.index === 0) sideChain.dropParts(effect.producer) // a rebase drops them without an effect
+        return sideChain.keepPart(effect.producer, effect.index, Uint8Array.from((body as FramePart).bytes))
+      case 'partsDropped':
+        return sideChain.dropParts(effect.producer)
+      case 'frameComplete':
+        return this.#addFrame(effect.frame)
+      case 'fenced':
+        if (this.#stored.machine.isFenced(effect.master)) return
+        this.#voidFrom = Math.max(this.#floor + 1, Math.min(effect.from, this.#voidFrom ?? Infinity))
+        return sideChain.discard(effect.blocks, effect.from)
+    }
+  }
+
+  #addFrame(frame: CompleteFrame): void {
+    const { sideChain } = this.#stored
+    const { block, producer } = frame
+    if (block.number <= this.#floor || this.#has(block)) return sideChain.dropParts(producer)
+    if (sideChain.rejectionReason(block.hash) !== undefined) sideChain.discard([block], block.number)
+    this.#frames.add(frame)
+    this.#side.push(block)
+  }
+
+  /** Moves the store to the feed's head. Returns false if that needs a bad frame, or would undo a finalized block. */
+  #commit({ position, bytes }: LogRecord): boolean {
+    const [stored, machine, decidedAt] = [this.#stored, this.#machine, this.#decidedAt]
+    const join = machine.canonical().findLast((block) => this.#has(block))
+    if (join === undefined || join.number < this.#floor) return false
+    const above = (one: FeedMachine): BlockRef[] =>
+      one.canonical().filter(({ number }) => number > join.number)
+    const [removed, added] = [above(stored.machine).reverse(), above(machine)]
+    if (added.some(({ hash }) => stored.sideChain.rejectionReason(hash) !== undefined)) return false
+    const needed = new Set([...added, ...machine.side().map(({ block }) => block)].map(({ hash }) => hash))
+    const change = new PendingHeadChange()
+    change.move(removed, added, this.#voidFrom)
+    change.drop([...this.#side, ...removed].filter(({ hash }) => !needed.has(hash)))
+    const writer = new CommitWriter(
+      this.#options,
+      { ...this.#deps, frames: this.#frames },
+      { ...stored, machine },
+    )
+    const outcome = writer.write(change, { position: position + 1, decidedAt, lastRecord: bytes })
+    if (outcome.kind === 'wrongRoot') return false
+    writer.finishPlan(decidedAt)
+    this.#deps.log.info('rejoined the feed', {
+      position,
+      head: describeBlock(writer.head()),
+      undone: removed.length,
+    })
+    return true
+  }
+}
+
+function replaced(what: string): Fault {
+  return new Fault(
+    'feed/replaced',
+    `the feed has lost records, and now ${what}: check the masters' nodes. If they are correct, delete the store's directory to resync`,
+  )
+}
