@@ -26,7 +26,7 @@ import {
 } from './rows/chain-rows.ts'
 import { readGroup, readGroups } from './rows/body-rows.ts'
 import { BaseLayers, type BaseSources } from './base-state/base-layers.ts'
-import { readCorrections, readRepairMarker } from './base-state/corrections.ts'
+import { readRepairMarker } from './base-state/repair-marker.ts'
 import { readJoinPoint } from './base-state/join-point.ts'
 import { readLocalRows } from './base-state/local-layer.ts'
 import { BulkRun, dropAboveHead } from './bulk/bulk-apply.ts'
@@ -153,7 +153,10 @@ export function openStore(
       if (stored === undefined) initialiseStore(kv, wanted, checked(wanted, start), { compress, trie })
       else verifyIdentity(stored, wanted)
       if (enableTrie() && !reading(kv, hasPartialState)) buildFullTrie(kv)
+      // A copy of the state depends on the start block, and another start might pick a later one.
+      kv.sync()
     },
+    sync: () => kv.sync(),
     keepsTrie: () => trieStatus().kind === 'verified',
     trieStatus,
     buildTrie: (leavesMax) => (enableTrie() ? builder.step(leavesMax) : { kind: 'none' }),
@@ -317,7 +320,6 @@ function bindSnapshot(
     first,
     baseMarker,
     repairMarker: () => readRepairMarker(tx),
-    corrections: (range) => readCorrections(tx, range),
     stateSyncMarker: () =>
       hasPartialState && status.catchingUpTo === undefined ? baseLayers().syncMarker : undefined,
     localRows: (number, wanted) => readLocalRows(tx, positionOf(number), wanted),
