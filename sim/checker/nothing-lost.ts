@@ -41,6 +41,9 @@ export function createNothingLostChecker(
     cluster.isAttached &&
     consensus.canonical().head.forked?.change === 'deletion' &&
     (table === 'history' || table === 'changes')
+  /** A block that the feed has lost may be proven in another way the second time, and a store keeps the first frame. */
+  const withoutSource = (table: string, rows: readonly string[]): readonly string[] =>
+    table === 'bodies' && cluster.losesPower ? rows.map((row) => row.replace(/(?<=0000 0x..)../, '')) : rows
   return {
     onResponse({ exchange, items }) {
       for (const [i, query] of exchange.queries.entries()) {
@@ -73,8 +76,7 @@ export function createNothingLostChecker(
         for (const table of Object.keys(fresh) as (keyof typeof fresh)[]) {
           if (mayDiffer(table)) continue
           const difference = firstDifference(
-            mayHaveExtraRows(table) ? commonRows(own[table], fresh[table]) : own[table],
-            fresh[table],
+withoutSource(table, mayHaveExtraRows(table) ? commonRows(own[table], fresh[table]) : own[table]), withoutSource(table, fresh[table]),
           )
           if (difference !== undefined) return fail(`${process.name}: table ${table} ${difference}`)
         }

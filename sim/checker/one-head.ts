@@ -13,7 +13,7 @@ import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { describe } from '#sim/client/consensus.ts'
 import type { Query, ResponseItem } from '#sim/user/exchange.ts'
 import type { ResponseAtBlock, Checker, CheckerDeps } from './checker.ts'
-import { type Decision, type Decisions, isOnChain } from '#sim/expected/decisions.ts'
+import { type Decision, type Decisions, isOnChain, replayForkChoice } from '#sim/expected/decisions.ts'
 
 /**
  * Minimum hold period before a lower head. A hold lasts two block times, and replicas assume a block time of
@@ -35,6 +35,8 @@ interface Observation {
 interface Commit {
   readonly replica: string
   readonly atMs: number
+  /** How often the feed had lost its tail by then. */
+  readonly losses: number
   /** One past the position of the last record that the replica has applied. */
   readonly position: number
   readonly head: BuiltBlock
@@ -76,6 +78,7 @@ export function createOneHeadChecker(
       commits.push({
         replica,
         atMs: world.scheduler.nowMs(),
+        losses: cluster.monitor.lostFeeds().length,
         position,
         head,
         safe,
@@ -83,9 +86,21 @@ export function createOneHeadChecker(
       })
     },
     onEnd(decisions) {
-      for (const commit of commits) checkCommit(commit, decisions, fail)
+      const feeds = [
+        ...cluster.monitor
+          .lostFeeds()
+          .map((records) => (records.length > 0 ? replayForkChoice(records, consensus.block) : undefined)),
+        decisions,
+      ]
+      for (const commit of commits) {
+        // A store stays at a lost position until it has rejoined the feed.
+        const known = feeds.slice(0, commit.losses + 1).filter((feed) => feed !== undefined)
+        const failures: string[] = []
+        for (const feed of known) checkCommit(commit, feed, (what) => failures.push(what))
+        if (failures.length === known.length) fail(failures.at(-1) as string)
+      }
       const { readableMs } = cluster.monitor
-      checkHolds(commits, decisions, readableMs, fail)
+      if (!cluster.losesPower) checkHolds(commits, decisions, readableMs, fail)
       checkFinalized(observations, fail)
       if (followsNode) return
       const positions = checkHistory(observations, decisions, fail)
@@ -95,7 +110,8 @@ export function createOneHeadChecker(
   }
 }
 
-function blockIn(
+/** Returns the block in the result of the first matching query. */
+export function blockIn(
   { exchange, items }: ResponseAtBlock,
   isWanted: (query: Query) => boolean,
 ): { readonly number: number; readonly hash: string } | undefined {
@@ -117,7 +133,7 @@ function checkCommit(
   if (decided === undefined)
     return fail(`${replica} applied record ${position - 1}, which is not on the feed`)
   if (decided.head !== head)
-    fail(
+    return fail(
       `${replica} is at block ${head.number} ${head.hash} after record ${position - 1}, expected ${decided.head.number} ${decided.head.hash}`,
     )
   if (decided.safe.hash !== safe.hash || decided.finalized.hash !== finalized.hash)

@@ -44,6 +44,9 @@ export interface Cluster {
   /** The latest incarnation of each master and replica, by name. */
   readonly health: Map<string, MemberHealth>
   readonly feedDisk: SimDisk
+  /** The directories of masters and gateways, by process name. */
+  readonly datadirs: Map<string, SimDisk>
+  readonly losesPower: boolean
   readonly monitor: FeedMonitor
   /** Number of RPC threads per replica. */
   readonly streams: number
@@ -101,6 +104,8 @@ export interface ClusterOptions {
   readonly requestTimeMaxMs: number
   /** Most checkers compare each served head with the feed, and so need `never`. */
   readonly followNode: FollowPolicy
+  /** Gives gateways a disk. In other scenarios, they must keep their promises without one. */
+  readonly losesPower: boolean
   /** Gives gateways their default limits and timers, and a control store with one member for each. */
   readonly isProduction: boolean
 }
@@ -130,7 +135,11 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
     return { client, process: new SimProcess(`client-${i}`, world, client.program) }
   })
   const health = new Map<string, MemberHealth>()
-  const masters = createMasters(options, { ...deps, clients, monitor, health })
+  const datadirs = new Map<string, SimDisk>()
+  const datadirOf = (name: string, seed: string): SimDisk =>
+    datadirs.set(name, createSimDisk(world.random.child(seed))).get(name) as SimDisk
+  const masters = createMasters(options, { ...deps, clients, monitor, health, datadirOf })
+  const gatewayName = (i: number): string => (i === 0 ? 'gateway' : `gateway-${i}`)
   const replicas = createReplicas(options, { ...deps, masters, health })
   const running: Gateway[] = []
   const store = new SimStore(world)
@@ -140,7 +149,7 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
     options.gateways,
     (i) =>
       new SimProcess(
-        i === 0 ? 'gateway' : `gateway-${i}`,
+        gatewayName(i),
         world,
         gatewayProgram({
           replicas: replicas.map(({ process }) => process.name),
@@ -149,6 +158,7 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
           requestTimeMaxMs: options.requestTimeMaxMs,
           isProduction,
           followNode: options.followNode,
+          datadir: options.losesPower ? datadirOf(gatewayName(i), `gateway folder ${i}`) : undefined,
           store: isProduction ? control : options.gateways > 1 ? store : undefined,
           onStart: (started) => {
             running[i] = started
@@ -177,6 +187,8 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
     processes,
     health,
     feedDisk,
+    datadirs,
+    losesPower: options.losesPower,
     monitor,
     streams: options.streams,
     horizonBlocks: options.horizonBlocks,
@@ -192,7 +204,8 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
 
 function createMasters(
   options: ClusterOptions,
-  deps: ClusterDeps & Pick<Cluster, 'clients' | 'monitor' | 'health'>,
+  deps: ClusterDeps &
+    Pick<Cluster, 'clients' | 'monitor' | 'health'> & { datadirOf(name: string, seed: string): SimDisk },
 ): Master[] {
   const { world, network, consensus, builder, clients, monitor } = deps
   const genesis = options.isAttached ? undefined : builder.genesis
@@ -216,7 +229,7 @@ function createMasters(
         network,
         faults,
         random: world.random.child(`master disk ${i}`),
-        datadir: createSimDisk(world.random.child(`master folder ${i}`)),
+        datadir: deps.datadirOf(`master-${i}`, `master folder ${i}`),
         wrapLog(log, incarnation) {
           const wrapped = monitor.wrap(log, incarnation)
           const append: typeof wrapped.append = (records) => {

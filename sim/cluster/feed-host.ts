@@ -32,6 +32,17 @@ export function feedHostProgram({ disk, network, monitor }: FeedHostDeps): Progr
         log: incarnation.log,
       },
     )
+    monitor.onOpened(log.bounds().next)
+    const append = log.append.bind(log)
+    log.append = (records) => {
+      const appended = append(records)
+      appended.then(
+        (positions) =>
+          positions.forEach((position, i) => monitor.onWritten(position, records[i] as Uint8Array)),
+        () => {}, // the host reports it
+      )
+      return appended
+    }
     log.onAppend(() => monitor.onSynced(log.bounds().next))
     const host = await startFeedHost(
       { listen: FEED, ...FEED_SECRETS },

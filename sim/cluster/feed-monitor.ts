@@ -1,6 +1,6 @@
 /**
  * Feed monitor: records every position that the feed acknowledges to a master and every record that it
- * delivers to the auditor. It checks that the record at a position never changes (P5), and tracks when each
+ * delivers to the auditor. It checks that the record at a position changes only if a fault has removed it (P5), and tracks when each
  * record is fsynced and so becomes readable (for P3).
  */
 import { equalBytes } from '#lib/bytes.ts'
@@ -33,6 +33,14 @@ export interface FeedMonitor {
   isAuditorCaughtUp(): boolean
   /** Records that the feed host has fsynced all positions below `next`. */
   onSynced(next: number): void
+  /** Records what the feed host has acknowledged, which the auditor may never get to read. */
+  onWritten(position: number, bytes: Uint8Array): void
+  /** Allows the feed to be shorter when it is next opened. */
+  expectLoss(): void
+  onOpened(next: number): void
+  wasOpened(): boolean
+  /** Returns the feed as it was before each loss of its tail. */
+  lostFeeds(): readonly (readonly LogRecord[])[]
   /** Returns the simulated time at which the record at this position became readable. */
   readableMs(position: number): number | undefined
 }
@@ -43,6 +51,10 @@ export function createFeedMonitor(world: World): FeedMonitor {
   const records: LogRecord[] = []
   const appendAttempts: AppendAttempt[] = []
   let ackedNext = 0
+  const written: LogRecord[] = []
+  const lostFeeds: LogRecord[][] = []
+  let isLossExpected = false
+  let wasOpened = false
   const readableNext = (atMs: number): number => 1 + syncedMs.findLastIndex((ms) => ms <= atMs)
   const checkRecord = (position: number, bytes: Uint8Array): void => {
     const known = first.get(position)
@@ -90,6 +102,22 @@ export function createFeedMonitor(world: World): FeedMonitor {
     onSynced(next) {
       while (syncedMs.length < next) syncedMs.push(world.scheduler.nowMs())
     },
+    onWritten: (position, bytes) => void (written[position] = { position, bytes }),
+    expectLoss: () => void (isLossExpected = true),
+    onOpened(next) {
+      wasOpened = true
+      if (!isLossExpected) return
+      isLossExpected = false
+      world.trace.line('feed', `has lost positions ${next} to ${written.length - 1}`)
+      lostFeeds.push(Object.assign([...records], written).flat())
+      for (const list of [records, written, syncedMs]) list.splice(next)
+      for (const position of first.keys()) if (position >= next) first.delete(position)
+      ackedNext = Math.min(ackedNext, next)
+      for (const [i, one] of appendAttempts.entries())
+        appendAttempts[i] = { ...one, knownNext: Math.min(one.knownNext, next) }
+    },
+    wasOpened: () => wasOpened,
+    lostFeeds: () => lostFeeds,
     readableMs: (position) => syncedMs[position],
   }
 }

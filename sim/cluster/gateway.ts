@@ -12,6 +12,10 @@ import { GATEWAY_PORT, linkAddress, masterLinkAddress, SECRET } from './addresse
 import { aborted } from '#lib/abort.ts'
 import type { FollowPolicy } from '#gateway/head/machine/follow-node.ts'
 import { GATEWAY_DEFAULTS } from '#gateway/testing/defaults.ts'
+import { DurableHead } from '#gateway/head/durable-head.ts'
+import { openHardState } from '#gateway/group/hard-state.ts'
+import { checksum } from '#sim/storage/checksum.ts'
+import type { SimDisk } from '#sim/storage/disk.ts'
 
 export interface GatewayDeps {
   readonly replicas: readonly string[]
@@ -23,6 +27,7 @@ export interface GatewayDeps {
   readonly isProduction: boolean
   readonly requestTimeMaxMs: number
   readonly followNode: FollowPolicy
+  readonly datadir: SimDisk | undefined
   readonly onStart: (gateway: Gateway) => void
 }
 
@@ -56,10 +61,15 @@ export function gatewayProgram({
   requestTimeMaxMs,
   isProduction,
   followNode,
+  datadir,
   onStart,
 }: GatewayDeps): Program {
   return async (incarnation) => {
     const scope = openScope('gateway')
+    const { clock, random, log } = incarnation
+    const disk = datadir?.open(incarnation)
+    const durableHead = disk && (await DurableHead.open({ disk, checksum, clock, log, scope }))
+    const hardState = disk && store && (await openHardState('store', { disk, random, log }))
     const gateway = startGateway(
       {
         ...GATEWAY_DEFAULTS,
@@ -83,15 +93,17 @@ export function gatewayProgram({
             listen: `${incarnation.name}:8660`,
           },
           control: store.client(incarnation),
+          hardState,
         },
+        durableHead,
         transport: createTransport(incarnation, network),
         directory: createDirectory({
           replica: replicas.map(linkAddress),
           master: masters.map(masterLinkAddress),
         }),
-        clock: incarnation.clock,
-        random: incarnation.random,
-        log: incarnation.log,
+        clock,
+        random,
+        log,
         meter: noopMeter,
       },
       scope,

@@ -12,6 +12,7 @@ import type { SimProcess } from '#sim/world/process.ts'
 import type { World } from '#sim/world/world.ts'
 import { type FaultName, FAULTS, type Probabilities } from './probabilities.ts'
 import type { ForkPlan } from './unknown-fork.ts'
+import { startPowerCuts } from './power-cuts.ts'
 
 export interface FaultPlan {
   start(): void
@@ -49,6 +50,7 @@ export function createFaultPlan(probabilities: Probabilities, deps: Deps): Fault
   return {
     start() {
       world.scheduler.after(TICK_MS, undefined, tick)
+      if (deps.cluster.losesPower) startPowerCuts(deps, () => isOver)
       deps.forkPlan?.start(deps, () => isOver)
     },
     heal() {

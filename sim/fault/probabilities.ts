@@ -43,6 +43,7 @@ export const SCENARIOS = [
   'zones',
   'hosts',
   'status',
+  'power',
 ] as const
 export type ScenarioName = (typeof SCENARIOS)[number]
 
@@ -90,6 +91,7 @@ const SCENARIO_FAULTS: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways
   zones: [],
   hosts: ['reorg'],
   status: [],
+  power: ['reorg'],
   crashes: ['kill', 'stop', 'killAtCommit', 'powerLoss', 'clientRestart', 'reorg'],
   network: ['breakConnection', 'partition', 'isolate', 'slowNetwork', 'pause', 'reorg'],
   disk: ['powerLoss', 'slowDisk', 'fullDisk', 'failingDisk', 'fullStore', 'kill'],
@@ -150,7 +152,8 @@ export function probabilitiesOf(name: ScenarioName, random: Prng): Probabilities
     if (name === 'mixed' || name === 'gateways')
       return isOn && !NEVER_MIXED.includes(fault) ? MAX_PROBABILITIES[fault] * intensity : 0
     if (!SCENARIO_FAULTS[name].includes(fault)) return 0
-    if (name === 'stalls' && fault === 'reorg') return (MAX_PROBABILITIES.reorg * intensity) / 2
+    if ((name === 'stalls' || name === 'power') && fault === 'reorg')
+      return (MAX_PROBABILITIES.reorg * intensity) / 2
     // A deadline for the head applies only while the processes stay up, so some seeds must have few faults.
     const isLeftOut = !isOn && fault !== 'reorg'
     return MAX_PROBABILITIES[fault] * (name !== 'unknown-forks' ? 1 : isLeftOut ? 0 : intensity)

@@ -34,6 +34,7 @@ import { openStore } from '#store/open-store.ts'
 import { WARM_UP_MS } from './zones.ts'
 import { createFollowsNodeChecker } from '#sim/checker/follows-node.ts'
 import { followsNode } from './options.ts'
+import { createNoStepBackChecker } from '#sim/checker/no-step-back.ts'
 
 export interface Checkers {
   onExchange(exchange: Exchange): void
@@ -71,11 +72,12 @@ export function createCheckers(
     fetchedState,
     createProvenChecker(deps),
     localProving,
+    ...(scenario === 'power' ? [createNoStepBackChecker(deps)] : []),
     neverInvented,
     nothingLost,
     createPublishedOnceChecker(deps),
     createBoundedChecker(deps),
-    ...subscribed.map((_, i) => createSubscriptionChecker(deps, i, !followsNode(scenario))),
+    ...subscribed.map((_, i) => createSubscriptionChecker(deps, i, cluster.losesPower || !followsNode(scenario))),
     createExactFramesChecker(deps),
     ...(scenario === 'faulty-replicas' ? [createResponseLatencyChecker(deps)] : []),
     ...(scenario === 'dropped-blocks' ? [createLatestReadsChecker(deps)] : []),
@@ -95,9 +97,12 @@ export function createCheckers(
       for (const checker of checkers) checker.onFrame?.({ master, frame, block })
     }
   for (const { process, disk } of cluster.replicas) {
-    const store = openStore(disk.kv, { compress: noCompression })
+    let store = openStore(disk.kv, { compress: noCompression })
     let isInitialized = false
     disk.onCommit(() => {
+      // A power cut can take a store back to before its first commit.
+      if (cluster.losesPower)
+        [store, isInitialized] = [openStore(disk.kv, { compress: noCompression }), false]
       isInitialized ||= store.identity() !== undefined
       if (!isInitialized) return
       const snapshot = store.snapshot()

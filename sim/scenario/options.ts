@@ -54,6 +54,7 @@ export interface Tries {
 const TRIES_CHANCE: Partial<Record<ScenarioName, number>> = {
   tries: 1,
   mixed: 0.2,
+  power: 0.2,
   'deep-reorgs': 0.25,
   'unknown-forks': 0.2,
 }
@@ -103,7 +104,10 @@ export function drawBlocksBefore(
 /** Returns which masters of an attached cluster keep a local store. Clusters mix both kinds of master. */
 export function drawLocalStores({ scenario }: ScenarioOptions, { masters }: Sizes, random: Prng): boolean[] {
   const isOwnScenario = scenario === 'local-proving'
-  const isMixed = scenario === 'dishonest-master' || (scenario === 'unknown-forks' && random.chance(0.3))
+  const isMixed =
+    scenario === 'power' ||
+    scenario === 'dishonest-master' ||
+    (scenario === 'unknown-forks' && random.chance(0.3))
   if (!isOwnScenario && !isMixed) return []
   return Array.from({ length: masters }, (_, i) => random.chance(0.5) || (isOwnScenario && i === 0))
 }
@@ -117,6 +121,7 @@ const FAULTS_MS_MIN: Partial<Record<ScenarioName, number>> = {
   'dropped-blocks': 6_000,
   'replica-outage': 6_000,
   stalls: 32_000,
+  power: 20_000,
   throttled: 6_000,
   'local-proving': 8_000,
   'unknown-forks': 5_000,
@@ -180,11 +185,12 @@ export function drawSizes(options: ScenarioOptions, random: Prng): Sizes {
   if (scenario === 'status') sizes.streams = 1 // its runs are long
   // The nodes must keep the state of the served head until it follows them.
   if (scenario === 'stalls') sizes.blockMs = 1_200
+  if (scenario === 'power') sizes.blockMs *= 3
   const paced = isMaintenance ? { ...sizes, blockMs: random.pick(MAINTENANCE_BLOCK_MS) } : sizes
   return blockMs === undefined ? paced : { ...paced, blockMs }
 }
 
 /** Returns true if the gateways of a scenario follow the node when the pipeline stalls. */
 export function followsNode(scenario: ScenarioName): boolean {
-  return scenario === 'stalls' || scenario === 'status'
+  return scenario === 'stalls' || scenario === 'status' || scenario === 'power'
 }

@@ -165,6 +165,7 @@ function createSimulation(options: ScenarioOptions, world: World) {
   const hasHosts = ['hosts', 'status'].includes(options.scenario)
   const hasZones = options.scenario === 'zones' || hasHosts
   const hasStalls = options.scenario === 'stalls'
+  const losesPower = options.scenario === 'power'
   const isDeep = options.scenario === 'deep-reorgs'
   const consensus = new Consensus(
     {
@@ -177,7 +178,7 @@ function createSimulation(options: ScenarioOptions, world: World) {
     builder,
     world,
   )
-  const horizonBlocks = isDeep || hasHosts ? HORIZON_BLOCKS_DEEP : HORIZON_BLOCKS
+  const horizonBlocks = isDeep || hasHosts || losesPower ? HORIZON_BLOCKS_DEEP : HORIZON_BLOCKS
   const cluster = createCluster(
     {
       ...sizes,
@@ -192,10 +193,11 @@ function createSimulation(options: ScenarioOptions, world: World) {
       gateways:
         options.scenario === 'gateways' || hasZones
           ? 3
-          : hasStalls
+          : hasStalls || losesPower
             ? world.random.child('gateways').pick([1, 3])
             : 1,
-      followNode: followsNode(options.scenario) ? 'auto' : 'never',
+      losesPower,
+      followNode: followsNode(options.scenario) && !(losesPower && world.seed % 3 === 0) ? 'auto' : 'never',
       isProduction: hasZones,
     },
     { world, network, consensus, builder },
@@ -205,7 +207,7 @@ function createSimulation(options: ScenarioOptions, world: World) {
     forkPlan,
   })
   const faults = createFaultPlan(probabilities, { world, network, cluster, consensus, forkPlan })
-  const thinkMs = { min: 20, max: hasHosts || hasStalls ? 600 : 200 }
+  const thinkMs = { min: 20, max: hasHosts || hasStalls || losesPower ? 600 : 200 }
   const timeoutMs = hasStalls ? requestTimeoutMsOf(options) : undefined
   const users = createUsers(options.users, {
     world,

@@ -28,6 +28,8 @@ export interface SimDisk {
    * trace.
    */
   crash(): string
+  /** Returns a function that takes the disk back to what is durable now, as if it had ignored all later syncs. */
+  image(): () => void
 }
 
 interface File {
@@ -51,6 +53,16 @@ export function createSimDisk(random: Prng): SimDisk {
     faults,
     open: (incarnation) => openDisk(incarnation, { files, removed }, { faults, onWrite }, random),
     onNextWrite: (listener) => void writeListeners.push(listener),
+    image() {
+      const kept = [...files]
+        .filter(([, file]) => file.isEntryDurable)
+        .map(([name, { durable }]) => [name, durable.slice()] as const)
+      return () => {
+        files.clear()
+        removed.clear()
+        for (const [name, bytes] of kept) files.set(name, { bytes, durable: bytes, isEntryDurable: true })
+      }
+    },
     crash() {
       let lost = 0
       for (const [name, file] of removed) if (!files.has(name) && random.chance(0.5)) files.set(name, file)

@@ -21,6 +21,7 @@ const EXPECTED_EXITS: readonly (readonly [process: string, code: string])[] = [
   // already in use (docs/internals/fork-choice.md).
   ['master', 'master/duplicate-id'],
   ['master', 'master/fenced'],
+  ['master', 'feed/truncated'],
   // The process cannot open its log or create its store, so it has nothing to serve.
   ['feed', 'disk/failed'],
   ['feed', 'disk/full'],

@@ -21,6 +21,11 @@ test('the head follows the node through a stall, and returns to the replicas', a
   )
 })
 
+test('no head moves back and no store is discarded when hosts and the feed lose power', async () => {
+  const output = await simulate('--seeds', `${sized(2, 24)}`, '--from', '1', '--scenario', 'power')
+  assert.match(output, /^\d+ seeds from 1, 0 failed/m)
+})
+
 for (const [scenario, fault] of [
   ['replica-outage', 'all replicas are paused or dead for 2 s'],
   ['throttled', 'all processes are paused for 400 ms of each second'],

@@ -23,6 +23,7 @@ config:
   minFreeDisk: 128MiB
   feed:
     # Required, such as [kafka-0.kafka:9092, kafka-1.kafka:9092, kafka-2.kafka:9092].
+    # A topic that you create yourself needs flush.messages=1, or a power cut loses acknowledged records.
     kafka: []
   control:
     # Required for more than one gateway, such as [http://etcd-0.etcd:2379, http://etcd-1.etcd:2379, http://etcd-2.etcd:2379].

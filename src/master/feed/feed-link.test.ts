@@ -89,10 +89,11 @@ test('FeedLink rejects appends while reconnecting, until it has read the newer r
   assert.equal(await opened.append([utf8('c')]), 2)
 })
 
-test('FeedLink does not append to a truncated feed, and fails if other records reuse the lost positions', async () => {
+for (const [how, since] of [['is shorter', []], ['has other records', ['x', 'y']]] as const)
+test(`FeedLink fails without appending if the feed has lost its tail and ${how}`, async () => {
   const [whole, restored] = [createMemoryRecordLog(), createMemoryRecordLog()]
   await whole.append([utf8('a'), utf8('b')])
-  await restored.append([utf8('a')])
+  await restored.append(['a', ...since].map(utf8))
   const logs = [whole]
   const clock = createVirtualClock()
   const taken: number[] = []
@@ -110,11 +111,9 @@ test('FeedLink does not append to a truncated feed, and fails if other records r
   )
   const ended = opened.recover(signal).catch(faultCode)
   await clock.advance(10_000)
+  assert.equal(await ended, 'feed/truncated')
   await assert.rejects(opened.append([utf8('c')]), { code: 'feed/lost' })
-  await restored.append([utf8('another b'), utf8('another c')])
   await assert.rejects(opened.readToEnd(), { code: 'feed/lost' })
-  await clock.advance(10_000)
-  assert.equal(await ended, 'feed/replaced')
   assert.deepEqual(taken, [0, 1])
 })
 

@@ -44,6 +44,7 @@ export class FeedLink {
   #next = 0
   #last: LogRecord | undefined
   #openSinceMs = 0
+  #isTruncated = false
   #recovering: Promise<void> | undefined
 
   /**
@@ -145,7 +146,8 @@ export class FeedLink {
   recover(signal: AbortSignal): Promise<void> {
     if (this.#recovering === undefined) this.#deps.metrics.feedReconnects.add(1)
     this.#recovering ??= this.#reopenAfterDelay(signal).finally(() => {
-      this.#recovering = undefined
+      // Nothing that was derived from lost records may be appended.
+      if (!this.#isTruncated) this.#recovering = undefined
     })
     return this.#recovering
   }
@@ -226,6 +228,7 @@ export class FeedLink {
   /** @throws Fault feed/truncated, because all that the master has derived from the lost records is void */
   async #verify({ position, bytes }: LogRecord): Promise<void> {
     if (!(await hasLost(this.#log(), { position, digest: digestOf(bytes) }))) return
+    this.#isTruncated = true
     this.#deps.conditions.set('feed/unreachable', false)
     this.#deps.conditions.set('feed/truncated', true, { position })
     throw new Fault(

@@ -24,8 +24,8 @@ export const followNodeMutants: readonly (Mutant | TestedMutant)[] = [
     ...patchOf([
       'a later position suffices after a node head',
       COORDINATOR,
-      '|| mayFollowNodeHead(served, proposed)',
-      '|| true',
+      '? mayFollowNodeHead(served, proposed)',
+      '? true',
     ]),
     caughtBy: ['P3'],
     scenario: 'head-switch-machines',

@@ -33,6 +33,7 @@ export const SLOW_SCENARIOS: readonly ScenarioName[] = [
   'zones',
   'hosts',
   'status',
+  'power',
 ]
 /** The scenarios of `all`. Their seeds take about equally long. */
 const ALL = SCENARIOS.filter((name) => !SLOW_SCENARIOS.includes(name))

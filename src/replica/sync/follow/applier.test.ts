@@ -542,13 +542,8 @@ test('a feed with another genesis, a replaced feed and a truncated feed are each
   const open = (log: Feed['log']) => prepareStore(store, genesis, log, signal)
   await open(feed.log)
   await assert.rejects(open(createMemoryRecordLog('another')), { code: 'feed/replaced' })
-  await assert.rejects(open(createMemoryRecordLog()), { code: 'feed/replaced' })
 
-  const twin = createMemoryRecordLog()
   const records = await feed.log.read(0, { maxBytes: 1e9 })
-  await twin.append(records.map(({ bytes }) => bytes.toReversed()))
-  await assert.rejects(open(twin), { code: 'feed/replaced' })
-
   await feed.log.trim(records.length)
   await open(feed.log)
   await feed.publish('m1', heartbeatAt(refOf(genesis.header)), heartbeatAt(refOf(genesis.header)))

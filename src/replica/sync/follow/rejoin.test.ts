@@ -1,0 +1,131 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { type Frame, refOf } from '#chain/block/frame.ts'
+import { silent } from '#io/logger.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createApplierMetrics } from '#replica/sync/metrics.ts'
+import { Feed, headAt, heartbeatAt, partsOf, stored } from '#replica/sync/testing/feed.ts'
+import { feedWithGap } from '#replica/sync/testing/gap.ts'
+import { openStore } from '#store/open-store.ts'
+import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
+import { inSnapshot } from '#store/store.ts'
+import { comparable, dumpTables } from '#store/testing/dump.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { createMeterRegistry } from '#telemetry/registry.ts'
+import { Applier } from './applier.ts'
+import { rejoinFeed } from './rejoin.ts'
+import { isAheadOfFeed, prepareStore, readStartingPoint } from './starting-point.ts'
+
+const OPTIONS = { horizon: { kind: 'all' }, verify: 'digest' } as const
+const { signal } = new AbortController()
+const recordsOf = (log: RecordLog, from = 0) => log.read(from, { maxBytes: Infinity })
+
+/** Creates a store that has applied a whole feed. */
+async function replicaOf({ chain, log }: Feed) {
+  const kv = memoryKeyValue()
+  const store = openStore(kv, { compress: stored })
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+  const metrics = createApplierMetrics(createMeterRegistry())
+  const deps = { store, sharedStatus, metrics, compress: stored, clock: createVirtualClock(), log: silent, moved() {} }
+  const follow = async (feed: RecordLog): Promise<void> => {
+    let applier = new Applier(OPTIONS, deps, readStartingPoint(store))
+    for (const record of await recordsOf(feed, applier.position())) {
+      applier.apply([record])
+      if (applier.wasReset()) applier = new Applier(OPTIONS, deps, readStartingPoint(store))
+    }
+    while (applier.compact()) continue
+  }
+  await prepareStore(store, chain.genesis, log, signal)
+  await follow(log)
+  return {
+    follow,
+    heads: () => inSnapshot(store, ({ heads }) => heads),
+    tables: () => comparable(dumpTables(kv)),
+    /** Returns whether the records that are on the feed now suffice. */
+    async rejoin(feed: RecordLog): Promise<boolean> {
+      assert.ok(await isAheadOfFeed(store, feed))
+      const tail = async function* (from: number) {
+        yield await recordsOf(feed, from)
+      }
+      await rejoinFeed(OPTIONS, { ...deps, feed: { ...feed, tail }, onRecords() {} }, signal)
+      return !(await isAheadOfFeed(store, feed))
+    },
+  }
+}
+
+async function truncated(feed: Feed, length: number): Promise<Feed> {
+  const rest = new Feed(feed.chain)
+  await rest.log.append((await recordsOf(feed.log)).slice(0, length).map(({ bytes }) => bytes))
+  return rest
+}
+
+async function publish(feed: Feed, master: string, frames: readonly Frame[], finalized?: Frame): Promise<void> {
+  for (const frame of frames) await feed.publish(master, ...partsOf(frame, 2), headAt(frame, finalized))
+}
+
+test('a store rejoins a feed that was cut at any position, on whichever branch that continues', async () => {
+  const feed = new Feed()
+  const trunk = feed.branch(undefined, 'trunk', 2)
+  const [left, right, unseen] = ['left', 'right', 'unseen'].map((name) => feed.branch(trunk[1], name, 5)) as [Frame[], Frame[], Frame[]]
+  await feed.begin()
+  await publish(feed, 'm1', [...trunk, ...left.slice(0, 1)])
+  await publish(feed, 'm1', right.slice(0, 2), trunk[1])
+  for (let length = 0; length < (await feed.log.bounds()).next; length++)
+    for (const branch of [left, right, unseen]) {
+      const [replica, rest] = [await replicaOf(feed), await truncated(feed, length)]
+      const before = replica.heads()
+      if (length === 0) await rest.begin()
+      await publish(rest, 'm2', trunk)
+      assert.equal(await replica.rejoin(rest.log), false)
+      assert.deepEqual(replica.heads(), before)
+      await publish(rest, 'm2', branch, trunk[1])
+      assert.ok(await replica.rejoin(rest.log), `cut at ${length}`)
+      await replica.follow(rest.log)
+      const fresh = await replicaOf(rest)
+      assert.deepEqual([replica.heads(), replica.tables()], [fresh.heads(), fresh.tables()])
+    }
+})
+
+test('a store waits for the feed to finalize as much, and never leaves its finalized block', async () => {
+  const feed = new Feed()
+  const [own, other] = [feed.branch(undefined, 'own', 3), feed.branch(undefined, 'other', 4)]
+  await feed.begin()
+  await publish(feed, 'm1', own, own[1])
+  for (const [frames, finalized] of [[own, own[0]], [other, other[2]]] as const) {
+    const rest = await truncated(feed, 1)
+    await publish(rest, 'm2', frames, finalized)
+    assert.equal(await (await replicaOf(feed)).rejoin(rest.log), false)
+  }
+})
+
+test('a store rejoins a trimmed feed from a checkpoint, if it has one in common', async () => {
+  const feed = new Feed()
+  const frames = feed.branch(undefined, 'a', 12)
+  await feed.begin()
+  for (const frame of frames) {
+    await feed.publish('m1', ...Array.from({ length: 50 }, () => heartbeatAt(refOf(frame.block.header))))
+    await publish(feed, 'm1', [frame])
+  }
+  for (const length of [600, 450, 300, 220]) {
+    const [replica, rest] = [await replicaOf(feed), await truncated(feed, length)]
+    await publish(rest, 'm2', frames)
+    await rest.log.trim(200)
+    if (length > 256) assert.ok(await replica.rejoin(rest.log))
+    else await assert.rejects(replica.rejoin(rest.log), { code: 'feed/too-old' })
+  }
+})
+
+test('a store keeps what it has since a gap, if a trimmed feed loses that gap and repeats it', async () => {
+  const { feed } = await feedWithGap((head) => [
+    ...Array.from({ length: 130 }, () => heartbeatAt(refOf(head.block.header))),
+    headAt(head, head),
+  ])
+  const [replica, rest] = [await replicaOf(feed), await truncated(feed, 140)]
+  const before = replica.tables()
+  await rest.publish('m1', heartbeatAt(replica.heads().head))
+  await rest.log.append((await recordsOf(feed.log, 140)).map(({ bytes }) => bytes))
+  await rest.log.trim(100)
+  assert.ok(await replica.rejoin(rest.log))
+  assert.deepEqual(replica.tables(), before)
+})
