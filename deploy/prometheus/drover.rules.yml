@@ -281,6 +281,15 @@ groups:
           summary: "{{ $labels.instance }}: the feed is unreachable or rejects the connection: retrying"
           description: See the log for the reason; check the feed host or the brokers, and the network.
           runbook: docs/operations/runbooks.md#droverfeedunreachable
+      - alert: DroverFeedTruncated
+        expr: drover_replica_condition{code="feed/truncated"} == 1 or drover_master_condition{code="feed/truncated"} == 1 or drover_gateway_condition{code="feed/truncated"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the feed has lost its newest records: waiting for the masters to publish those blocks again"
+          description: Check that a master runs and that its node has caught up; on Kafka, set flush.messages=1 on the topic.
+          runbook: docs/operations/runbooks.md#droverfeedtruncated
       - alert: DroverFeedSilent
         expr: drover_replica_condition{code="feed/silent"} == 1 or drover_master_condition{code="feed/silent"} == 1
         for: 5m

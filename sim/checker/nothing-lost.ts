@@ -76,7 +76,8 @@ export function createNothingLostChecker(
         for (const table of Object.keys(fresh) as (keyof typeof fresh)[]) {
           if (mayDiffer(table)) continue
           const difference = firstDifference(
-withoutSource(table, mayHaveExtraRows(table) ? commonRows(own[table], fresh[table]) : own[table]), withoutSource(table, fresh[table]),
+            withoutSource(table, mayHaveExtraRows(table) ? commonRows(own[table], fresh[table]) : own[table]),
+            withoutSource(table, fresh[table]),
           )
           if (difference !== undefined) return fail(`${process.name}: table ${table} ${difference}`)
         }

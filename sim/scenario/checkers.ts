@@ -77,7 +77,9 @@ export function createCheckers(
     nothingLost,
     createPublishedOnceChecker(deps),
     createBoundedChecker(deps),
-    ...subscribed.map((_, i) => createSubscriptionChecker(deps, i, cluster.losesPower || !followsNode(scenario))),
+    ...subscribed.map((_, i) =>
+      createSubscriptionChecker(deps, i, cluster.losesPower || !followsNode(scenario)),
+    ),
     createExactFramesChecker(deps),
     ...(scenario === 'faulty-replicas' ? [createResponseLatencyChecker(deps)] : []),
     ...(scenario === 'dropped-blocks' ? [createLatestReadsChecker(deps)] : []),

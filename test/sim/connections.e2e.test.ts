@@ -68,7 +68,7 @@ async function startCluster(t: TestContext) {
       ...{ gateways: 3, masters: 1, replicas: 1, streams: 2, isProduction: true, followNode: 'never' },
       ...{ heartbeatMs: 1_000, partBytesMax: 900_000, horizonBlocks: 9, localStores: [] },
       ...{ dishonesty: undefined, tries: undefined, offers: undefined },
-      ...{ isAttached: false, dropsBlocks: false, requestTimeMaxMs: 30_000 },
+      ...{ isAttached: false, dropsBlocks: false, losesPower: false, requestTimeMaxMs: 30_000 },
     },
     { world, network, consensus, builder },
   )

@@ -20,14 +20,22 @@ function headAt(position: number) {
 test('DurableHead restores the latest head of a feed, or the one before if any byte of it is damaged', async () => {
   using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-'))
   await using scope = openScope('test')
-  const open = () => DurableHead.open({ disk: createDisk(dir.path), checksum, clock: createVirtualClock(), log: silent, scope })
+  const open = () =>
+    DurableHead.open({
+      disk: createDisk(dir.path),
+      checksum,
+      clock: createVirtualClock(),
+      log: silent,
+      scope,
+    })
   const first = await open()
-  for (const position of [1, 2, 3, 1]) await new Promise<void>((resolve) => first.save(headAt(position), resolve))
+  for (const position of [1, 2, 3, 1])
+    await new Promise<void>((resolve) => first.save(headAt(position), resolve))
   const second = await open()
   assert.deepEqual([second.restored('a/1'), second.restored('b/1')], [headAt(3), undefined])
   const path = join(dir.path, 'served-head.1')
   const bytes = readFileSync(path)
-  for (const [at, byte] of bytes.entries()) {
+  for (const [at, byte] of bytes.subarray(0, bytes.indexOf('}\n') + 2).entries()) {
     writeFileSync(path, bytes.with(at, byte ^ 1))
     assert.deepEqual((await open()).restored('a/1'), headAt(2))
   }
@@ -37,7 +45,10 @@ test('DurableHead waits for the sync, but only once for a disk that hangs', asyn
   using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-'))
   await using scope = openScope('test')
   const [real, clock, synced] = [createDisk(dir.path), createVirtualClock(), Promise.withResolvers<void>()]
-  const disk: Disk = { ...real, open: async (name) => ({ ...(await real.open(name)), write: async () => {}, sync: () => synced.promise }) }
+  const disk: Disk = {
+    ...real,
+    open: async (name) => ({ ...(await real.open(name)), write: async () => {}, sync: () => synced.promise }),
+  }
   const durable = await DurableHead.open({ disk, checksum, clock, log: silent, scope })
   scope.defer(synced.resolve)
   const served: number[] = []

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import '#test/support/wasm.ts'
 import { toHex, utf8 } from '#lib/bytes.ts'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
@@ -89,33 +90,36 @@ test('FeedLink rejects appends while reconnecting, until it has read the newer r
   assert.equal(await opened.append([utf8('c')]), 2)
 })
 
-for (const [how, since] of [['is shorter', []], ['has other records', ['x', 'y']]] as const)
-test(`FeedLink fails without appending if the feed has lost its tail and ${how}`, async () => {
-  const [whole, restored] = [createMemoryRecordLog(), createMemoryRecordLog()]
-  await whole.append([utf8('a'), utf8('b')])
-  await restored.append(['a', ...since].map(utf8))
-  const logs = [whole]
-  const clock = createVirtualClock()
-  const taken: number[] = []
-  const opened = await FeedLink.open(
-    ({ position }) => void taken.push(position),
-    {
-      openLog: async () => logs.pop() ?? restored,
-      clock,
-      random: createPrng(1),
-      log: silent,
-      metrics,
-      conditions,
-    },
-    signal,
-  )
-  const ended = opened.recover(signal).catch(faultCode)
-  await clock.advance(10_000)
-  assert.equal(await ended, 'feed/truncated')
-  await assert.rejects(opened.append([utf8('c')]), { code: 'feed/lost' })
-  await assert.rejects(opened.readToEnd(), { code: 'feed/lost' })
-  assert.deepEqual(taken, [0, 1])
-})
+for (const [how, since] of [
+  ['is shorter', []],
+  ['has other records', ['x', 'y']],
+] as const)
+  test(`FeedLink fails without appending if the feed has lost its tail and ${how}`, async () => {
+    const [whole, restored] = [createMemoryRecordLog(), createMemoryRecordLog()]
+    await whole.append([utf8('a'), utf8('b')])
+    await restored.append(['a', ...since].map(utf8))
+    const logs = [whole]
+    const clock = createVirtualClock()
+    const taken: number[] = []
+    const opened = await FeedLink.open(
+      ({ position }) => void taken.push(position),
+      {
+        openLog: async () => logs.pop() ?? restored,
+        clock,
+        random: createPrng(1),
+        log: silent,
+        metrics,
+        conditions,
+      },
+      signal,
+    )
+    const ended = opened.recover(signal).catch(faultCode)
+    await clock.advance(10_000)
+    assert.equal(await ended, 'feed/truncated')
+    await assert.rejects(opened.append([utf8('c')]), { code: 'feed/lost' })
+    await assert.rejects(opened.readToEnd(), { code: 'feed/lost' })
+    assert.deepEqual(taken, [0, 1])
+  })
 
 const HASH = toHex(new Uint8Array(32)) as BlockHash
 const GENERATION: Generation = {

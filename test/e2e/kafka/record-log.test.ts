@@ -105,9 +105,18 @@ suite('a feed on Kafka', needs('kafka'), () => {
 
   test('a new topic syncs every record, and one that does not is accepted with a warning', async () => {
     const [created, older, kafka] = [newTopic(), newTopic(), client()]
-    await kafka.create(older, 1, { 'retention.ms': '-1', 'max.message.bytes': '8388608', 'message.timestamp.type': 'LogAppendTime' })
+    await kafka.create(older, 1, {
+      'retention.ms': '-1',
+      'max.message.bytes': '8388608',
+      'message.timestamp.type': 'LogAppendTime',
+    })
     const warnings: string[] = []
-    const options = { ...OPEN, brokers: [broker.address], mayCreate: true, warn: (text: string) => void warnings.push(text) }
+    const options = {
+      ...OPEN,
+      brokers: [broker.address],
+      mayCreate: true,
+      warn: (text: string) => void warnings.push(text),
+    }
     for (const topic of [created, older]) await (await openKafkaRecordLog({ ...options, topic })).close()
     assert.equal((await kafka.settings(created)).get('flush.messages'), '1')
     await kafka.close()

@@ -95,8 +95,8 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
     ['a member is removed without a floor', 'latest(ledger.floor, phase.served)', 'ledger.floor'],
     [
       "a takeover starts at a replica's head instead of the feed's end",
-      'if (input.isEnd) view.end',
-      'view.end',
+      'if (input.isEnd) Object',
+      'Object',
     ],
   ]),
   ...mutantsOf('head-switch-authority', 'gateway/head/leases/authority', [

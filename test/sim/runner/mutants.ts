@@ -199,7 +199,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'the feed position is stored one record too low',
-    file: 'src/replica/sync/follow/commit-writer.ts',
+    file: 'src/replica/sync/commit/feed-checkpoints.ts',
     find: 'writer.setMachine(position, ',
     replace: 'writer.setMachine(position - 1, ',
     caughtBy: ['bug', 'P3'],

@@ -99,7 +99,8 @@ export function recordStatus(view: Streams, status: Status): boolean {
   })
   const { timeoutMs = STATUS_TIMEOUT_MS.min } = status
   stepLiveness(view.liveness, isVoter ? { kind: 'seen', id, nowMs, timeoutMs } : { kind: 'left', id })
-  if (isAheadOfFeed || head.position < (before?.head.position ?? 0))
+  // A replica may rejoin a truncated feed between two statuses, whereas a master restarts.
+  if (isAheadOfFeed || (role === 'replica' && head.position < (before?.head.position ?? 0)))
     stepClaims(view.claims, { kind: 'left', group })
   if (routable && !isRepeated && !isAheadOfFeed)
     for (const one of [...passed, head])

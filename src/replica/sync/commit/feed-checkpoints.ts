@@ -53,6 +53,19 @@ export function readFeedCheckpoints(stored: Pick<StoreWriter, 'side'>): FeedChec
   })
 }
 
+/** Returns a change that writes the store's checkpoints back after a reset, or undefined if it has none. */
+export function copyFeedCheckpoints(
+  stored: Pick<StoreWriter, 'side'>,
+): ((writer: StoreWriter) => void) | undefined {
+  const rows = CHECKPOINT_SLOTS.map(keyOf).flatMap((key) => {
+    const bytes = stored.side(key)
+    return bytes === undefined ? [] : { key, value: Uint8Array.from(bytes) }
+  })
+  return rows.length === 0
+    ? undefined
+    : (writer) => rows.forEach(({ key, value }) => writer.putSide(key, value))
+}
+
 function keyOf(slot: number): Uint8Array {
   return utf8(`checkpoint-${slot}`)
 }

@@ -16,6 +16,7 @@ import type { FeedMachine } from '#feed/fork-choice/machine.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
 import type { Store } from '#store/store.ts'
+import { copyFeedCheckpoints } from './feed-checkpoints.ts'
 
 /** Everything that the store needs from a `rebase` record. */
 export interface StoreReset {
@@ -51,6 +52,7 @@ export function resetStore(
   })
   const snapshot = store.snapshot()
   const { sequence } = snapshot
+  const keepCheckpoints = copyFeedCheckpoints(snapshot) // the feed may lose this very record
   snapshot.release()
   sharedStatus.setSequence(sequence + 1)
   store.commit((writer) => {
@@ -60,4 +62,7 @@ export function resetStore(
   })
   sharedStatus.setSequence(sequence + 2)
   store.finishRestart()
+  if (keepCheckpoints === undefined) return
+  sharedStatus.setSequence(sequence + 3)
+  store.commit(keepCheckpoints, 'reserve')
 }

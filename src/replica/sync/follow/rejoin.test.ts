@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import '#test/support/wasm.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import { silent } from '#io/logger.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
@@ -12,7 +13,7 @@ import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-
 import { inSnapshot } from '#store/store.ts'
 import { comparable, dumpTables } from '#store/testing/dump.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
-import { createMeterRegistry } from '#telemetry/registry.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { Applier } from './applier.ts'
 import { rejoinFeed } from './rejoin.ts'
 import { isAheadOfFeed, prepareStore, readStartingPoint } from './starting-point.ts'
@@ -27,7 +28,15 @@ async function replicaOf({ chain, log }: Feed) {
   const store = openStore(kv, { compress: stored })
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   const metrics = createApplierMetrics(createMeterRegistry())
-  const deps = { store, sharedStatus, metrics, compress: stored, clock: createVirtualClock(), log: silent, moved() {} }
+  const deps = {
+    store,
+    sharedStatus,
+    metrics,
+    compress: stored,
+    clock: createVirtualClock(),
+    log: silent,
+    moved() {},
+  }
   const follow = async (feed: RecordLog): Promise<void> => {
     let applier = new Applier(OPTIONS, deps, readStartingPoint(store))
     for (const record of await recordsOf(feed, applier.position())) {
@@ -60,14 +69,23 @@ async function truncated(feed: Feed, length: number): Promise<Feed> {
   return rest
 }
 
-async function publish(feed: Feed, master: string, frames: readonly Frame[], finalized?: Frame): Promise<void> {
+async function publish(
+  feed: Feed,
+  master: string,
+  frames: readonly Frame[],
+  finalized?: Frame,
+): Promise<void> {
   for (const frame of frames) await feed.publish(master, ...partsOf(frame, 2), headAt(frame, finalized))
 }
 
 test('a store rejoins a feed that was cut at any position, on whichever branch that continues', async () => {
   const feed = new Feed()
   const trunk = feed.branch(undefined, 'trunk', 2)
-  const [left, right, unseen] = ['left', 'right', 'unseen'].map((name) => feed.branch(trunk[1], name, 5)) as [Frame[], Frame[], Frame[]]
+  const [left, right, unseen] = ['left', 'right', 'unseen'].map((name) => feed.branch(trunk[1], name, 5)) as [
+    Frame[],
+    Frame[],
+    Frame[],
+  ]
   await feed.begin()
   await publish(feed, 'm1', [...trunk, ...left.slice(0, 1)])
   await publish(feed, 'm1', right.slice(0, 2), trunk[1])
@@ -92,7 +110,10 @@ test('a store waits for the feed to finalize as much, and never leaves its final
   const [own, other] = [feed.branch(undefined, 'own', 3), feed.branch(undefined, 'other', 4)]
   await feed.begin()
   await publish(feed, 'm1', own, own[1])
-  for (const [frames, finalized] of [[own, own[0]], [other, other[2]]] as const) {
+  for (const [frames, finalized] of [
+    [own, own[0]],
+    [other, other[2]],
+  ] as const) {
     const rest = await truncated(feed, 1)
     await publish(rest, 'm2', frames, finalized)
     assert.equal(await (await replicaOf(feed)).rejoin(rest.log), false)
