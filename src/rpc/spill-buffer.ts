@@ -1,5 +1,5 @@
 /** A buffer that spills to a spool file, so that only the end of a large response is in memory. */
-import type { Spools } from '#io/storage/spools.ts'
+import type { Spool, Spools } from '#io/storage/spools.ts'
 import { release } from '#lib/bytes.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import { JsonBytes } from '#rpc/encode/json-bytes.ts'
@@ -7,7 +7,7 @@ import { retryFailure } from './retry-reasons.ts'
 
 /** The contents of a buffer, as data that can cross threads. */
 export interface SpillState {
-  readonly spool: string | undefined
+  readonly spool: Spool | undefined
   readonly spooledBytes: number
   readonly rest: Uint8Array
 }
@@ -27,13 +27,13 @@ export class SpillBuffer {
   /** A write throws an `RpcFailure` if the disk has no room. One write is never split between disk and memory. */
   readonly out = new JsonBytes(undefined, (bytes) => this.#spill(bytes, this.#options.heldBytesMax))
   readonly #options: SpillOptions
-  #spool: string | undefined
+  #spool: Spool | undefined
   #spooledBytes = 0
 
   constructor(options: SpillOptions, resumed?: SpillState) {
     this.#options = options
     if (resumed === undefined) return
-    this.#spool = resumed.spool
+    this.#spool = resumed.spool && { ...resumed.spool, checksums: [...resumed.spool.checksums] }
     this.#truncateSpool(resumed.spooledBytes) // an attempt that has failed may have written more
     this.out.raw(resumed.rest)
   }
@@ -46,7 +46,7 @@ export class SpillBuffer {
   readAt(offset: number, length: number): Uint8Array {
     const at = offset - this.#spooledBytes
     if (at >= 0) return this.out.view().slice(at, at + length)
-    return (this.#options.spools as Spools).readAt(this.#spool as string, offset, length)
+    return (this.#options.spools as Spools).readAt(this.#spool as Spool, offset, length)
   }
 
   /** Discards everything after the first `length` bytes. */

@@ -7,19 +7,28 @@ import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { LimitTable } from '#lib/limit.ts'
 import type { OptionTable } from '#lib/options.ts'
 
+/** The handle of a spool, which can cross threads. It holds the checksums, so that a truncated file is noticed too. */
+export interface Spool {
+  readonly name: string
+  length: number
+  /** The CRC-32C of each page. */
+  readonly checksums: number[]
+}
+
+/** Whatever reads a spool throws Fault disk/failed if its file is damaged. */
 export interface Spools {
   /** The size of the largest response, which its writer enforces. */
   readonly responseBytesMax: number
-  /** Creates an empty spool that counts against this caller's quota, and returns its name. */
-  create(client?: CallerKey): string
+  /** Creates an empty spool that counts against this caller's quota. */
+  create(client?: CallerKey): Spool
   /** Appends bytes synchronously. Returns false if the quota or the disk has no space for them. */
-  append(name: string, bytes: Uint8Array): boolean
+  append(spool: Spool, bytes: Uint8Array): boolean
   /** Reads back some of the appended bytes synchronously. */
-  readAt(name: string, offset: number, length: number): Uint8Array
-  truncate(name: string, length: number): void
+  readAt(spool: Spool, offset: number, length: number): Uint8Array
+  truncate(spool: Spool, length: number): void
   /** Streams a spool, and deletes it when the stream ends, fails or is cancelled. */
-  read(name: string): ByteStream
-  drop(name: string): void
+  read(spool: Spool): ByteStream
+  drop(spool: Spool): void
 }
 
 export const responseSizeOptions = {

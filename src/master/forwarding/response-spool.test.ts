@@ -20,7 +20,7 @@ async function forward({
   const file: Uint8Array[] = []
   const spools: Spools = {
     responseBytesMax: 1e9,
-    create: () => 'only',
+    create: () => ({ name: 'only', length: 0, checksums: [] }),
     append: (_, bytes) => file.length < piecesOnDisk && file.push(bytes.slice()) > 0,
     read: () => concatStreams([file.splice(0)]),
     drop: () => void file.splice(0),

@@ -38,7 +38,7 @@ test('spools share one quota; an expired spool is evicted and its reader fails',
   const [old, young] = [spools.create(), spools.create()]
   assert.ok(spools.append(old, new Uint8Array(6)))
   assert.ok(!spools.append(young, new Uint8Array(5)))
-  utimesSync(join(folder, old), 0, 0)
+  utimesSync(join(folder, old.name), 0, 0)
   assert.ok(spools.append(young, new Uint8Array(5)))
   await assert.rejects(collectBody({ body: spools.read(old) }), /cannot be read/)
 })

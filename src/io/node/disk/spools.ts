@@ -19,11 +19,15 @@ import { extname, join } from 'node:path'
 import type { ByteStream } from '#lib/byte-stream.ts'
 import { freeDiskBytes } from './free-space.ts'
 import { release } from '#lib/bytes.ts'
-import type { Spools } from '#io/storage/spools.ts'
+import type { Spool, Spools } from '#io/storage/spools.ts'
 import { openReadable } from './readable-file.ts'
 import { makeDirectory } from './make-directory.ts'
+import { checksum } from '#io/node/checksum/crc32c.ts'
+import { Fault } from '#lib/fault.ts'
 
 const PIECE_BYTES = 1024 * 1024
+/** The unit of checksums. */
+const PAGE_BYTES = 16 * 1024
 
 export interface SpoolLimits extends Pick<Spools, 'responseBytesMax'> {
   /** The limit for all spools together. */
@@ -55,33 +59,66 @@ export function createSpools(
     }
     return Math.min(all, ofCaller)
   }
+  const readAt: Spools['readAt'] = (spool, offset, length) => {
+    const [path, from] = [join(dir, spool.name), offset - (offset % PAGE_BYTES)]
+    const to = Math.min(Math.ceil((offset + length) / PAGE_BYTES) * PAGE_BYTES, spool.length)
+    const [file, pages] = [openSync(path, 'r'), new Uint8Array(to - from)]
+    try {
+      verify(pages.subarray(0, readSync(file, pages, 0, pages.length, from)), spool, { path, from, to })
+      return pages.slice(offset - from, offset - from + length)
+    } finally {
+      closeSync(file)
+    }
+  }
   return {
     responseBytesMax,
-    drop,
+    readAt,
+    drop: ({ name }) => drop(name),
     create(client) {
       makeDirectory(dir)
-      return `${randomUUID()}.${client ?? 'own'}`
+      return { name: `${randomUUID()}.${client ?? 'own'}`, length: 0, checksums: [] }
     },
-    append(name, bytes) {
-      if (bytes.length > sweep(name)) return false
+    append(spool, bytes) {
+      if (bytes.length > sweep(spool.name)) return false
       if (freeDiskBytes(dir) - bytes.length < freeBytesMin) return false
-      appendFileSync(join(dir, name), bytes)
+      appendFileSync(join(dir, spool.name), bytes)
+      extend(spool, bytes)
       return true
     },
-    readAt(name, offset, length) {
-      const [file, bytes] = [openSync(join(dir, name), 'r'), new Uint8Array(length)]
-      try {
-        return bytes.subarray(0, readSync(file, bytes, 0, length, offset))
-      } finally {
-        closeSync(file)
-      }
+    truncate(spool, length) {
+      const pages = Math.floor(length / PAGE_BYTES)
+      const rest = readAt(spool, pages * PAGE_BYTES, length % PAGE_BYTES)
+      truncateSync(join(dir, spool.name), length)
+      spool.checksums.length = pages
+      spool.length = pages * PAGE_BYTES
+      extend(spool, rest)
     },
-    truncate: (name, length) => truncateSync(join(dir, name), length),
-    read: (name) => streamOf(join(dir, name), () => drop(name)),
+    read: (spool) => streamOf(spool, join(dir, spool.name), () => drop(spool.name)),
   }
 }
 
-function streamOf(path: string, drop: () => void): ByteStream {
+/** Records appended bytes in a handle. */
+function extend(spool: Spool, bytes: Uint8Array): void {
+  for (let at = 0; at < bytes.length; ) {
+    const page = Math.floor(spool.length / PAGE_BYTES)
+    const part = bytes.subarray(at, at + PAGE_BYTES - (spool.length % PAGE_BYTES))
+    spool.checksums[page] = checksum(part, spool.checksums[page])
+    spool.length += part.length
+    at += part.length
+  }
+}
+
+function verify(
+  pages: Uint8Array,
+  { checksums }: Spool,
+  { path, from, to }: { readonly path: string; readonly from: number; readonly to: number },
+): void {
+  for (let at = from; at < to; at += PAGE_BYTES)
+    if (checksum(pages.subarray(at - from, at - from + PAGE_BYTES)) !== checksums[at / PAGE_BYTES])
+      throw new Fault('disk/failed', `${path} is damaged after byte ${at}: check the disk`, { path })
+}
+
+function streamOf(spool: Spool, path: string, drop: () => void): ByteStream {
   let offset = 0
   let piece: Uint8Array | undefined
   return {
@@ -90,7 +127,9 @@ function streamOf(path: string, drop: () => void): ByteStream {
       if (piece !== undefined) release(new Uint8Array(piece.buffer))
       piece = undefined
       try {
-        const read = await pieceAt(path, offset)
+        const to = Math.min(offset + PIECE_BYTES, spool.length)
+        const read = await pieceAt(path, offset, to - offset)
+        verify(read, spool, { path, from: offset, to })
         offset += read.length
         if (read.length > 0) piece = read
         return piece && [piece]
@@ -101,10 +140,10 @@ function streamOf(path: string, drop: () => void): ByteStream {
   }
 }
 
-async function pieceAt(path: string, offset: number): Promise<Uint8Array> {
+async function pieceAt(path: string, offset: number, length: number): Promise<Uint8Array> {
   const file = await openReadable(path)
   try {
-    return await file.read(offset, PIECE_BYTES)
+    return await file.read(offset, length)
   } finally {
     await file.close()
   }

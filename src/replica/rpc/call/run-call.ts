@@ -55,6 +55,7 @@ import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
 import { TRACE_PARAMS } from '#rpc/decode/trace-params.ts'
 import { checkGethRange, findStored } from '#replica/rpc/tracers/parity-sources.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
+import type { Spool } from '#io/storage/spools.ts'
 
 const FINALITY_TAGS = ['safe', 'finalized'] as const
 const NULL_IF_UNKNOWN = { reth: /^trace_(transaction|get|replayBlockTransactions)$/, geth: /^trace_/ }
@@ -75,7 +76,7 @@ export interface CallResponse {
   /** The item owns its buffer exclusively, so it can be transferred to another thread. */
   readonly isOwn?: true
   /** The spool file that holds the result. The item is then empty (`silent`). */
-  readonly spool?: string
+  readonly spool?: Spool
   /** Missing state to fetch before a rerun. The item is used only if that fails. */
   readonly need?: StateNeed | undefined
   /** Where a paused scan resumes. The item is used only if the request ends first. */
@@ -123,7 +124,7 @@ export function* runCallInSteps(
     // Its parameter is a block, whose layout may have changed with the rules.
     if (call.method === 'debug_traceBlock') requireRules(context, context.head.head.number)
     const result = yield* invokeHandler(handler, call, context)
-    if (result instanceof SpooledResult) return { item: SILENT, spool: result.name }
+    if (result instanceof SpooledResult) return { item: SILENT, spool: result.spool }
     return result instanceof ResultPage ? page(call, result, context.paging) : success(call, result)
   } catch (caught) {
     const error = asForward(caught) ?? caught

@@ -9,6 +9,7 @@ import { utf8 } from '#lib/bytes.ts'
 import type { Call } from '#rpc/envelope.ts'
 import type { StateNeed, SuppliedState } from '#replica/rpc/state-fetch/state-need.ts'
 import type { Cursor, Paging } from '#replica/rpc/view/result-page.ts'
+import type { Spool } from '#io/storage/spools.ts'
 
 /** An offloaded call. If `paging` is set, its result may be split into pages. `resumed` continues a paused scan. */
 export type HeavyCall = Call & {
@@ -25,9 +26,9 @@ export type OffloadOutcome =
       readonly kind: 'responded'
       readonly item: ResponseItem
       readonly next?: Cursor
-      readonly spool?: string
+      readonly spool?: Spool
       /** Holds the first part of a result, for whose rest the state could not be fetched. */
-      readonly unfinishedSpool?: string
+      readonly unfinishedSpool?: Spool
       /** Set if a scan has paused. See `ScanPaused`. */
       readonly progress?: object
       /** The time slices that a resumable call would have needed on an RPC thread. */

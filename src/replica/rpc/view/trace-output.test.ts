@@ -20,16 +20,16 @@ function rig({
   let kept: Uint8Array = new Uint8Array(0)
   const spools: Spools = {
     responseBytesMax: RESPONSE_BYTES_MAX,
-    create: () => 'only',
-    append(name, bytes) {
+    create: () => ({ name: 'only', length: 0, checksums: [] }),
+    append({ name }, bytes) {
       sizes.set(name, (sizes.get(name) ?? 0) + bytes.length)
       if (keepsBytes) kept = concatBytes(kept, bytes)
       return hasDiskSpace
     },
     readAt: (_, offset, length) => kept.slice(offset, offset + length),
-    truncate: (name, length) => void sizes.set(name, length),
+    truncate: ({ name }, length) => void sizes.set(name, length),
     read: () => assert.fail('another thread reads'),
-    drop: (name) => void sizes.delete(name),
+    drop: ({ name }) => void sizes.delete(name),
   }
   const context = { spools, paging: isInBatch ? undefined : {} }
   /** @param transactions the size of each transaction's struct logs, in MiB */

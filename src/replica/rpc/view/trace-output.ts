@@ -13,6 +13,7 @@ import { ForwardRequired, type RpcContext } from './rpc-context.ts'
 import { ResultPage } from './result-page.ts'
 import { SpillBuffer, type SpillState } from '#rpc/spill-buffer.ts'
 import { traceTooLarge } from '#rpc/size-errors.ts'
+import type { Spool } from '#io/storage/spools.ts'
 
 const HELD_BYTES_MAX = replicaRpcLimits.traceBytesMax.value
 const STEPS_BYTES_MAX = replicaRpcLimits.traceStepsBytesMax.value
@@ -47,10 +48,9 @@ export interface TraceOutput {
 
 /** A result whose JSON is in a spool file. */
 export class SpooledResult {
-  readonly name: string
-
-  constructor(name: string) {
-    this.name = name
+  readonly spool: Spool
+  constructor(spool: Spool) {
+    this.spool = spool
   }
 }
 
