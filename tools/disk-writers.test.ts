@@ -20,17 +20,8 @@ const DIRECT = {
     'telemetry/node/line-file.ts',
   ],
   'they replace a small file': [
-    'cluster-file/accepted.ts',
     'cluster-file/create.ts',
-    'service/control/open.ts',
-    'dev/anvil.ts',
-    'dev/cluster-file.ts',
-    'dev/data-directory.ts',
-    'service/replica/drain-request.ts',
-    'service/replica/state-import.ts',
-    'service/snapshot/hold.ts',
-    'service/snapshot/locations.ts',
-    'devp2p/rlpx/node-key.ts',
+    'io/node/disk/small-file.ts',
     'io/node/disk/directory-lock.ts',
     'store/lmdb/checkpoints.ts',
   ],
@@ -43,6 +34,7 @@ const DIRECT = {
   ],
   'they only read or sync what they open': [
     'io/node/disk/liveness-socket.ts',
+    'io/node/disk/make-directory.ts',
     'io/node/disk/readable-file.ts',
     'store/lmdb/data-file.ts',
     'store/lmdb/key-value.ts',
@@ -60,6 +52,20 @@ test('every file that can write to a disk is classified', () => {
     ),
   )
   assert.deepEqual(writing.map(({ path }) => path).sort(), Object.values(DIRECT).flat().sort())
+})
+
+test('docs/internals/files.md says how the files of every writer are checked, synced and rebuilt', () => {
+  const page = readFileSync(join(SRC, '../docs/internals/files.md'), 'utf8')
+  const listed = [...page.matchAll(/\(\.\.\/\.\.\/src\/(.*?)\)/g)].map(([, path = '']) => path)
+  const direct = Object.entries(DIRECT).flatMap(([why, paths]) => (/socket|only read/.test(why) ? [] : paths))
+  const writes =
+    /\b(replaceFile|writeCheckedFile|encodeChecked|enableCompileCache)\(|(disk|folder|createDisk\(.*\))\??\s*\.(replace|open)\(/
+  const writers = sources.filter(({ path, text }) => direct.includes(path) || writes.test(text))
+  assert.ok(writers.length > 25)
+  assert.deepEqual(
+    writers.map(({ path }) => path).filter((path) => !listed.some((one) => path.startsWith(one))),
+    [],
+  )
 })
 
 test('every store, log, spool and directory that is opened for writing has a floor', () => {

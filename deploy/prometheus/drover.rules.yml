@@ -65,6 +65,15 @@ groups:
           summary: Feed stalled
           description: "Unless the gateways follow the node, reads are stale and receipts do not arrive. Check the feed host or the brokers: they may be down or out of disk space."
           runbook: docs/operations/runbooks.md#droverfeedstalled
+      - alert: DroverFilesDamaged
+        expr: drover_datadir_damaged == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: Files are damaged
+          description: A process that needs them cannot start or catch up. Check the disk, and see the log of that process.
+          runbook: docs/operations/runbooks.md#droverfilesdamaged
       - alert: DroverDiskLow
         expr: drover_datadir_spare_bytes < 0
         for: 1m
@@ -281,6 +290,15 @@ groups:
           summary: "{{ $labels.instance }}: the feed is unreachable or rejects the connection: retrying"
           description: See the log for the reason; check the feed host or the brokers, and the network.
           runbook: docs/operations/runbooks.md#droverfeedunreachable
+      - alert: DroverFeedDamaged
+        expr: drover_replica_condition{code="feed/damaged"} == 1 or drover_master_condition{code="feed/damaged"} == 1
+        for: 15s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: the next record on the feed is damaged"
+          description: See the log for its place; repair the feed, or start a new generation.
+          runbook: docs/operations/runbooks.md#droverfeeddamaged
       - alert: DroverFeedSilent
         expr: drover_replica_condition{code="feed/silent"} == 1 or drover_master_condition{code="feed/silent"} == 1
         for: 5m

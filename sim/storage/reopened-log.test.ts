@@ -13,7 +13,7 @@ import { pump } from '#sim/testing/pump.ts'
 import type { Incarnation } from '#sim/world/incarnation.ts'
 import { SimProcess } from '#sim/world/process.ts'
 import { createWorld } from '#sim/world/world.ts'
-import { checksum } from './checksum.ts'
+import { checksum } from '#lib/crc32c.ts'
 import { createSimDisk } from './disk.ts'
 
 test('a log reopened after a kill fsyncs unsynced records before serving them', async () => {

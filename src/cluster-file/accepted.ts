@@ -4,7 +4,7 @@
  * `drover status`.
  */
 import { createHash } from 'node:crypto'
-import { globSync, mkdirSync, renameSync, writeFileSync } from 'node:fs'
+import { globSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { loggerFor } from '#runtime/logging.ts'
@@ -12,10 +12,12 @@ import { type Environment, environmentName } from '#options/parse.ts'
 import type { Logger } from '#io/logger.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { ClusterFile } from './cluster-file.ts'
-import { checkInputs, checkMachine, contentsOf } from './inputs.ts'
+import { checkInputs, checkMachine } from './inputs.ts'
 import { PROCESS_OPTIONS } from './layout.ts'
 import { type ClusterContext, openCluster, optionsFor } from './machine.ts'
 import { withoutOverridden } from './overrides.ts'
+import { makeDirectory } from '#io/node/disk/make-directory.ts'
+import { readCheckedFile, writeCheckedFile } from '#io/node/disk/small-file.ts'
 
 /** Where the systemd units keep their copies. */
 const UNIT_CACHES = '/var/cache/drover*'
@@ -29,9 +31,8 @@ export function acceptedName(path: string): string {
 export function saveAccepted({ path, text }: ClusterFile, environment: Environment, log: Logger): void {
   const copy = join(cacheOf(environment), acceptedName(path))
   try {
-    mkdirSync(cacheOf(environment), { recursive: true })
-    writeFileSync(`${copy}.${process.pid}`, text, { mode: 0o600, flush: true })
-    renameSync(`${copy}.${process.pid}`, copy)
+    makeDirectory(cacheOf(environment))
+    writeCheckedFile(copy, text, 0o600)
   } catch (error) {
     log.warn('cannot keep a copy of the cluster file: set CACHE_DIRECTORY to a writable directory', {
       error: messageOf(error),
@@ -58,7 +59,7 @@ export async function openClusterFor(
     return openCluster(source, environment)
   const log = loggerFor(command, { logLevel: 'warn', logFormat: 'auto' })
   const caches = [cacheOf(environment), ...(isService ? [] : globSync(UNIT_CACHES).sort())]
-  const [text] = caches.flatMap((cache) => contentsOf(join(cache, acceptedName(path))) ?? [])
+  const [text] = caches.flatMap((cache) => readCheckedFile(join(cache, acceptedName(path)), log) ?? [])
   try {
     const cluster = await openCluster(source, environment)
     if (cluster.file.text === text) return cluster

@@ -3,7 +3,7 @@ import { lstatSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { Document } from 'yaml'
 import type { Environment } from '#options/parse.ts'
-import { makeDirectory } from '#io/node/disk/make-directory.ts'
+import { makeDirectory, syncDirectory } from '#io/node/disk/make-directory.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { type ClusterFile, parseClusterFile } from './cluster-file.ts'
 
@@ -35,6 +35,7 @@ export function writeAll(
       makeDirectory(dirname(path))
       writeFileSync(path, text, { mode, flag: 'wx', flush: true })
       written.push(path)
+      syncDirectory(dirname(path))
     }
   } catch (cause) {
     for (const path of written) rmSync(path)

@@ -298,6 +298,12 @@ export const PROBLEMS = {
     effect: sentences(cause, failures),
     advice: 'If this lasts, check /ready and the log there.',
   }),
+  damagedFiles: () => ({
+    level: 'warning',
+    title: 'Files are damaged',
+    effect: 'A process that needs them cannot start or catch up.',
+    advice: 'Check the disk, and see the log of that process.',
+  }),
   diskLow: () => ({
     level: 'warning',
     title: 'Disk space is low',

@@ -50,6 +50,7 @@ const cluster = (
     cuts: [],
     clients: [],
     services: [],
+    damage: [],
     lowDisks: [],
   },
   served: { number: 5_166 },

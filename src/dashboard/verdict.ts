@@ -58,6 +58,8 @@ export interface NetworkFacts extends Pick<Network, 'lostHosts' | 'feed' | 'cont
   readonly clients: readonly string[]
   /** Feed hosts, brokers and control members that nobody reaches. */
   readonly services: readonly string[]
+  /** Sentences about damaged files of the feed or the control store. */
+  readonly damage: readonly string[]
   readonly lowDisks: readonly (NonNullable<MemberReport['lowDisk']> & {
     readonly role: string
     readonly owner: string
@@ -216,6 +218,7 @@ const RULES = {
     nonEmpty(
       members.filter(({ state, notReadyReason }) => state === 'stalled' || notReadyReason !== undefined),
     ),
+  damagedFiles: ({ network }) => (network.damage.length > 0 ? [] : undefined),
   diskLow: ({ network }) => (network.lowDisks.length > 0 ? [] : undefined),
   // These can last for months, so they must not hide another problem.
   differsFromNode: ({ selfCheck }) => (selfCheck?.differences.length ? [] : undefined),
@@ -355,6 +358,7 @@ function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Fac
     ...(isUneven ? [callers] : []),
     ...(text.level === 'critical' && problem !== 'clientDown' ? [cause] : []),
     ...(DESCRIBES_HARM.includes(problem) ? [] : harm),
+    ...facts.network.damage.slice(0, CAUSES_MAX),
     ...describeLowDisks(facts.network),
   ]
   return {

@@ -2,7 +2,7 @@
  * Starts anvil, the dev cluster's node, under a watchdog process. With `--datadir`, its chain
  * survives a restart. Everyone else reaches it through a proxy, so that it can be stopped without losing the chain.
  */
-import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { Fault } from '#lib/fault.ts'
@@ -17,6 +17,7 @@ import { startProxy } from './proxy.ts'
 import { reservePort } from '#io/node/net/reserve-port.ts'
 import { superviseChild } from '#runtime/supervisor.ts'
 import type { WatchdogMethods } from './watchdog.ts'
+import { replaceFile } from '#io/node/disk/small-file.ts'
 
 /** Time for anvil to respond to its first request. */
 const START_MS = 10_000
@@ -116,7 +117,7 @@ export async function startAnvil(
       closeProxy = await openProxy()
     },
     replaceBlocks: blockSeconds % 1 === 0 ? (count) => replaceBlocks(http, count, blockSeconds) : undefined,
-    enablePersistence: () => writeFileSync(files.unsaved, ''),
+    enablePersistence: () => replaceFile(files.unsaved, ''),
   }
 }
 

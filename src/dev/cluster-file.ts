@@ -5,7 +5,7 @@
  * The first line has a checksum of the rest, and only a file that matches it is ever replaced.
  */
 import { hash } from 'node:crypto'
-import { existsSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { type ClusterFile, parseClusterFile } from '#cluster-file/cluster-file.ts'
 import { keyOf, type Keys, type Role, ROLES, SECTIONS, TOP_KEYS } from '#cluster-file/layout.ts'
@@ -19,6 +19,7 @@ import { formatValue } from '#options/format.ts'
 import { listenOnFreePort } from './free-port.ts'
 import { DEV_CHAIN_ID } from './genesis.ts'
 import { type DevOptions, roleOptions } from './options.ts'
+import { replaceFile } from '#io/node/disk/small-file.ts'
 
 /** Stands in the file for a URL that may contain an API key. */
 export const NODE_URL_VARIABLE = 'NODE_RPC_URL'
@@ -151,8 +152,7 @@ export function writeClusterFile(
   )
   const file = checkRendered(text, { path, environment: process.env })
   // A partial file would count as edited.
-  writeFileSync(`${path}.new`, text, { flush: true })
-  renameSync(`${path}.new`, path)
+  replaceFile(path, text)
   return file
 }
 

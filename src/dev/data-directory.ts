@@ -1,6 +1,6 @@
 /** The data directory of `drover dev`. */
 import { randomBytes } from 'node:crypto'
-import { existsSync, globSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, globSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -20,6 +20,7 @@ import { checksum } from '#io/node/checksum/crc32c.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
 import { DEV_GENESIS_FILE, SECRET_FILE } from './cluster-file.ts'
 import type { DevOptions } from './options.ts'
+import { replaceFile } from '#io/node/disk/small-file.ts'
 
 /** Longest wait for a previous cluster to release its locks. */
 const PREVIOUS_CLUSTER_MS_MAX = 30_000
@@ -40,11 +41,10 @@ export async function prepareDataDirectory(values: DevOptions, scope: Scope): Pr
         'options/invalid',
         `${dir} was created for an external node: pass --client again, or choose another --datadir`,
       )
-    writeFileSync(genesis, JSON.stringify(devGenesis(Math.floor(Date.now() / 1_000)), null, 2))
+    replaceFile(genesis, JSON.stringify(devGenesis(Math.floor(Date.now() / 1_000)), null, 2))
   }
   // Every user of this machine can reach the internal ports.
-  if (!existsSync(secret))
-    writeFileSync(secret, `${randomBytes(32).toString('hex')}\n`, { mode: 0o600, flush: true })
+  if (!existsSync(secret)) replaceFile(secret, `${randomBytes(32).toString('hex')}\n`, 0o600)
   return dir
 }
 

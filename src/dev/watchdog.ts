@@ -6,7 +6,7 @@
  * Arguments: the data directory, anvil's URL, and anvil's command line.
  */
 import { spawn } from 'node:child_process'
-import { existsSync, openSync, renameSync, rmSync, writeFileSync, writeSync } from 'node:fs'
+import { existsSync, openSync, rmSync, writeSync } from 'node:fs'
 import { setProcessTitle } from '#runtime/process-title.ts'
 import { lockFile } from '#io/node/disk/directory-lock.ts'
 import { messageOf } from '#lib/fault.ts'
@@ -14,6 +14,7 @@ import { Channel } from '#io/channel.ts'
 import { createProcessMailbox } from '#io/node/process/mailbox.ts'
 import { chainFiles } from './chain-files.ts'
 import { call } from './json-rpc.ts'
+import { replaceFile } from '#io/node/disk/small-file.ts'
 
 export interface WatchdogMethods {
   /** Pauses or resumes anvil. */
@@ -60,7 +61,6 @@ async function stop(): Promise<void> {
 async function saveChain(): Promise<void> {
   // A master may still be running, and must not publish a block that the dump lacks.
   await call(url, 'evm_setIntervalMining', [0])
-  writeFileSync(`${files.state}.new`, String(await call(url, 'anvil_dumpState', [true])))
-  renameSync(`${files.state}.new`, files.state)
+  replaceFile(files.state, String(await call(url, 'anvil_dumpState', [true])))
   rmSync(files.unsaved)
 }

@@ -24,6 +24,7 @@ export const MASTER_CONDITIONS = [
   'store/disk-low',
   'feed/disputed',
   'feed/unconfirmed',
+  'feed/damaged',
   'feed/unreachable',
   'feed/silent',
   'maintenance/overdue',

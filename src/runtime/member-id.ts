@@ -7,12 +7,15 @@ import { existsSync, readFileSync, statSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { createDisk } from '#io/node/disk/disk.ts'
 import { floorOf } from '#io/storage/disk-floor.ts'
-import { utf8 } from '#lib/bytes.ts'
 import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
+import { decodeChecked, encodeChecked } from '#io/storage/checked-file.ts'
+import { loggerFor } from './logging.ts'
 
 const ID_FILE = 'id'
 /** Every master that has joined a feed has written this file. */
 const CHECKPOINT_FILE = 'feed-checkpoint'
+/** The file of earlier builds, which has no checksum. */
+const PLAIN_ID = /^([\w-]+)\n$/
 const HOST_CHARACTERS_MAX = 32
 const SUFFIX_BYTES = 3
 /** The default of earlier builds. The feed knows a master by its id, so a directory that they used keeps it. */
@@ -33,7 +36,7 @@ export function generateId(seed?: string): string {
 }
 
 /**
- * Returns `--id`, or else the id in the data directory, which is created on first use.
+ * Returns `--id`, or else the id in the data directory, which is created on first use and replaced if it is damaged.
  *
  * @throws Fault disk/not-writable, disk/full, disk/failed
  */
@@ -43,11 +46,14 @@ export async function resolveId(
 ): Promise<string> {
   if (id !== undefined) return id
   const disk = createDisk(dataPath, floorOf('metadata'))
-  const stored = decodeUtf8Lossy((await disk.readAll(ID_FILE)) ?? new Uint8Array()).trim()
-  if (stored !== '') return stored
-  const isFormer = role === 'master' && (await disk.list()).includes(CHECKPOINT_FILE)
+  const bytes = await disk.readAll(ID_FILE)
+  const stored = bytes && (decodeChecked(bytes) ?? PLAIN_ID.exec(decodeUtf8Lossy(bytes))?.[1])
+  if (stored !== undefined) return stored
+  const isFormer = role === 'master' && bytes === undefined && (await disk.list()).includes(CHECKPOINT_FILE)
   const created = isFormer ? FORMER_MASTER_ID : generateId()
-  await disk.replace(ID_FILE, utf8(`${created}\n`))
+  await disk.replace(ID_FILE, encodeChecked(created))
+  if (bytes !== undefined)
+    loggerFor(created, { logLevel: 'warn', logFormat: 'auto' }).warn('replaced a damaged id', { dataPath })
   return created
 }
 

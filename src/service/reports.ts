@@ -96,10 +96,16 @@ export async function serveReports(
       'drover_datadir_spare_bytes',
       'Free disk space above the floor: negative while less than --min-free-disk is free.',
     )
+  const damaged = meter.gauge(
+    'drover_datadir_damaged',
+    'Damaged feed or control store: 1 while this process has found damage in their files.',
+  )
   scope.spawn('count unreachable peers', async (signal) => {
     for (; ; await clock.sleep(MEASURE_EVERY_MS, signal)) {
       if (disk) spare?.set(freeDiskBytes(disk.dataPath) - disk.freeDiskBytesMin)
-      const failed = report().peers.filter(
+      const { peers, damage } = report()
+      damaged.set(Number(damage !== undefined))
+      const failed = peers.filter(
         ({ address, service, isConnected }) =>
           address !== undefined && !isConnected && !OCCASIONAL_SERVICES.includes(service),
       )

@@ -149,6 +149,13 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'warn',
   },
+  'feed/damaged': {
+    message: 'the next record on the feed is damaged',
+    resolved: 'the feed is readable again',
+    remedy: 'see the log for its place; repair the feed, or start a new generation',
+    ready: 'ready',
+    level: 'error',
+  },
   'feed/silent': {
     message: 'the feed is connected, but delivers no records',
     resolved: 'the feed is delivering records again',

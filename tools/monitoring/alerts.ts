@@ -90,6 +90,7 @@ const RULES = {
     expression: `${up('feedHost')} == 0 or ${byCluster('min', condition('master', 'feed/unreachable'))} == 1`,
     for: '30s',
   },
+  damagedFiles: { name: 'DroverFilesDamaged', expression: 'drover_datadir_damaged == 1', for: '1m' },
   diskLow: {
     name: 'DroverDiskLow',
     expression: 'drover_datadir_spare_bytes < 0',

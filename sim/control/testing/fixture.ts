@@ -5,7 +5,7 @@
 import type { TestContext } from 'node:test'
 import { installCommittedWasm } from '#runtime/wasm.ts'
 import { startIdleProcess } from '#sim/control/run-seed.ts'
-import { checksum } from '#sim/storage/checksum.ts'
+import { checksum } from '#lib/crc32c.ts'
 import { createSimDisk } from '#sim/storage/disk.ts'
 import { pump } from '#sim/testing/pump.ts'
 import { createWorld } from '#sim/world/world.ts'

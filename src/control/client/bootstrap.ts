@@ -51,10 +51,35 @@ export async function identifyMember(
   signal: AbortSignal,
 ): Promise<{ readonly id: number; readonly initialMembers: readonly MemberAddress[] }> {
   if (storedId !== undefined) return { id: storedId, initialMembers: [] }
-  const id = ID_MIN + Math.floor(deps.random.unit() * IDS)
+  const id = drawMemberId(deps.random)
   if (!(await shouldCreateStore(candidate, deps, signal))) return { id, initialMembers: [] }
   deps.log.info('creating the control store', { gateways: candidate.listed })
   return { id, initialMembers: [{ id, address: candidate.address }] }
+}
+
+/** Draws the id of a new member. */
+export function drawMemberId(random: Random): number {
+  return ID_MIN + Math.floor(random.unit() * IDS)
+}
+
+/** Returns whether the other members have a leader and a responsive majority, and thus every committed entry. */
+export async function haveOthersQuorum(
+  { address, listed }: Candidate,
+  deps: BootstrapDeps,
+): Promise<boolean> {
+  try {
+    const { topology } = await findLeader(
+      listed.filter((other) => other !== address),
+      deps,
+    )
+    const voters = topology.members.filter(({ as }) => as === 'voter')
+    return (
+      2 * voters.filter((voter) => voter.isResponsive && voter.address !== address).length > voters.length
+    )
+  } catch (error) {
+    if (error instanceof Fault) return false
+    throw error
+  }
 }
 
 async function shouldCreateStore(
@@ -89,13 +114,14 @@ async function shouldCreateStore(
  * Makes a running member a voter if the store needs it, now or later. Runs until `signal` is aborted.
  *
  * @param onSettled called whenever the store has a leader and needs no change from this member
+ * @param plan chooses the change, by default as a gateway does
  */
 export async function maintainMembership(
   self: Candidate & { readonly id: number },
-  deps: BootstrapDeps & { readonly onSettled: () => void },
+  deps: BootstrapDeps & { readonly onSettled: () => void; readonly plan?: typeof planChange },
   signal: AbortSignal,
 ): Promise<never> {
-  const { ask, clock, log, onSettled } = deps
+  const { ask, clock, log, onSettled, plan = planChange } = deps
   const failing = createProblemLog(log, {
     message: 'cannot join the control store yet',
     resolved: 'joined the control store',
@@ -107,7 +133,7 @@ export async function maintainMembership(
   for (; ; await clock.sleep(pauseMs(), signal)) {
     try {
       const { address, topology } = await findLeader([...new Set([...self.listed, self.address])], deps)
-      const assignments = planChange(self, topology)
+      const assignments = plan(self, topology)
       if (assignments.length > 0) {
         if (hasSettled) sinceMs = clock.nowMs()
         hasSettled = false
@@ -149,6 +175,14 @@ function planChange(
   const gone = former.some(({ as }) => as === 'voter') ? [] : voters.filter(isGone).slice(0, 1)
   const removals = [...former, ...gone].map((member) => ({ id: member.id, as: 'removed' }) as const)
   return [{ id, as: 'voter', address }, ...removals]
+}
+
+/** Returns the change with which a member takes the place of those that had its address before. */
+export function planReplacement({ id, address }: MemberAddress, { members }: Topology): MemberSpec[] {
+  const former = members.filter((member) => member.id !== id && member.address === address)
+  if (former.length === 0) return []
+  const as = former.some((member) => member.as === 'voter') ? 'voter' : 'learner'
+  return [{ id, as, address }, ...former.map((member) => ({ id: member.id, as: 'removed' }) as const)]
 }
 
 /** Returns the address at which the leader responded, which is newer than the one in the store if it has moved. */

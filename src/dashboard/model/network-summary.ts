@@ -60,6 +60,13 @@ export function summarizeNetwork(reachability: Reachability): NetworkFacts & { r
     cuts: [...cuts, ...clients],
     clients,
     services,
+    damage: [
+      ...peers.flatMap(({ id, report }) => (report?.damage ? `Damage on ${id}, in ${report.damage}.` : [])),
+      // Kafka sends no report of its own.
+      ...(peers.some(({ report }) => report?.conditions.includes('feed/damaged'))
+        ? ['The feed has a damaged record: repair it, or start a new generation.']
+        : []),
+    ],
     lowDisks: peers.flatMap(({ role, id, report }) =>
       report?.lowDisk ? { ...report.lowDisk, role, owner: role === 'feed' ? 'the feed' : id } : [],
     ),

@@ -47,6 +47,8 @@ export interface MemberReport extends Omit<MemberAddress, 'role'> {
   readonly lowDisk?:
     | { readonly path: string; readonly freeBytes: number; readonly isFull: boolean }
     | undefined
+  /** Present while its feed or control store is damaged: the directory, the file and the remedy. */
+  readonly damage?: string | undefined
   readonly head?: number | undefined
   /** A master's view of the feed's head, and its latest blocks, oldest first. */
   readonly feedHead?: number | undefined
@@ -76,6 +78,7 @@ export type ReportPart = () => Partial<
     | 'conditions'
     | 'notReadyReason'
     | 'isFeedNew'
+    | 'damage'
     | 'head'
     | 'feedHead'
     | 'blocks'
@@ -155,6 +158,7 @@ const memberReport: Schema<MemberReport> = v.object({
   conditions: list(text),
   notReadyReason: v.optional(text),
   isFeedNew: v.optional(v.boolean()),
+  damage: v.optional(text),
   lowDisk: v.optional(v.object({ path: text, freeBytes: v.number(), isFull: v.boolean() })),
   head: v.optional(integer()),
   feedHead: amount,

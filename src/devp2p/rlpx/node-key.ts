@@ -1,16 +1,17 @@
 /** A process's devp2p node key. It is kept on disk because a node identifies trusted peers by key. */
 import { randomBytes } from 'node:crypto'
-import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { silent } from '#io/logger.ts'
+import { readCheckedFile, writeCheckedFile } from '#io/node/disk/small-file.ts'
 
 const KEY_BYTES = 32
 
 /**
- * Loads the 32-byte private key at `path`, or generates and saves one if the file is missing or incomplete.
+ * Loads the 32-byte private key at `path`, or generates and saves one if the file is missing or damaged.
  */
-export function loadOrCreateNodeKey(path: string): Uint8Array {
-  const stored = existsSync(path) ? readFileSync(path) : undefined
-  if (stored?.length === KEY_BYTES) return stored
+export function loadOrCreateNodeKey(path: string, log = silent): Uint8Array {
+  const stored = readCheckedFile(path, log)
+  if (stored !== undefined) return Buffer.from(stored, 'hex')
   const key = randomBytes(KEY_BYTES)
-  writeFileSync(path, key, { mode: 0o600, flush: true })
+  writeCheckedFile(path, key.toString('hex'), 0o600)
   return key
 }

@@ -98,6 +98,7 @@ test('SegmentedLog truncated at any byte opens with a prefix of complete appends
   )
   for (let length = 64; length <= bytes.length; length++) {
     writeFileSync(file, bytes.subarray(0, length))
+    rmSync(join(dir, 'synced-end')) // as if none of it had been synced
     const cut = await open(dir)
     const found = (await texts(cut)).join()
     assert.ok(found === '' || prefixes.includes(found), `cut at ${length}: ${found}`)
@@ -108,36 +109,18 @@ test('SegmentedLog truncated at any byte opens with a prefix of complete appends
   rmSync(dir, { recursive: true })
 })
 
-test('SegmentedLog reports a flipped bit or drops an unsynced tail, and never returns a wrong record', async () => {
+test('SegmentedLog reports every flipped bit and every truncation of synced records, even of the last one', async () => {
   const dir = tempDir()
   const log = await open(dir)
-  const all: string[] = []
-  for (let i = 0; i < 6; i++) {
-    all.push(`record number ${i}`)
-    await log.append([utf8(`record number ${i}`)])
-  }
+  for (let i = 0; i < 6; i++) await log.append([utf8(`record number ${i}`)])
   await log.close()
   const file = join(dir, readdirSync(dir)[0] as string)
   const bytes = readFileSync(file)
-  let named = 0
-  for (let at = 64; at < bytes.length; at++) {
-    const corrupted = Buffer.from(bytes)
-    corrupted[at] = (corrupted[at] as number) ^ (1 << (at % 8))
-    writeFileSync(file, corrupted)
-    try {
-      const read = await open(dir)
-      const found = await texts(read)
-      assert.deepEqual(found, all.slice(0, found.length), `byte ${at}`)
-      // Only the last append could still have been in flight, because no later record proves that it was
-      // synced.
-      assert.ok(found.length >= all.length - 1, `byte ${at} lost ${all.length - found.length}`)
-      await read.close()
-    } catch (error) {
-      named++
-      assert.equal((error as { code?: string }).code, 'feed/damaged', `byte ${at}: ${String(error)}`)
+  for (let at = 0; at < bytes.length; at++)
+    for (const damaged of [bytes.with(at, (bytes[at] as number) ^ (1 << (at % 8))), bytes.subarray(0, at)]) {
+      writeFileSync(file, damaged)
+      await assert.rejects(open(dir), { code: 'feed/damaged' }, `byte ${at}`)
     }
-  }
-  assert.ok(named > 100)
   rmSync(dir, { recursive: true })
 })
 
@@ -161,6 +144,8 @@ function bind(log: SegmentedLog): SegmentedLog {
   return {
     append: (records) => log.append(records),
     read: (from, options) => log.read(from, options),
+    verify: (pause) => log.verify(pause),
+    damage: () => log.damage(),
     bounds: () => log.bounds(),
     identity: () => log.identity(),
     onAppend: (grown) => log.onAppend(grown),

@@ -2,10 +2,10 @@
  * What a gateway keeps on disk, like Raft's hard state, so that its next incarnation can take its place without the
  * control store (rules A7 to A9 in `head/leases/README.md`).
  *
- * The file's first line names the incarnation that has withdrawn, which is dangerous to forget. The second has the
- * rest, which is dangerous if it is stale.
+ * A stale state is dangerous, so a file that cannot be updated is erased, and a damaged one is ignored. A withdrawal is
+ * dangerous to forget, so a second file has a copy of it.
  *
- * Invariant: once `save` has resolved, the file has that state or a later one, or no second line.
+ * Invariant: once `save` has resolved, the file has that state or a later one, or is empty.
  */
 import * as v from 'valibot'
 import type { Commitments } from '#gateway/head/leases/authority.ts'
@@ -13,14 +13,14 @@ import type { Peer } from '#gateway/head/leases/messages.ts'
 import { createProblemLog, type Logger } from '#io/logger.ts'
 import type { Random } from '#io/random.ts'
 import type { Disk } from '#io/storage/disk.ts'
-import { toHex, utf8 } from '#lib/bytes.ts'
+import { toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { integer } from '#lib/schema.ts'
-import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
+import { decodeChecked, encodeChecked } from '#io/storage/checked-file.ts'
 import { peerShape, termShape, type Transfer, transferShape } from './codec.ts'
 
 const FILE = 'hard-state'
-const NEWLINE = 0x0a
+const WITHDRAWAL_FILE = 'withdrawal'
 const RANDOM_ID_BYTES = 8
 
 export interface HardState extends Commitments {
@@ -53,6 +53,7 @@ const fileShape = v.pipe(
     state: v.object({
       term: termShape,
       claim: v.optional(v.object({ term: termShape, revision: integer() })),
+      withdrawn: v.optional(v.string()),
       peers: v.array(peerShape),
       lead: v.optional(transferShape),
     }),
@@ -74,19 +75,35 @@ export async function openHardState(
   store: string,
   { disk, random, log }: { readonly disk: Disk; readonly random: Random; readonly log: Logger },
 ): Promise<HardStateFile> {
-  const [first, second] = decodeUtf8Lossy((await disk.readAll(FILE)) ?? new Uint8Array()).split('\n')
-  const parsed = v.safeParse(fileShape, second)
+  const read = async (name: string): Promise<string | undefined> => {
+    const bytes = await disk.readAll(name)
+    const text = bytes === undefined ? '' : decodeChecked(bytes)
+    if (text === undefined && bytes?.length)
+      log.warn('ignoring a damaged file of the gateway group', { name })
+    return text
+  }
+  const parsed = v.safeParse(fileShape, await read(FILE))
+  let copy = await read(WITHDRAWAL_FILE)
   const own = parsed.success && parsed.output.store === store ? parsed.output : undefined
   const [id, starts] = [own?.id ?? randomIncarnation(random), (own?.starts ?? 0) + 1]
-  const initial = { term: 0, peers: [], withdrawn: first || undefined }
+  const initial = {
+    term: 0,
+    peers: [],
+    withdrawn: parsed.success ? parsed.output.state.withdrawn : copy || undefined,
+  }
   const restored = { ...initial, ...own?.state } as HardState
   const problem = createProblemLog(log, {
     message: 'cannot save the state of the gateway group; a restart will need the control store',
     resolved: 'saved the state of the gateway group',
   })
-  const write = async (text: string): Promise<boolean> => {
+  const write = async (text: string, withdrawn = ''): Promise<boolean> => {
     try {
-      await disk.replace(FILE, utf8(text))
+      await disk.replace(FILE, encodeChecked(text))
+      if (withdrawn !== copy) {
+        copy = undefined // a write that fails may still take effect
+        await disk.replace(WITHDRAWAL_FILE, encodeChecked(withdrawn))
+        copy = withdrawn
+      }
       problem.resolved()
       return true
     } catch (error) {
@@ -97,9 +114,9 @@ export async function openHardState(
     }
   }
   let last = { text: '', done: Promise.resolve(true) }
-  const save = ({ withdrawn = '', ...state }: HardState): Promise<boolean> => {
-    const text = `${withdrawn}\n${JSON.stringify({ id, starts, store, state })}`
-    const next = (): Promise<boolean> => write(text)
+  const save = (state: HardState): Promise<boolean> => {
+    const text = JSON.stringify({ id, starts, store, state })
+    const next = (): Promise<boolean> => write(text, state.withdrawn)
     last = { text, done: last.done.then(text === last.text ? undefined : next, next) }
     return last.done
   }
@@ -108,13 +125,12 @@ export async function openHardState(
     : { incarnation: randomIncarnation(random), restored: initial }
 }
 
-/** Removes the file's second line, which needs no free space. */
+/** Empties the file, which needs no free space. */
 async function truncate(disk: Disk): Promise<void> {
-  const bytes = await disk.readAll(FILE)
-  if (bytes === undefined) return
+  if ((await disk.readAll(FILE)) === undefined) return
   const file = await disk.open(FILE)
   try {
-    await file.truncate(bytes.indexOf(NEWLINE) + 1)
+    await file.truncate(0)
     await file.sync()
   } finally {
     await file.close()

@@ -15,7 +15,7 @@ import { createDisk } from '#io/node/disk/disk.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import { silent } from '#io/logger.ts'
 import type { Disk } from '#io/storage/disk.ts'
-import { decodeSegmentHead, SEGMENT_HEAD_BYTES } from './segment.ts'
+import { decodeSegmentHead, isSegmentName, SEGMENT_HEAD_BYTES } from './segment.ts'
 import { INDEXED_SEGMENTS_MAX, openSegmentedLog, type SegmentedLog } from './segmented-log.ts'
 
 const SEGMENT_BYTES = 600
@@ -38,7 +38,7 @@ async function withSegments(run: (dir: string, files: readonly string[]) => Prom
     const log = await open(createDisk(dir))
     for (let i = 0; i < APPENDS; i++) await log.append([utf8(textOf(2 * i)), utf8(textOf(2 * i + 1))])
     await log.close()
-    const files = readdirSync(dir).toSorted()
+    const files = readdirSync(dir).filter(isSegmentName).toSorted()
     assert.ok(files.length > 8, `${files.length} segments`)
     await run(
       dir,
@@ -85,16 +85,16 @@ function counted(disk: Disk): { disk: Disk; bytes(): number; openMost(): number 
   }
 }
 
-test('a log keeps only its last segment open, while it is opened, read and appended to', async () => {
+test('a log keeps only its last segment and its synced end open, while it is opened, read and appended to', async () => {
   await withSegments(async (dir) => {
     const { disk, openMost } = counted(createDisk(dir))
     const log = await open(disk)
     await assertIntact(log)
-    assert.equal(openMost(), 1)
+    assert.equal(openMost(), 2)
     for (let at = 2 * APPENDS; at < 4 * APPENDS; at++)
       await Promise.all([log.append([utf8(textOf(at))]), log.read(at - 1, { maxBytes: 1 })])
     await assertIntact(log, 4 * APPENDS)
-    assert.equal(openMost(), 2, 'a segment is closed once its successor exists')
+    assert.equal(openMost(), 3, 'a segment is closed once its successor exists')
     await log.close()
   })
 })
@@ -113,7 +113,7 @@ test('a read whose segment a trim has just removed fails as too old, and does no
     })
     await log.trim(2 * APPENDS)
     assert.deepEqual(await Promise.all(codes), Array(files.length - 1).fill('feed/too-old'))
-    assert.equal(readdirSync(dir).length, 1)
+    assert.equal(readdirSync(dir).filter(isSegmentName).length, 1)
     await log.close()
   })
 })
@@ -150,6 +150,7 @@ test('a log truncated anywhere in its last segment opens with a prefix of comple
     const { first } = decodeSegmentHead(bytes, checksum) as { first: number }
     for (let length = 0; length <= bytes.length; length += CUT_EVERY) {
       writeFileSync(last, bytes.subarray(0, length))
+      rmSync(join(dir, 'synced-end')) // as if none of it had been synced
       const log = await open(createDisk(dir))
       const { next } = log.bounds()
       assert.ok(next >= first && next % 2 === 0, `cut at ${length} it ends at ${next}`)
@@ -221,6 +222,31 @@ test('a long log evicts the offsets of old segments and rebuilds them on demand'
       await log.append(Array.from({ length: 20 }, (_, j) => utf8(textOf(log.bounds().next + j))))
     assert.equal(await costOfFirst(), cold)
     await assertIntact(log, log.bounds().next)
+    await log.close()
+  })
+})
+
+test('verify and open find a damaged header, a lost record and a lost file in each segment', async () => {
+  await withSegments(async (dir, files) => {
+    const log = await open(createDisk(dir))
+    for (const file of files.slice(-2)) {
+      const bytes = readFileSync(file)
+      for (const damaged of [bytes.with(0, 0), bytes.subarray(0, 64), undefined]) {
+        if (damaged) writeFileSync(file, damaged)
+        else rmSync(file)
+        await assert.rejects(
+          log.verify(async () => {}),
+          { code: 'feed/damaged' },
+        )
+        await assert.rejects(open(createDisk(dir)), { code: 'feed/damaged' })
+      }
+      writeFileSync(file, bytes)
+      if (file !== files.at(-1)) await log.verify(async () => {})
+    }
+    // Appends continue in a new segment, so a trim removes the damage.
+    const [position = 0] = await log.append([utf8('next')])
+    await log.trim(position)
+    await log.verify(async () => {})
     await log.close()
   })
 })

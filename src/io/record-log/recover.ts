@@ -105,10 +105,13 @@ export async function indexSegment(
   return offsets
 }
 
+export const DAMAGE_HINT =
+  'Restore the file from a backup, trim the feed past it, or start a new generation: see docs/operations/recovery.md#a-damaged-feed'
+
 export function damaged(name: string, at: number): Fault {
   return new Fault(
     'feed/damaged',
-    `${name} is damaged at byte ${at}: the records there are lost. Restore the directory from a backup, or start a new generation`,
+    `${name} is damaged at byte ${at}: the records there are lost. ${DAMAGE_HINT}`,
     { name, at },
   )
 }

@@ -2,7 +2,7 @@
 import { Fault } from '#lib/fault.ts'
 import type { Disk, DiskFile } from '#io/storage/disk.ts'
 import type { Logger } from '#io/logger.ts'
-import { damaged, scanSegment } from './recover.ts'
+import { DAMAGE_HINT, damaged, scanSegment } from './recover.ts'
 import {
   type Checksum,
   decodeSegmentHead,
@@ -11,6 +11,7 @@ import {
   type SegmentHead,
   segmentName,
 } from './segment.ts'
+import { checkSyncedEnd, decodeSyncedEnd, SYNCED_END_FILE } from './synced-end.ts'
 
 export interface Segment {
   /** Only the last segment is kept open, so that a long log does not run out of file descriptors. */
@@ -56,6 +57,7 @@ export async function openSegments(
   names: readonly string[],
   deps: SegmentDeps,
 ): Promise<{ segments: Segment[]; identity: Uint8Array | undefined }> {
+  const syncedEnd = decodeSyncedEnd(await deps.disk.readAll(SYNCED_END_FILE), deps.checksum)
   const found: FoundSegment[] = []
   for (const name of names) {
     const one = await readHead(name, name === names.at(-1), deps)
@@ -63,10 +65,11 @@ export async function openSegments(
   }
   const segments = found.slice(1).map((after, i) => checkFinished(found[i] as FoundSegment, after.head))
   const newest = found.at(-1)
-  if (newest !== undefined) {
+  if (newest === undefined) checkSyncedEnd(0, syncedEnd)
+  else {
     const file = await deps.disk.open(newest.name)
     try {
-      segments.push(await openByScan({ ...newest, file }, newest.name === names.at(-1), deps))
+      segments.push(await openByScan({ ...newest, file, syncedEnd }, newest.name === names.at(-1), deps))
     } catch (error) {
       await file.close()
       throw error
@@ -88,8 +91,7 @@ async function readHead(
     const head = decodeSegmentHead(await file.read(0, SEGMENT_HEAD_BYTES), checksum)
     const size = await file.size()
     if (head !== undefined) return { name, head, size }
-    if (!isLast || size > SEGMENT_HEAD_BYTES)
-      throw new Fault('feed/damaged', `${name} has no valid segment header`, { name })
+    if (!isLast || size > SEGMENT_HEAD_BYTES) throw damaged(name, 0)
   } finally {
     await file.close()
   }
@@ -102,7 +104,7 @@ function checkFinished({ name, head, size: end }: FoundSegment, { first, previou
   if (previous?.first !== head.first)
     throw new Fault(
       'feed/damaged',
-      `the segment that begins at ${first} follows one that begins at ${previous?.first}, not ${name}: a segment is missing`,
+      `the segment that begins at ${first} follows one that begins at ${previous?.first}, not ${name}: a segment is missing. ${DAMAGE_HINT}`,
       { name },
     )
   if (previous.end !== end) throw damaged(name, Math.min(end, previous.end))
@@ -119,7 +121,13 @@ function checkFinished({ name, head, size: end }: FoundSegment, { first, previou
 
 /** Reads all of the newest segment that has a header. Its end may be torn. */
 async function openByScan(
-  { file, name, head, size }: FoundSegment & { readonly file: DiskFile },
+  {
+    file,
+    name,
+    head,
+    size,
+    syncedEnd,
+  }: FoundSegment & { readonly file: DiskFile; readonly syncedEnd: number },
   isLast: boolean,
   deps: SegmentDeps,
 ): Promise<Segment> {
@@ -127,6 +135,7 @@ async function openByScan(
   const scan = scanSegment(await file.read(0, size), first, deps.checksum)
   if (scan.damagedAt !== undefined || (!isLast && scan.torn > 0))
     throw damaged(name, scan.damagedAt ?? scan.end)
+  checkSyncedEnd(first + scan.offsets.length, syncedEnd, name)
   if (scan.torn > 0) {
     deps.log.warn('truncated incomplete write at the end of the log', {
       name,

@@ -5,20 +5,29 @@
  *
  * Opening reads the last segment. A torn tail is truncated and reported. Damage to synced data is an error
  * that reports its location, and nothing is truncated. For other segments only the headers are read; each
- * records the end of the previous segment. Damage in them is found when they are read, and they are open only
+ * records the end of the previous segment. Damage in them is found when they are read or scrubbed, and they are open only
  * during a read.
  */
 import { toHex } from '#lib/bytes.ts'
 import { assert } from '#lib/assert.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
-import type { Disk } from '#io/storage/disk.ts'
+import type { Disk, DiskFile } from '#io/storage/disk.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Random } from '#io/random.ts'
 import type { LogBounds, LogRecord, LogSegment } from './record-log.ts'
-import { type Checksum, decodeRecordAt, encodeAppend, isSegmentName, RECORD_BYTES_MAX } from './segment.ts'
-import { damaged, indexSegment } from './recover.ts'
+import {
+  type Checksum,
+  decodeRecordAt,
+  decodeSegmentHead,
+  SEGMENT_HEAD_BYTES,
+  encodeAppend,
+  isSegmentName,
+  RECORD_BYTES_MAX,
+} from './segment.ts'
+import { DAMAGE_HINT, damaged, indexSegment } from './recover.ts'
 import { makeSegment, next, openSegments, readSegment, type Segment } from './segment-file.ts'
+import { SYNCED_END_FILE, writeSyncedEnd } from './synced-end.ts'
 
 /** Finished segments whose record offsets are cached in memory. */
 export const INDEXED_SEGMENTS_MAX = 32
@@ -35,6 +44,8 @@ const SEGMENT_SHARE = 1 / 8
 const PENDING_BYTES_MAX = 256 * 1024 * 1024
 /** The size limit of one group commit. */
 const GROUP_BYTES_MAX = 16 * 1024 * 1024
+/** The size of one read of `verify`. */
+const VERIFY_BYTES = 256 * 1024
 
 interface PendingAppend {
   readonly records: readonly Uint8Array[]
@@ -51,6 +62,14 @@ export interface SegmentedLog {
    * @throws Fault feed/too-old, feed/damaged
    */
   read(from: number, options: { readonly maxBytes: number }): Promise<readonly LogRecord[]>
+  /**
+   * Reads and checks everything that the log holds now, and awaits `pause` after every 256 KiB or so.
+   *
+   * @throws Fault feed/damaged, disk/*
+   */
+  verify(pause: () => Promise<void>): Promise<void>
+  /** Returns the damage that any read has found, until its segment is trimmed or passes `verify`. */
+  damage(): Fault | undefined
   bounds(): LogBounds
   identity(): string
   /**
@@ -105,7 +124,9 @@ export async function openSegmentedLog(
     const startedMs = Math.round(deps.clock.wallMs())
     segments.push(await makeSegment({ first: 0, identity, startedMs, previous: undefined }, deps))
   }
-  return new Log(options, deps, identity, segments)
+  const syncedEnd = await deps.disk.open(SYNCED_END_FILE)
+  await writeSyncedEnd(syncedEnd, next(segments), deps.checksum)
+  return new Log(options, { ...deps, syncedEnd }, identity, segments)
 }
 
 /** Returns the size at which the active segment is closed, given the total size of the finished ones. */
@@ -114,9 +135,11 @@ export function segmentBytesAfter(finishedBytes: number, options: SegmentedLogOp
   return Math.min(Math.max(finishedBytes * SEGMENT_SHARE, segmentBytesMin), segmentBytesMax)
 }
 
+type OpenDeps = LogDeps & { readonly syncedEnd: DiskFile }
+
 class Log implements SegmentedLog {
   readonly #options: SegmentedLogOptions
-  readonly #deps: LogDeps
+  readonly #deps: OpenDeps
   readonly #identity: Uint8Array
   readonly #segments: Segment[]
   readonly #listeners = new Set<(bytes: number) => void>()
@@ -132,12 +155,13 @@ class Log implements SegmentedLog {
   #trimming: Promise<unknown> = Promise.resolve()
   readonly #indexing = new Map<Segment, Promise<number[]>>()
   readonly #withOffsets = new Set<Segment>()
+  readonly #damaged = new WeakMap<Segment, Fault>()
   /** True if files were removed and the directory has not been synced since. */
   #namesUnsynced = false
   /** Offset between the wall clock and the monotonic clock when the log was opened. */
   readonly #epochMs: number
 
-  constructor(options: SegmentedLogOptions, deps: LogDeps, identity: Uint8Array, segments: Segment[]) {
+  constructor(options: SegmentedLogOptions, deps: OpenDeps, identity: Uint8Array, segments: Segment[]) {
     this.#options = options
     this.#deps = deps
     this.#identity = identity
@@ -168,14 +192,41 @@ class Log implements SegmentedLog {
       readSegment(segment, { offset: begin, length: last - begin }, this.#deps.disk),
     )
     const out: LogRecord[] = []
-    for (let at = 0; at < bytes.length; ) {
+    for (let at = 0; at < last - begin; ) {
       const record = decodeRecordAt(bytes, at, this.#deps.checksum)
       if (record === undefined || record.position !== from + out.length)
-        throw this.#logIfDamaged(damaged(segment.name, begin + at))
+        throw this.#noteDamage(segment, damaged(segment.name, begin + at))
       out.push({ position: record.position, bytes: record.body })
       at = record.end
     }
     return out
+  }
+
+  async verify(pause: () => Promise<void>): Promise<void> {
+    const { disk, checksum } = this.#deps
+    for (const segment of this.#segments.slice()) {
+      const { name, first, next: end } = segment
+      const known = this.#damaged.get(segment)
+      try {
+        await this.#reading(segment, first, async () => {
+          if (!decodeSegmentHead(await disk.read(name, 0, SEGMENT_HEAD_BYTES), checksum))
+            throw damaged(name, 0)
+        })
+        for (let at = first; at < end; await pause())
+          at += (await this.read(at, { maxBytes: VERIFY_BYTES })).length
+        if (this.#damaged.get(segment) === known) this.#damaged.delete(segment)
+      } catch (error) {
+        if (faultCode(error) !== 'feed/too-old' && faultCode(error) !== 'feed/damaged') throw error
+      }
+    }
+    const damage = this.damage()
+    if (damage !== undefined) throw damage
+  }
+
+  damage(): Fault | undefined {
+    // The newest matters most, because a trim past it removes the others too.
+    const segment = this.#segments.findLast((each) => this.#damaged.has(each))
+    return segment && this.#damaged.get(segment)
   }
 
   bounds(): LogBounds {
@@ -220,6 +271,7 @@ class Log implements SegmentedLog {
     this.#closed = true
     await Promise.all([this.#writing, this.#trimming])
     await this.#segments.at(-1)?.file?.close()
+    await this.#deps.syncedEnd.close()
   }
 
   /** Syncs each removal before the next, so that a power loss cannot leave a gap between segments. */
@@ -236,7 +288,8 @@ class Log implements SegmentedLog {
       const [oldest, second] = this.#segments
       if (this.#closed || oldest === undefined || second === undefined || second.first > position)
         return this.bounds()
-      await disk.remove(oldest.name)
+      if (!this.#damaged.has(oldest) || (await disk.list()).includes(oldest.name))
+        await disk.remove(oldest.name)
       this.#segments.shift()
       this.#namesUnsynced = true
     }
@@ -268,16 +321,23 @@ class Log implements SegmentedLog {
       return await read()
     } catch (error) {
       await this.#trimming // it may have removed the file, but not yet the segment
-      if (this.#segments.includes(segment)) throw this.#logIfDamaged(error)
-      throw tooOld(from, this.bounds().first)
+      if (!this.#segments.includes(segment)) throw tooOld(from, this.bounds().first)
+      if (faultCode(error) === 'feed/damaged') throw this.#noteDamage(segment, error as Fault)
+      const { code } = ((error as Error).cause ?? {}) as { readonly code?: string }
+      if (code !== 'ENOENT' && code !== 'EIO') throw error
+      const { name } = segment
+      throw this.#noteDamage(
+        segment,
+        new Fault('feed/damaged', `${messageOf(error)}. ${DAMAGE_HINT}`, { name }),
+      )
     }
   }
 
-  /** Logs corruption, which in finished segments is only detected on read, and returns the error. */
-  #logIfDamaged<T>(error: T): T {
-    if (faultCode(error) === 'feed/damaged')
-      this.#deps.log.error('record log is damaged', { error: messageOf(error) })
-    return error
+  /** Records and returns the damage. Readers retry, so it is logged once for each segment. */
+  #noteDamage(segment: Segment, damage: Fault): Fault {
+    if (!this.#damaged.has(segment)) this.#deps.log.error('record log is damaged', { name: segment.name })
+    this.#damaged.set(segment, damage)
+    return damage
   }
 
   #checkAppend(records: readonly Uint8Array[], bytes: number): Fault | undefined {
@@ -377,13 +437,16 @@ class Log implements SegmentedLog {
     segment.end = at
     for (const [i, each] of group.entries()) each.settle(positions[i] as number[])
     for (const listener of this.#listeners) listener(bytes)
+    await writeSyncedEnd(this.#deps.syncedEnd, segment.next, this.#deps.checksum)
   }
 
   async #activeSegment(): Promise<Segment> {
     const last = this.#segments.at(-1)
     assert(last !== undefined, 'a log has at least one segment')
     const finishedBytes = this.#segments.reduce((sum, { end }) => sum + end, 0) - last.end
-    if (last.end < segmentBytesAfter(finishedBytes, this.#options) || last.next === last.first) return last
+    // A damaged segment is finished early, so that it can be trimmed.
+    const hasRoom = last.end < segmentBytesAfter(finishedBytes, this.#options) && !this.#damaged.has(last)
+    if (hasRoom || last.next === last.first) return last
     const head = {
       first: next(this.#segments),
       identity: this.#identity,

@@ -28,7 +28,7 @@ export interface DiskFile {
   /** Reads `length` bytes at `offset`. Returns fewer only at the end of the file. */
   read(offset: number, length: number): Promise<Uint8Array>
   /**
-   * Appends all of `parts` at `offset`, which is the current end.
+   * Writes all of `parts` at `offset`, which is at most the current end.
    *
    * @throws Fault disk/full
    */

@@ -228,9 +228,13 @@ export class FeedLink {
       try {
         // An unreachable feed may not respond for a long time. A shutdown must not wait for it.
         await orAborted(this.#reopen(signal), signal)
+        this.#deps.conditions.set('feed/damaged', false)
         return signal.throwIfAborted()
       } catch (error) {
         if (!isTransient(error)) throw error
+        this.#deps.conditions.set('feed/damaged', faultCode(error) === 'feed/damaged', {
+          reason: messageOf(error),
+        })
         this.#deps.conditions.set('feed/unreachable', true, { reason: messageOf(error) })
       }
       await this.#deps.clock.sleep(pauseMs * (0.75 + this.#deps.random.unit() / 2), signal)

@@ -12,6 +12,7 @@ export const REPLICA_CONDITIONS = [
   'replica/behind',
   'replica/catching-up',
   'feed/disputed',
+  'feed/damaged',
   'feed/unreachable',
   'feed/silent',
   'feed/low-retention',

@@ -1,16 +1,13 @@
 /** The member of the built-in control store that a gateway with `--control-datadir` runs in its own process. */
 import { preparePort, type ProcessPort } from '#runtime/port.ts'
 import { identifyMember, maintainMembership } from '#control/client/bootstrap.ts'
-import { ConnectionPool } from '#control/client/connections.ts'
-import type { ControlRequest, Topology } from '#control/client/requests.ts'
 import { recoverMemberId } from '#control/server/disk/data-dir.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { Scope } from '#lib/scope.ts'
 import { USUAL_PORTS } from '#net/options.ts'
-import { type MemberValues, prepareMember } from './member.ts'
+import { connectToMembers, type MemberValues, prepareMember } from './member.ts'
 import { controlOptionError, parseAddress } from '#options/roles/control.ts'
 
-const REQUEST_TIMEOUT_MS = 3_000
 /** How long a new gateway delays its start until it is a voter. It serves without being one, too. */
 const JOIN_MS_MAX = 10_000
 
@@ -36,15 +33,16 @@ export async function startEmbeddedMember(
     )
   const listed = values.control.split(',').map(parseAddress)
   const { runtime, start } = prepareMember(values)
-  const { log, clock, random, secret, transport } = runtime
+  const { log, clock, random } = runtime
   const logFailure = (error: unknown): void =>
     log.error('embedded control store member failed; the gateway continues without it', {
       directory: values.controlDataPath,
       code: faultCode(error),
       error: messageOf(error),
-      remedy: /^control\/(damaged|data-lost)$/.test(faultCode(error) ?? '')
-        ? 'if the other members have a quorum, delete the directory and restart the gateway'
-        : 'fix the cause and restart the gateway, keeping the directory',
+      remedy:
+        faultCode(error) === 'control/data-lost'
+          ? 'if the other members have a quorum, delete the directory and restart the gateway'
+          : 'fix the cause and restart the gateway, keeping the directory',
     })
   const stop = (): Promise<void> => runtime.scope.close().catch(() => {}) // `failed` reports the error
   // Log before closing, because closing waits for the disk, which may hang.
@@ -62,40 +60,31 @@ export async function startEmbeddedMember(
       'this gateway will not become a voter of the control store, because --control does not list its address',
       { address: port.address },
     )
-  const pool = new ConnectionPool(() => ({ role: 'operator', name: `gateway ${port.address}`, secret }), {
-    transport,
-    clock,
-    random,
-  })
-  runtime.scope.defer(() => pool.close())
-  const deps = {
-    clock,
-    random,
-    log,
-    // Behind a mapped port, a process may be unable to reach its own advertised address.
-    ask: (address: string, request: ControlRequest) =>
-      pool.request(
-        address === port.address ? port.localAddress : address,
-        request,
-        REQUEST_TIMEOUT_MS,
-      ) as Promise<Topology>,
-  }
-  let joined = Promise.resolve()
-  try {
-    let isNew = false
-    const { id } = await start(port, async (disk) => {
+  const peers = connectToMembers(`gateway ${port.address}`, port, runtime)
+  const [settled, damaged] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  let isNew = false
+  const starting = start(port, {
+    listed,
+    peers,
+    onDamage: damaged.resolve,
+    async identify(disk) {
       const storedId = await recoverMemberId(disk)
       isNew = storedId === undefined
-      return identifyMember({ ...candidate, storedId }, deps, runtime.scope.signal)
+      return identifyMember({ ...candidate, storedId }, { ...peers, random }, runtime.scope.signal)
+    },
+  })
+  let joined = Promise.resolve()
+  try {
+    // The gateway serves while its member waits to be repaired.
+    const started = await Promise.race([starting, damaged.promise])
+    if (started && isNew) joined = settled.promise
+    runtime.scope.spawn('maintain the membership', async (signal) => {
+      const { id } = await starting
+      await maintainMembership({ ...candidate, id }, { ...peers, onSettled: settled.resolve }, signal)
     })
-    const settled = Promise.withResolvers<void>()
-    if (isNew) joined = settled.promise
-    runtime.scope.spawn('maintain the membership', (signal) =>
-      maintainMembership({ ...candidate, id }, { ...deps, onSettled: settled.resolve }, signal),
-    )
   } catch (error) {
     await stop()
-    if (!['control/damaged', 'disk/failed', 'disk/full'].includes(faultCode(error) ?? '')) throw error
+    if (!['disk/failed', 'disk/full'].includes(faultCode(error) ?? '')) throw error
     logFailure(error)
   }
   return { port, untilJoined: () => Promise.race([joined, clock.sleep(JOIN_MS_MAX)]) }

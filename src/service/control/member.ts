@@ -28,13 +28,30 @@ import { defaultSettings, type MemberSettings } from '#control/server/settings.t
 import type { ProcessPort } from '#runtime/port.ts'
 import type { ListenOptions } from '#net/options.ts'
 import { controlOptionError } from '#options/roles/control.ts'
+import { DamageMonitor } from '#service/damage.ts'
+import { type BootstrapDeps, drawMemberId, haveOthersQuorum } from '#control/client/bootstrap.ts'
+import { ConnectionPool } from '#control/client/connections.ts'
+import type { Topology } from '#control/client/requests.ts'
+import { resetDataDir } from '#control/server/disk/data-dir.ts'
 
 export type MemberValues = Parameters<typeof createRuntime>[1] &
   ListenOptions &
-  OptionValues<typeof embeddedMemberOptions> & { readonly memoryMaxBytes?: number | undefined }
+  OptionValues<typeof embeddedMemberOptions> & {
+    readonly memoryMaxBytes?: number | undefined
+    readonly controlId?: number | undefined
+  }
 
-/** Returns a member's id and the members with which an empty directory starts. The directory is locked by then. */
-type Identify = (deps: DiskDeps) => Promise<Pick<MemberSettings, 'id' | 'initialMembers'>>
+const REQUEST_TIMEOUT_MS = 3_000
+
+interface Startup {
+  /** Returns a member's id and the members with which an empty directory starts. The directory is locked by then. */
+  identify(deps: DiskDeps): Promise<Pick<MemberSettings, 'id' | 'initialMembers'>>
+  /** The addresses of the store's members. If they have a quorum, a member with damaged files starts over. */
+  readonly listed: readonly string[]
+  readonly peers: BootstrapDeps
+  /** Called whenever the start is delayed by damaged files. */
+  onDamage?(): void
+}
 
 /**
  * Validates the member's options and creates its runtime. After `start`, the member runs until the runtime's
@@ -46,7 +63,7 @@ export function prepareMember(values: MemberValues): {
   runtime: Runtime
   start(
     listen: ProcessPort,
-    identify: Identify,
+    startup: Startup,
   ): Promise<{ id: number; address: string; url: string | undefined }>
 } {
   flushCompileCache() // this module was loaded lazily, after the command's own code
@@ -58,19 +75,29 @@ export function prepareMember(values: MemberValues): {
   const { scope, secret, log, meter } = runtime
   if (dataPath === undefined) throw controlOptionError('a control store member requires --control-datadir')
   const token = readControlToken(values, secret)
-  const start = async (listen: ProcessPort, identify: Identify) => {
+  const start = async (listen: ProcessPort, { identify, listed, peers, onDamage }: Startup) => {
     const disk = createDisk(dataPath, floorOf('controlStore'))
     scope.defer(lockDirectory(dataPath, { code: 'control/locked', what: 'control store' }))
-    const { id, initialMembers } = await identify({ ...runtime, disk, checksum })
     const memory = joinMemories(createHeapMemory(), createProcessMemory({ maxBytes: values.memoryMaxBytes }))
     const { isShort: isShortOfMemory } = startMemoryGuard({ ...runtime, memory }, scope)
-    const running = await startControlMember(
-      { ...defaultSettings, id, initialMembers, listen, secret },
-      { ...runtime, disk, checksum, isShortOfMemory, afterTurn: setImmediate },
+    const deps = { ...runtime, disk, checksum, isShortOfMemory, afterTurn: setImmediate }
+    const monitor = new DamageMonitor(dataPath, listen, runtime)
+    const running = await monitor.open(
+      async () => startControlMember({ ...defaultSettings, ...(await identify(deps)), listen, secret }, deps),
+      async () => {
+        onDamage?.()
+        if (!(await haveOthersQuorum({ address: listen.address, listed }, peers)) || scope.signal.aborted)
+          return false
+        log.warn('discarding the damaged files, and rejoining the control store as a new member')
+        await resetDataDir({ id: drawMemberId(runtime.random), replaces: values.controlId }, deps)
+        return true
+      },
     )
     scope.defer(() => running.close())
     scope.spawn('run the control store member', () => running.failed)
     const { driver, address } = running
+    const { id } = driver.member.settings
+    monitor.scrub({ verify: driver.member.dataDir.verify, repair: () => driver.persistence.repair() })
     listen.reportParts.push(() => {
       const { raft, store } = driver.member
       if (scope.signal.aborted) return {}
@@ -103,6 +130,21 @@ export function prepareMember(values: MemberValues): {
     return { id, address, url }
   }
   return { runtime, start }
+}
+
+/** Creates the connections over which a member queries and changes the membership. They close with the runtime's scope. */
+export function connectToMembers(name: string, port: ProcessPort, runtime: Runtime): BootstrapDeps {
+  const { log, clock, random, secret, transport, scope } = runtime
+  const pool = new ConnectionPool(() => ({ role: 'operator', name, secret }), { transport, clock, random })
+  scope.defer(() => pool.close())
+  // Behind a mapped port, a process may be unable to reach its own advertised address.
+  const ask: BootstrapDeps['ask'] = (address, request) =>
+    pool.request(
+      address === port.address ? port.localAddress : address,
+      request,
+      REQUEST_TIMEOUT_MS,
+    ) as Promise<Topology>
+  return { clock, log, ask }
 }
 
 function readControlToken(

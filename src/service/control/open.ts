@@ -3,7 +3,7 @@
  * is the built-in Raft store or etcd.
  */
 import { createHash, createPrivateKey, X509Certificate } from 'node:crypto'
-import { readFileSync, renameSync, unlink, writeFileSync } from 'node:fs'
+import { unlink } from 'node:fs'
 import { homedir, hostname } from 'node:os'
 import { join } from 'node:path'
 import * as v from 'valibot'
@@ -27,6 +27,7 @@ import { parseAddress, type controlOptions, controlOptionError } from '#options/
 import { loadCredentials } from '#runtime/accepted-credentials.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
 import { controlLimits } from '#control/client/limits.ts'
+import { readCheckedFile, writeCheckedFile } from '#io/node/disk/small-file.ts'
 
 const ATTEMPT_MS = 500
 /** How long a starting process waits for the store if it has a cache. A gateway's group may be waiting for it. */
@@ -111,7 +112,7 @@ export function readEtcdTls(
 }
 
 /**
- * Opens a JSON file that caches data from the control store and is shared by the processes of one machine. A
+ * Opens a file that caches data from the control store and is shared by the processes of one machine. A
  * missing or corrupt file reads as undefined. Writes are atomic, and a failed write is only logged.
  *
  * @param options.isStaleUnsafe makes a failed write delete the file
@@ -124,23 +125,17 @@ export function openControlCache<T>(
   const directory = cacheDirectoryOf(settings)
   const path = join(
     directory,
-    `control-${createHash('sha256').update(settings.control).digest('hex').slice(0, 16)}-${name}.json`,
+    `control-${createHash('sha256').update(settings.control).digest('hex').slice(0, 16)}-${name}`,
   )
   return {
     read(): T | undefined {
-      try {
-        const content: unknown = JSON.parse(readFileSync(path, 'utf8'))
-        return v.is(shape, content) ? (content as T) : undefined
-      } catch (error) {
-        log.debug('cannot read control store cache', { path, error: messageOf(error) })
-        return undefined
-      }
+      const content: unknown = JSON.parse(readCheckedFile(path, log) ?? 'null')
+      return v.is(shape, content) ? (content as T) : undefined
     },
     write(content: T): void {
       try {
         makeDirectory(directory)
-        writeFileSync(`${path}.${process.pid}`, JSON.stringify(content), { flush: true })
-        renameSync(`${path}.${process.pid}`, path)
+        writeCheckedFile(path, JSON.stringify(content))
       } catch (error) {
         if (isStaleUnsafe) unlink(path, () => {}) // the warning covers a directory that is read-only
         log.warn('cannot write control store cache: set --control-cache-dir to a writable directory', {

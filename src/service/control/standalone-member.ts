@@ -10,7 +10,9 @@ import { createProcessMemory, hasAmpleMemory, keepHeapSmall } from '#io/node/mem
 import type { MemberAddress } from '#control/codec/raft-messages.ts'
 import { controlOptionError, parseMember, controlCommandOptions } from '#options/roles/control.ts'
 import type { Invocation } from '#cluster-file/machine.ts'
-import { prepareMember } from './member.ts'
+import { connectToMembers, prepareMember } from './member.ts'
+import { maintainMembership, planReplacement } from '#control/client/bootstrap.ts'
+import { findReplacement } from '#control/server/disk/data-dir.ts'
 
 /** Runs a member of the control store until the process is stopped. */
 export async function runControlMember({ values }: Invocation<typeof controlCommandOptions>): Promise<void> {
@@ -34,7 +36,21 @@ export async function runControlMember({ values }: Invocation<typeof controlComm
   await runService(runtime, async () => {
     const port = await openPort()
     await serveReports(port, { name, role: 'control' }, runtime)
-    const started = await start(port, async () => ({ id, initialMembers }))
+    const candidate = { address: port.address, listed: initialMembers.map(({ address }) => address) }
+    const peers = connectToMembers(name, port, runtime)
+    const started = await start(port, {
+      ...candidate,
+      peers,
+      identify: async (disk) => ({ id: (await findReplacement(id, disk)) ?? id, initialMembers }),
+    })
+    if (started.id !== id)
+      runtime.scope.spawn('replace the damaged member', (signal) =>
+        maintainMembership(
+          { ...candidate, id: started.id },
+          { ...peers, plan: planReplacement, onSettled() {} },
+          signal,
+        ),
+      )
     await join(port, { name, role: 'control', link: port.address })
     return started
   })

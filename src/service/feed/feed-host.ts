@@ -21,6 +21,7 @@ import { openSegmentedLog } from '#io/record-log/segmented-log.ts'
 import { feedCommandOptions } from '#options/roles/feed.ts'
 import type { Invocation } from '#cluster-file/machine.ts'
 import { SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN } from '#feed/server/limits.ts'
+import { DamageMonitor } from '#service/damage.ts'
 
 /** Runs a feed host until the process is stopped. */
 export async function runFeedHost({ values, cluster }: Invocation<typeof feedCommandOptions>): Promise<void> {
@@ -43,11 +44,13 @@ export async function runFeedHost({ values, cluster }: Invocation<typeof feedCom
   await runService(runtime, async () => {
     const disk = createDisk(values.dataPath, floorOf('feed', values))
     scope.defer(lockDirectory(values.dataPath, { code: 'feed/locked', what: 'feed' }))
-    const segments = await openSegmentedLog(sizes, { disk, random, checksum, clock, log })
-    scope.defer(() => segments.close())
-    scope.spawn('write the log', (signal) => segments.untilBroken(signal))
     const port = await openPort()
     await serveReports(port, { name: 'feed', role: 'feed', cluster, disk: values }, runtime)
+    const monitor = new DamageMonitor(values.dataPath, port, runtime)
+    const segments = await monitor.open(() => openSegmentedLog(sizes, { disk, random, checksum, clock, log }))
+    scope.defer(() => segments.close())
+    scope.spawn('write the log', (signal) => segments.untilBroken(signal))
+    monitor.scrub(segments)
     // A control store gives each generation an address of its own.
     const { control, controlGeneration = 1 } = values as { control?: string; controlGeneration?: number }
     const host = await startFeedHost(

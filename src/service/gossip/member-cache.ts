@@ -2,18 +2,18 @@
  * Caches what a member has learned through gossip in its data directory, so that it can restart while all
  * other members are down.
  */
-import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as v from 'valibot'
 import type { Runtime } from '#runtime/runtime.ts'
-import { utf8 } from '#lib/bytes.ts'
 import { floorOf } from '#io/storage/disk-floor.ts'
 import { messageOf } from '#lib/fault.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
 import { addressSchema, chainIdSchema, MEMBERS_MAX, parseGossip, text } from '#gossip/codec/facts.ts'
 import { boundedArray } from '#lib/schema.ts'
+import { readCheckedFile } from '#io/node/disk/small-file.ts'
+import { encodeChecked } from '#io/storage/checked-file.ts'
 
-const FILE = 'gossip.json'
+const FILE = 'gossip-cache'
 const addresses = boundedArray(addressSchema, MEMBERS_MAX)
 const shape = v.object({
   /** The cluster ID. Without it, a restarted process would join the first cluster that contacts it. */
@@ -48,14 +48,17 @@ export interface MemberCache {
  * Loads the cache from `directory`. Read and write errors are only logged. Without a directory, the cache is
  * empty and ignores updates.
  */
-export function openMemberCache(directory: string | undefined, { log, scope }: Runtime): MemberCache {
+export function openMemberCache(
+  directory: string | undefined,
+  { log, scope }: Pick<Runtime, 'log' | 'scope'>,
+): MemberCache {
   if (directory === undefined) return { previous: {}, update() {} }
   const path = join(directory, FILE)
   const warn = (error: unknown): void =>
     log.warn('cannot read or write gossip cache file', { path, error: messageOf(error) })
   let contents: CachedGossip = {}
   try {
-    if (existsSync(path)) contents = parseGossip(shape, JSON.parse(readFileSync(path, 'utf8')))
+    contents = parseGossip(shape, JSON.parse(readCheckedFile(path, log) ?? '{}'))
   } catch (error) {
     warn(error)
   }
@@ -64,7 +67,7 @@ export function openMemberCache(directory: string | undefined, { log, scope }: R
   const write = async (): Promise<void> => {
     isQueued = false
     try {
-      await createDisk(directory, floorOf('metadata')).replace(FILE, utf8(JSON.stringify(contents)))
+      await createDisk(directory, floorOf('metadata')).replace(FILE, encodeChecked(JSON.stringify(contents)))
       hasFailed = false
     } catch (error) {
       if (!hasFailed) warn(error)

@@ -3,12 +3,13 @@
  * in the data directory and sends SIGUSR2, so it needs permission to signal the process. The pid comes from a
  * lock file that the replica holds, so the signal never reaches another process that has reused the pid.
  */
-import { existsSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { lockHolderPid, lockFile } from '#io/node/disk/directory-lock.ts'
 import type { Logger } from '#io/logger.ts'
+import { replaceFile } from '#io/node/disk/small-file.ts'
 
 const COMMAND = 'drain'
 const SIGNAL = 'SIGUSR2'
@@ -31,7 +32,7 @@ export function listenForDrain(dataPath: string, drain: () => Promise<void>, log
       rmSync(file, { force: true })
     } catch (error) {
       log.error('drain failed', { error: messageOf(error) })
-      writeFileSync(file, FAILED + messageOf(error))
+      replaceFile(file, FAILED + messageOf(error))
     }
   }
   rmSync(file, { force: true }) // discards a command that was meant for an earlier process
@@ -56,8 +57,7 @@ export async function requestDrain(dataPath: string): Promise<void> {
     )
   const file = commandFile(dataPath)
   try {
-    writeFileSync(`${file}.new`, COMMAND)
-    renameSync(`${file}.new`, file)
+    replaceFile(file, COMMAND)
     process.kill(pid, SIGNAL)
   } catch (cause) {
     const message = `cannot signal the replica (pid ${pid}): ${messageOf(cause)}; run this command as the replica's user`

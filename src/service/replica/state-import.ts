@@ -5,16 +5,7 @@
  * and waits until it is finalized. It then renames the database, and the replica's state sync loads it from
  * there. It never writes to the replica's store, and may be killed at any point.
  */
-import {
-  existsSync,
-  readdirSync,
-  readFileSync,
-  renameSync,
-  rmdirSync,
-  rmSync,
-  statSync,
-  writeFileSync,
-} from 'node:fs'
+import { existsSync, readdirSync, readFileSync, renameSync, rmdirSync, rmSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describeBlock } from '#chain/block/block-ref.ts'
@@ -45,6 +36,8 @@ import { openLmdb } from '#store/lmdb/key-value.ts'
 import { openStore } from '#store/open-store.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { importPaths, openSyncedStateReader, syncedStatePath } from './synced-state.ts'
+import { replaceFile } from '#io/node/disk/small-file.ts'
+import { syncDirectory } from '#io/node/disk/make-directory.ts'
 
 const POLL_INTERVAL_MS = 250
 /** Longer than loading the largest contract takes, during which the loaded share does not grow. */
@@ -175,7 +168,7 @@ async function verify(
       for (const path of [paths.staging, syncedStatePath(values)])
         bytes += await bytesToReach(path, stateBytes)
       createSpaceClaim(paths.staging, floorOf('stateCopy', values)).check(bytes)
-      writeFileSync(join(paths.staging, ORIGIN_FILE), origin, { flush: true })
+      replaceFile(join(paths.staging, ORIGIN_FILE), origin)
     }
     const state = await stageDump(dump, { staging, onProgress: show })
     const header = await waitUntilFinalized(store, state, values)
@@ -194,6 +187,7 @@ async function verify(
   await staging.close()
   rmSync(paths.verified, { recursive: true, force: true })
   renameSync(paths.staging, paths.verified)
+  syncDirectory(paths.root)
 }
 
 async function waitUntilFinalized(store: Store, state: StateRoot, values: Values): Promise<Header> {

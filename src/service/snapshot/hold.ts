@@ -4,7 +4,7 @@
  * Afterwards the replica prunes no blocks, because the command reads them.
  * The command keeps renewing the file, so the hold expires if the command is killed.
  */
-import { renameSync, rmSync, writeFileSync } from 'node:fs'
+import { rmSync } from 'node:fs'
 import { readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -16,6 +16,8 @@ import { collectFault } from '#snapshot/repository/repository.ts'
 import type { RebaseDeps } from '#snapshot/restore/rebase.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
+import { writeCheckedFile } from '#io/node/disk/small-file.ts'
+import { decodeChecked } from '#io/storage/checked-file.ts'
 
 const TTL_MS = snapshotLimits.snapshotLockTtlMs.value
 const POLL_INTERVAL_MS = 500
@@ -33,8 +35,7 @@ export function holdReplica(dataPath: string, scope: Scope): (from: number | und
   let text = ''
   const write = async (): Promise<void> => {
     try {
-      writeFileSync(`${file}.new`, text)
-      renameSync(`${file}.new`, file)
+      writeCheckedFile(file, text)
     } catch (cause) {
       throw new Fault('disk/not-writable', `cannot write ${file}: ${messageOf(cause)}`, {}, { cause })
     }
@@ -94,5 +95,5 @@ export function watchHolds(
 
 async function readHold(file: string): Promise<string | undefined> {
   if (Date.now() - (await stat(file)).mtimeMs > TTL_MS) return undefined
-  return /^\d{0,10}$/.exec(await readFile(file, 'utf8'))?.[0]
+  return decodeChecked(await readFile(file))
 }

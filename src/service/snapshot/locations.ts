@@ -2,7 +2,7 @@
  * Opens the storage locations that `--snapshots` names (a directory, S3 or a peer), and a replica's local
  * chunk directory (`snapshot` in its data directory).
  */
-import { existsSync, readdirSync, writeFileSync } from 'node:fs'
+import { existsSync, readdirSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join, resolve } from 'node:path'
 import { BroadcastChannel } from 'node:worker_threads'
@@ -27,6 +27,7 @@ import { type Retry, withChunkRetries } from '#snapshot/repository/retry.ts'
 import { openLookups, type ChunkReader } from '#store/chunks/lookup.ts'
 import { createStateRequester } from '#link/codec/state-sync.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
+import { replaceFile } from '#io/node/disk/small-file.ts'
 
 /** Marks a directory as owned by a replica, which deletes all other snapshots from it. */
 const OWNER_MARKER = 'owned-by-replica'
@@ -155,7 +156,7 @@ export function lockLocalChunks(owner: Owner & Pick<BaseOptions, 'snapshots'>, s
     const isShared = owner.snapshots.some((location) => resolve(location) === path)
     if (isShared || (readdirSync(path).includes('chunks') && !existsSync(join(path, OWNER_MARKER))))
       throw new Error('it is a snapshot repository; each replica needs its own empty directory')
-    writeFileSync(join(path, OWNER_MARKER), '')
+    if (!existsSync(join(path, OWNER_MARKER))) replaceFile(join(path, OWNER_MARKER), '')
   } catch (cause) {
     throw new Fault(
       'options/invalid',

@@ -49,7 +49,7 @@ async function readWhole(path: string): Promise<Uint8Array> {
 }
 
 async function replace(path: string, bytes: Uint8Array, freeBytesMin: number): Promise<void> {
-  const made = makeDirectory(dirname(path))
+  makeDirectory(dirname(path))
   if (bytes.length > SMALL_FILE_BYTES_MAX) requireFreeSpace(dirname(path), freeBytesMin, bytes.length)
   const unfinished = `${path}.${randomUUID()}`
   try {
@@ -59,10 +59,8 @@ async function replace(path: string, bytes: Uint8Array, freeBytesMin: number): P
     await rm(unfinished, { force: true })
     throw error
   }
-  for (const changed of made === undefined ? [path] : [path, dirname(path), made]) {
-    await using folder = await open(dirname(changed), 'r')
-    await folder.sync()
-  }
+  await using folder = await open(dirname(path), 'r')
+  await folder.sync()
 }
 
 /**

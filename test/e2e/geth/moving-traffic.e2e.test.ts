@@ -374,7 +374,7 @@ test(
     const ready = await fetch(`http://127.0.0.1:${port}/ready`)
     assert.deepEqual([ready.status, (await ready.text()).includes('master/client-syncing')], [503, true])
     assert.doesNotMatch(master.log, /chose start block/)
-    const id = readFileSync(join(dir, 'master', 'id'), 'utf8').trim()
+    const id = readFileSync(join(dir, 'master', 'id'), 'utf8').split('\n')[1] as string
     assert.match(id, /^[\w-]+-[\da-f]{6}$/)
     assert.ok(master.log.includes(id))
   },

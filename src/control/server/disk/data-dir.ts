@@ -9,14 +9,17 @@ import { NO_MEMBERS } from '#control/raft/membership.ts'
 import type { PersistedState } from '#control/raft/state.ts'
 import type { MemberSettings } from '#control/server/settings.ts'
 import type { Manifest, MemberAddress } from '#control/codec/raft-messages.ts'
-import { type Journal, openJournal } from './journal.ts'
+import { asJournalFault, type Journal, openJournal } from './journal.ts'
 import { damaged, type DiskDeps, readMetadataFile, writeMetadataFile } from './metadata-file.ts'
 import { MANIFEST, Snapshots } from './snapshots.ts'
+import { SYNCED_END_FILE } from '#io/record-log/synced-end.ts'
 
 const MEMBER = 'member'
 
 export interface Identity {
   readonly id: number
+  /** The `--control-id` of a member that has taken a new id, because its files were damaged. */
+  readonly replaces?: number | undefined
   /**
    * Identity of the store, derived from the initial members. A joining member adopts it from the first member
    * that connects.
@@ -30,6 +33,8 @@ export interface DataDir {
   readonly journal: Journal
   readonly snapshots: Snapshots
   saveIdentity(): Promise<void>
+  /** Reads and checks all files. @throws Fault control/damaged, disk/* */
+  verify(pause: () => Promise<void>): Promise<void>
 }
 
 /**
@@ -64,8 +69,14 @@ export async function openDataDir(
     throw error
   }
   const snapshots = new Snapshots(manifest, settings.chunkBytes, deps)
+  const verify: DataDir['verify'] = async (pause) => {
+    await journal.log.verify(pause).catch((error: unknown) => Promise.reject(asJournalFault(error)))
+    for (const name of [MEMBER, MANIFEST])
+      if ((await readMetadataFile(name, deps)) === undefined) throw damaged(`the file "${name}" is missing`)
+    await snapshots.verify()
+  }
   return {
-    dataDir: { identity, journal, snapshots, saveIdentity },
+    dataDir: { identity, journal, snapshots, saveIdentity, verify },
     stored: { hardState, entries, snapshot: manifest.mark },
   }
 }
@@ -83,10 +94,34 @@ export async function recoverMemberId(deps: DiskDeps): Promise<number | undefine
   const manifest = (await readMetadataFile(MANIFEST, deps)) as Manifest | undefined
   if (manifest?.mark.index !== 0) return identity.id
   // The journal goes first, so that a crash leaves a directory that is reset again.
-  for (const name of (await disk.list()).filter(isJournal)) await disk.remove(name)
-  await disk.syncDirectory()
+  await removeJournal(deps)
   await disk.remove(MEMBER)
   return undefined
+}
+
+/** Returns the id of the member that has replaced member `id` in this directory, if any. @throws Fault control/damaged */
+export async function findReplacement(id: number, deps: DiskDeps): Promise<number | undefined> {
+  const identity = (await readMetadataFile(MEMBER, deps)) as Identity | undefined
+  return identity?.replaces === id ? identity.id : undefined
+}
+
+/**
+ * Turns a damaged directory into that of a new member, which has yet to be added to the store. The old id must not vote
+ * again, because it may have lost votes and entries. After a crash in between, the directory is still damaged.
+ *
+ * @throws Fault disk/*
+ */
+export async function resetDataDir(member: Pick<Identity, 'id' | 'replaces'>, deps: DiskDeps): Promise<void> {
+  await deps.disk.replace(MEMBER, new Uint8Array())
+  await removeJournal(deps)
+  await writeMetadataFile(MANIFEST, initialManifest([]), deps)
+  await writeMetadataFile(MEMBER, { ...member, journals: {} }, deps)
+}
+
+async function removeJournal({ disk }: DiskDeps): Promise<void> {
+  for (const name of await disk.list())
+    if (isJournal(name) || name === SYNCED_END_FILE) await disk.remove(name)
+  await disk.syncDirectory()
 }
 
 function isJournal(name: string): boolean {
@@ -94,7 +129,9 @@ function isJournal(name: string): boolean {
 }
 
 async function initDataDir({ id, initialMembers }: MemberSettings, deps: DiskDeps): Promise<Identity> {
-  if ((await deps.disk.list()).some(isJournal))
+  const names = await deps.disk.list()
+  if (names.some(isJournal) && names.includes(MANIFEST)) throw damaged(`the file "${MEMBER}" is missing`)
+  if (names.some(isJournal))
     throw new Fault(
       'options/control',
       'this data directory has a log but no "member" file: point --control-datadir at an empty directory',

@@ -27,7 +27,7 @@ test('trim keeps the vote when it drops the segments that a snapshot covers', as
   const { journal } = await open(deps)
   for (let index = 1; index <= 20; index++) await journal.write(record(1, index))
   await journal.trim(20)
-  assert.equal((await deps.disk.list()).length, 1)
+  assert.equal((await deps.disk.list()).filter((name) => name.endsWith('.log')).length, 1)
   assert.deepEqual((await open(deps, 20, 1)).hardState, record(1).hardState)
 })
 
@@ -46,6 +46,8 @@ test('openJournal truncates a torn tail but rejects corruption before a synced r
   for (const index of [1, 2, 3]) await journal.write(record(1, index))
   const file = await deps.disk.open((await deps.disk.list())[0] ?? '')
   await file.truncate((await file.size()) - 1)
+  await assert.rejects(open(deps), { code: 'control/damaged' })
+  await deps.disk.remove('synced-end') // as if the last record had not been synced
   assert.equal(ids(await open(deps)), '1/1 1/2')
   await file.write(100, [Uint8Array.of(0)])
   await assert.rejects(open(deps), { code: 'control/damaged' })

@@ -41,9 +41,14 @@ export async function openJournal(
     return { journal, ...(await journal.replay(options.snapshot)) }
   } catch (error) {
     await log?.close()
-    if (!(error instanceof Fault) || error.code !== 'feed/damaged') throw error
-    throw damaged(`the journal is damaged in ${error.detail['name']}`, error)
+    throw asJournalFault(error)
   }
+}
+
+/** Converts damage of the underlying log to control/damaged. */
+export function asJournalFault(error: unknown): unknown {
+  if (!(error instanceof Fault) || error.code !== 'feed/damaged') return error
+  return damaged(`the journal is damaged in ${error.detail['name']}`, error)
 }
 
 export class Journal {

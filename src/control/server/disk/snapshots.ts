@@ -63,15 +63,25 @@ export class Snapshots {
     }
   }
 
+  /** Reads and checks the snapshot's files. It may run alongside any other method. @throws Fault control/damaged, disk/* */
+  async verify(): Promise<void> {
+    const { manifest } = this
+    for (const { name, bytes } of manifest.files) {
+      const end = await this.#scan(name, () => {})
+      if (manifest !== this.manifest) return // its files may have been deleted
+      if (end < bytes) throw damaged(`${name} is damaged at byte ${end}`)
+    }
+  }
+
   /**
    * Writes a snapshot of the store as of this call. The store may be modified right away.
    *
    * @throws Fault disk/*
    */
-  async create(store: Store, mark: SnapshotMetadata): Promise<void> {
+  async create(store: Store, mark: SnapshotMetadata, forced?: 'full'): Promise<void> {
     const { revision, tables } = store
     const addresses = [...store.addresses].map(([id, address]) => ({ id, address }))
-    const kind = nextKind(this.manifest.files, this.#sizesOf(tables))
+    const kind = forced ?? nextKind(this.manifest.files, this.#sizesOf(tables))
     const rows = tables.map((table) => [...(kind === 'full' ? table.rows : table.changed).values()])
     for (const table of tables) table.changed.clear()
     // The name has a random part, because a member also holds files from other members.

@@ -93,18 +93,28 @@ export class Persistence {
       throw new Fault('disk/failed', "write to the control store's disk has stalled")
   }
 
+  /**
+   * Starts to rewrite damaged files from memory. The journal continues in a new segment, and a full snapshot replaces the
+   * older ones once their entries are applied. Call it again until the files are intact.
+   */
+  repair(): void {
+    const { dataDir, scope } = this.#member
+    this.store(HARD_STATE_ONLY)
+    scope.spawn('repair the data directory', () => dataDir.saveIdentity().then(() => this.snapshot('full')))
+  }
+
   /** Starts a snapshot. Returns a promise of its completion, or undefined while another job is running. */
-  snapshot(): Promise<void> | undefined {
+  snapshot(forced?: 'full'): Promise<void> | undefined {
     const { raft, store, dataDir, scope, step } = this.#member
     if (this.#job !== undefined || raft.isInstalling) return undefined
     const mark = { ...raft.log.idAt(raft.log.applied), membership: raft.membership }
     // Entries since the previous snapshot stay in memory, for followers that are slightly behind.
     const [dropUpTo, covered] = [raft.snapshot.index, this.#backlogBytes]
-    if (mark.index === dropUpTo) return Promise.resolve()
+    if (mark.index === dropUpTo && !forced) return Promise.resolve()
     this.#job = 'create'
-    const snapshotting = dataDir.snapshots.create(store, mark).then(async () => {
+    const snapshotting = dataDir.snapshots.create(store, mark, forced).then(async () => {
       this.#backlogBytes -= covered
-      step({ kind: 'snapshotted', mark, dropUpTo })
+      if (mark.index > dropUpTo) step({ kind: 'snapshotted', mark, dropUpTo })
       await dataDir.journal.trim(mark.index)
       this.#job = undefined
     })

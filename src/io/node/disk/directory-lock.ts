@@ -3,7 +3,7 @@
  * let several processes share.
  *
  * The lock file names its holder. A stale lock is taken over: its PID no longer exists, or belongs to a
- * process that started later. A PID from another container is meaningless here, so each holder also listens
+ * process that started later, or the machine has rebooted. A PID from another container is meaningless here, so each holder also listens
  * on a Unix socket next to the lock, and the kernel accepts connections for as long as the holder lives.
  */
 import { linkSync, readFileSync, readlinkSync, renameSync, rmSync, writeFileSync } from 'node:fs'
@@ -13,11 +13,14 @@ import { isSocketAlive, openLivenessSocket } from './liveness-socket.ts'
 
 const ATTEMPTS_MAX = 5
 const ownPidNamespace = readPidNamespace()
+const ownBoot = readLock('/proc/sys/kernel/random/boot_id')?.trim()
 
 interface Holder {
   readonly pid: number
   /** The process start time in kernel ticks. Empty if the system does not report it. */
   readonly started: string
+  /** The kernel's boot id. After a reboot, another process may have the same PID and start time. */
+  readonly boot?: string | undefined
   /** The holder's PID namespace. Undefined on systems other than Linux. */
   readonly pids?: string | undefined
   /** The name of the holder's liveness socket. Undefined if the volume does not support sockets. */
@@ -95,6 +98,7 @@ export function lockFile(path: string): () => void {
   const holder: Holder = {
     pid: process.pid,
     started: startTimeOf('self') ?? '',
+    boot: ownBoot,
     pids: ownPidNamespace,
     socket: closeSocket && socket,
   }
@@ -168,8 +172,10 @@ function readLock(path: string): string | undefined {
 /** Parses a lock file. Returns undefined if it is corrupt: a power loss may leave it empty. */
 function parseHolder(text: string): Holder | undefined {
   try {
-    const { pid, started, pids, socket } = (JSON.parse(text) ?? {}) as Partial<Holder>
-    return typeof pid === 'number' && typeof started === 'string' ? { pid, started, pids, socket } : undefined
+    const { pid, started, boot, pids, socket } = (JSON.parse(text) ?? {}) as Partial<Holder>
+    return typeof pid === 'number' && pid > 0 && typeof started === 'string'
+      ? { pid, started, boot, pids, socket }
+      : undefined
   } catch (cause) {
     if (cause instanceof SyntaxError) return undefined
     throw cause
@@ -191,10 +197,11 @@ function isInOwnPidNamespace({ pids }: Holder): boolean {
 }
 
 function isRunning(holder: Holder): boolean {
+  if (holder.boot && ownBoot && holder.boot !== ownBoot) return false
   try {
     process.kill(holder.pid, 0)
   } catch (cause) {
-    return (cause as NodeJS.ErrnoException).code === 'EPERM'
+    if ((cause as NodeJS.ErrnoException).code !== 'EPERM') return false
   }
   return holder.started === '' || holder.started === (startTimeOf(holder.pid) ?? holder.started)
 }

@@ -1,5 +1,5 @@
-/** Creates a directory and its parents, like `mkdir -p`. */
-import { mkdirSync, statSync } from 'node:fs'
+/** Creates a directory and its parents, like `mkdir -p`, so that they survive a power cut. */
+import { closeSync, fsyncSync, mkdirSync, openSync, statSync } from 'node:fs'
 import { dirname } from 'node:path'
 
 /**
@@ -24,9 +24,24 @@ export function makeDirectory(path: string, mode?: number): string | undefined {
 function makeOne(path: string, mode: number | undefined): string | undefined {
   try {
     mkdirSync(path, mode)
+    syncDirectory(dirname(path))
     return path
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'EEXIST' || !statSync(path).isDirectory()) throw error
     return undefined
+  }
+}
+
+/** Makes the creation, renaming and removal of a directory's files durable. @throws the error of the system call */
+export function syncDirectory(path: string): void {
+  let directory: number | undefined
+  try {
+    directory = openSync(path, 'r')
+    fsyncSync(directory)
+  } catch (error) {
+    // A directory may be writable but not readable, and some network file systems cannot sync one.
+    if (!['EACCES', 'EINVAL'].includes((error as NodeJS.ErrnoException).code ?? '')) throw error
+  } finally {
+    if (directory !== undefined) closeSync(directory)
   }
 }

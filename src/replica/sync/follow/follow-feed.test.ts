@@ -34,9 +34,9 @@ class FlakyConnection {
     this.#feed = feed
     this.#lost.promise.catch(() => {})
   }
-  cut(): void {
+  cut(code = 'feed/lost'): void {
     this.isDown = true
-    this.#lost.reject(new Fault('feed/lost', 'cut'))
+    this.#lost.reject(new Fault(code, 'cut'))
   }
   repair(): void {
     this.isDown = false
@@ -377,6 +377,24 @@ test('an unreachable feed is logged once, with the duration of the silence, and 
     'the feed is unreachable or rejects the connection: retrying [feed/unreachable]',
     'the feed is reachable again [feed/unreachable]',
   ])
+  await close()
+})
+
+test('a damaged record raises feed/damaged once, until the feed is repaired', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const { clock, close, line, lines } = follow(feed)
+  await clock.advance(10)
+  line.cut('feed/damaged')
+  line.isDown = false
+  await clock.advance(8_000)
+  line.repair()
+  await publish(feed, [feed.chain.next({})])
+  await clock.advance(5_500)
+  assert.deepEqual(
+    lines.filter((one) => /feed\/(damaged|unreachable)/.test(one)),
+    ['the next record on the feed is damaged [feed/damaged]', 'the feed is readable again [feed/damaged]'],
+  )
   await close()
 })
 

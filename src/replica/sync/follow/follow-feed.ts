@@ -147,8 +147,9 @@ export async function followFeed(
     } catch (error) {
       if (signal.aborted) break
       if (!isTransient(error)) throw error
-      conditions.set('feed/unreachable', true, { reason: messageOf(error) })
-      await clock.sleep(pauseMs, signal).catch(() => {}) // aborted: the loop ends
+      const isDamaged = faultCode(error) === 'feed/damaged'
+      conditions.set(isDamaged ? 'feed/damaged' : 'feed/unreachable', true, { reason: messageOf(error) })
+      await clock.sleep(isDamaged ? RECONNECT_MS_MAX : pauseMs, signal).catch(() => {}) // aborted: the loop ends
       pauseMs = Math.min(RECONNECT_MS_MAX, 2 * pauseMs)
     } finally {
       await current?.close().catch(() => {}) // the connection is abandoned either way
@@ -183,7 +184,7 @@ function isTransient(error: unknown): boolean {
 const TRANSIENT_CODES: readonly string[] = [
   ...['feed/lost', 'net/unreachable', 'net/timeout', 'state-sync/no-source', 'snapshot/storage'],
   // Faults of brokers and topics, which an operator can fix.
-  ...['feed/rejected', 'feed/topic-missing', 'feed/topic-settings'],
+  ...['feed/rejected', 'feed/topic-missing', 'feed/topic-settings', 'feed/damaged'],
 ]
 
 /**
@@ -209,6 +210,7 @@ async function consume(
       const { done, value: records } = await nextBatch
       if (done === true) return
       deps.onRecords()
+      conditions.set('feed/damaged', false)
       const isEndFar = !sharedStatus.isReady() && applier.position() + records.length < sharedStatus.feedEnd()
       await retryWhileDiskFull(
         () => (isEndFar ? applier.buffer(records) : applier.apply(records)),

@@ -66,7 +66,7 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
       }))
     },
     dialer: createPeerDialer(
-      loadOrCreateNodeKey(join(options.dataPath, 'node.key')),
+      loadOrCreateNodeKey(join(options.dataPath, 'node.key'), loggerFor(options.id, options)),
       () => new KeccakStream(),
     ),
     found: subscribeToPeers(options.found, scope),
