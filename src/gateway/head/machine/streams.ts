@@ -99,13 +99,17 @@ export function recordStatus(view: Streams, status: Status): boolean {
   })
   const { timeoutMs = STATUS_TIMEOUT_MS.min } = status
   stepLiveness(view.liveness, isVoter ? { kind: 'seen', id, nowMs, timeoutMs } : { kind: 'left', id })
+  if (!isRepeated) recordClaims(view.claims, status, before)
+  return !isRepeated
+}
+
+function recordClaims(claims: Claims, status: Status, before: Stream | undefined): void {
+  const { group, role, head, passed = [], routable, isAheadOfFeed, nowMs } = status
   // A replica may rejoin a truncated feed between two statuses, whereas a master restarts.
   if (isAheadOfFeed || (role === 'replica' && head.position < (before?.head.position ?? 0)))
-    stepClaims(view.claims, { kind: 'left', group })
-  if (routable && !isRepeated && !isAheadOfFeed)
-    for (const one of [...passed, head])
-      stepClaims(view.claims, { kind: 'claim', group, role, head: one, nowMs })
-  return !isRepeated
+    stepClaims(claims, { kind: 'left', group })
+  if (routable && !isAheadOfFeed)
+    for (const one of [...passed, head]) stepClaims(claims, { kind: 'claim', group, role, head: one, nowMs })
 }
 
 /**
