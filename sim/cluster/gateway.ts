@@ -14,7 +14,6 @@ import type { FollowPolicy } from '#gateway/head/machine/follow-node.ts'
 import { GATEWAY_DEFAULTS } from '#gateway/testing/defaults.ts'
 import { DurableHead } from '#gateway/head/durable-head.ts'
 import { openHardState } from '#gateway/group/hard-state.ts'
-import { checksum } from '#sim/storage/checksum.ts'
 import type { SimDisk } from '#sim/storage/disk.ts'
 
 export interface GatewayDeps {
@@ -68,7 +67,7 @@ export function gatewayProgram({
     const scope = openScope('gateway')
     const { clock, random, log } = incarnation
     const disk = datadir?.open(incarnation)
-    const durableHead = disk && (await DurableHead.open({ disk, checksum, clock, log, scope }))
+    const durableHead = disk && (await DurableHead.open({ disk, clock, log, scope }))
     const hardState = disk && store && (await openHardState('store', { disk, random, log }))
     const gateway = startGateway(
       {

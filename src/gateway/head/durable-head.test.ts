@@ -5,7 +5,6 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { silent } from '#io/logger.ts'
-import { checksum } from '#io/node/checksum/crc32c.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
 import type { Disk } from '#io/storage/disk.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
@@ -23,7 +22,7 @@ test('DurableHead restores the latest head of a feed, or the one before if any b
   const open = () =>
     DurableHead.open({
       disk: createDisk(dir.path),
-      checksum,
+
       clock: createVirtualClock(),
       log: silent,
       scope,
@@ -49,7 +48,7 @@ test('DurableHead waits for the sync, but only once for a disk that hangs', asyn
     ...real,
     open: async (name) => ({ ...(await real.open(name)), write: async () => {}, sync: () => synced.promise }),
   }
-  const durable = await DurableHead.open({ disk, checksum, clock, log: silent, scope })
+  const durable = await DurableHead.open({ disk, clock, log: silent, scope })
   scope.defer(synced.resolve)
   const served: number[] = []
   durable.save(headAt(1), () => served.push(1))

@@ -12,6 +12,7 @@ import type { Clock, Timer } from '#io/clock.ts'
 import { createProblemLog, type Logger } from '#io/logger.ts'
 import type { Disk, DiskFile } from '#io/storage/disk.ts'
 import { utf8 } from '#lib/bytes.ts'
+import { checksum } from '#lib/crc32c.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Scope } from '#lib/scope.ts'
 import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
@@ -28,7 +29,6 @@ interface Saved {
 
 interface Deps {
   readonly disk: Disk
-  readonly checksum: (bytes: Uint8Array) => number
   readonly clock: Clock
   readonly log: Logger
   readonly scope: Scope
@@ -48,7 +48,7 @@ export class DurableHead {
 
   /** Reads the files, and keeps them open until the scope closes. @throws Fault disk/* */
   static async open(deps: Deps): Promise<DurableHead> {
-    const { disk, checksum, scope, log } = deps
+    const { disk, scope, log } = deps
     const files: DiskFile[] = []
     let newest: Saved | undefined
     for (const name of FILES) {
@@ -111,7 +111,7 @@ export class DurableHead {
     const file = this.#files[saved.sequence % FILES.length] as DiskFile
     const json = JSON.stringify(saved)
     try {
-      await file.write(0, [utf8(`${this.#deps.checksum(utf8(json))}\n${json}\n`)])
+      await file.write(0, [utf8(`${checksum(utf8(json))}\n${json}\n`)])
       await file.sync()
       this.#sequence = saved.sequence
       this.#problem.resolved()

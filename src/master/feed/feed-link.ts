@@ -7,7 +7,7 @@
  * because a feed that has lost records reuses their positions.
  */
 import { assert } from '#lib/assert.ts'
-import { digestOf, hasLost } from '#feed/records/truncation.ts'
+import { digestOf, hasLost } from '#feed/codec/truncation.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { orAborted } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'

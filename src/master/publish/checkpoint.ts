@@ -6,7 +6,7 @@
  * feed that loses its tail, and without any the master reads the feed from the start. Files are replaced atomically,
  * so a crash at any point is safe.
  */
-import { CHECKPOINT_SLOTS, checkpointSlot, digestOf, hasLost, lastCommon } from '#feed/records/truncation.ts'
+import { CHECKPOINT_SLOTS, checkpointSlot, digestOf, hasLost, lastCommon } from '#feed/codec/truncation.ts'
 import { type Hex, utf8 } from '#lib/bytes.ts'
 import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
 import { messageOf } from '#lib/fault.ts'
@@ -73,15 +73,15 @@ export function resumeFromCheckpoint({
     const bytes = await folder.readAll(CHECKPOINT_FILE)
     if (bytes === undefined) return 0
     const saved = decodeCheckpoint(bytes)
-    if (saved?.identity !== identity) {
-      const reason = saved ? 'it belongs to another feed' : 'it is corrupt, or from another release'
-      log.warn('ignoring feed checkpoint; reading the feed from the start', { reason })
-      return 0
-    }
     const found = await commonCheckpoint(saved, { folder, feed })
     const position = (found?.position ?? -1) + 1
     if (found !== undefined) readBack.restore(found.state)
-    if (found === saved) log.info('resuming feed from checkpoint', { position })
+    if (saved?.identity !== identity) {
+      const reason = saved ? 'it belongs to another feed' : 'it is corrupt, or from another release'
+      log.warn(`ignoring feed checkpoint; reading the feed from ${found ? 'an older one' : 'the start'}`, {
+        reason,
+      })
+    } else if (found === saved) log.info('resuming feed from checkpoint', { position })
     else
       log.warn('the feed has lost its newest records; reading it from an earlier position', {
         code: 'feed/truncated',
@@ -98,16 +98,17 @@ export async function readCheckpoint(folder: Disk, file = CHECKPOINT_FILE): Prom
   return bytes && decodeCheckpoint(bytes)
 }
 
-/** Returns `newest`, or if the feed has lost its last record, the last checkpoint that the two have in common. */
+/** Returns `newest` if it matches the feed, and otherwise the last of the older checkpoints that does. */
 export async function commonCheckpoint(
-  newest: Checkpoint,
+  newest: Checkpoint | undefined,
   { folder, feed }: { readonly folder: Disk; readonly feed: RecordLog },
 ): Promise<Checkpoint | undefined> {
-  if (!(await hasLost(feed, newest))) return newest
+  const identity = await feed.identity()
+  if (newest?.identity === identity && !(await hasLost(feed, newest))) return newest
   const older = await Promise.all(CHECKPOINT_SLOTS.map((slot) => readCheckpoint(folder, fileOf(slot))))
   return lastCommon(
     feed,
-    older.flatMap((one) => (one?.identity === newest.identity ? one : [])),
+    older.flatMap((one) => (one?.identity === identity ? one : [])),
   )
 }
 

@@ -13,7 +13,7 @@ import { type FeedLink, isTransient } from '#master/feed/feed-link.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import type { ChainSource } from '#master/source/chain-source.ts'
 import type { StoreIdentity } from '#store/identity.ts'
-import { digestOf } from '#feed/records/truncation.ts'
+import { digestOf } from '#feed/codec/truncation.ts'
 import { readCheckpoint } from './checkpoint.ts'
 
 const CLUSTER_ID_BYTES = 8

@@ -19,7 +19,6 @@ import type { GroupConfig } from '#gateway/gateway.ts'
 import type { ControlSettings } from './open.ts'
 import { parseGroupName, controlOptionError } from '#options/roles/control.ts'
 import { DurableHead } from '#gateway/head/durable-head.ts'
-import { checksum } from '#io/node/checksum/crc32c.ts'
 
 /**
  * Rejects the default address of a gateway whose control store is on other machines, as its group probably is.
@@ -90,7 +89,7 @@ export async function openDurableHead(
   if (control === undefined && port === 0) return undefined
   const name = control === undefined ? `${host}-${port}-${worker}` : `${group}-${id}`
   try {
-    return await DurableHead.open({ ...runtime, checksum, disk: createDisk(await directoryOf(name, values)) })
+    return await DurableHead.open({ ...runtime, disk: createDisk(await directoryOf(name, values)) })
   } catch (error) {
     if (!(error instanceof Fault)) throw error
     runtime.log.warn('cannot keep the served head on disk: set --control-cache-dir to a writable directory', {

@@ -40,7 +40,7 @@ import {
   feedAndScheduleOptions,
   type SnapshotTask,
 } from './task.ts'
-import { lastCommon } from '#feed/records/truncation.ts'
+import { lastCommon } from '#feed/codec/truncation.ts'
 
 /** Pause between two holds, in which the replica can rebase onto the previous snapshot. */
 const REBASE_PAUSE_MS = 1_500

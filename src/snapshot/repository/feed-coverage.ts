@@ -5,7 +5,7 @@
 import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
-import { hasLost } from '#feed/records/truncation.ts'
+import { hasLost } from '#feed/codec/truncation.ts'
 
 const READ_BYTES_MAX = 4 << 20
 /** Enough to include a few heartbeats from each master. */

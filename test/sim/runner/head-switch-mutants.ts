@@ -93,11 +93,7 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
     ['a head switch does not wait for a voter without a lease', '...holders, ...uninformed', '...holders'],
     ['a reply to one close counts for the next', 'gateway.hasConfirmed = false', ';'],
     ['a member is removed without a floor', 'latest(ledger.floor, phase.served)', 'ledger.floor'],
-    [
-      "a takeover starts at a replica's head instead of the feed's end",
-      'if (input.isEnd) Object',
-      'Object',
-    ],
+    ["a takeover starts at a replica's head instead of the feed's end", 'if (input.isEnd) Object', 'Object'],
   ]),
   ...mutantsOf('head-switch-authority', 'gateway/head/leases/authority', [
     ['a new gateway may start a term', '    : Infinity', '    : endMs'],

@@ -191,8 +191,7 @@ export class FollowNode {
     if (this.#bound?.block === undefined) this.#bound = { block: candidate?.head, sinceMs: nowMs }
     const { block, sinceMs } = this.#bound
     const isEnough = own && (block && candidate ? this.#hasPassed(own.head, block) : !isNodeHead(known))
-    const isLessSafe = own && known && isNodeHead(known) && own.safe.number < known.safe.number
-    if (isAtEnd && isEnough && !isLessSafe) return own
+    if (isAtEnd && isEnough && !lowersSafe(known, own)) return own
     if (candidate === undefined || !this.isPossible() || replicas.isDisputed) return undefined
     if (nowMs < (own === undefined ? startedMs : sinceMs) + SETTLE_MS) return undefined
     return this.#firstNodeHead(
@@ -327,6 +326,11 @@ export class FollowNode {
 function lifts({ clientId, blocks, provenNumber, veto }: Node, vetoing: Node): boolean {
   const isProven = clientId === vetoing.clientId && blocks.some(({ number }) => number === provenNumber)
   return veto === 'none' && provenNumber > vetoing.provenNumber && (vetoing.veto === 'disputed' || isProven)
+}
+
+/** Returns true if the replicas have a lower safe block than a node head that was served. */
+function lowersSafe(known: DecidedHead | undefined, own: DecidedHead): boolean {
+  return known !== undefined && isNodeHead(known) && own.safe.number < known.safe.number
 }
 
 /** Builds a node head. A node that has restarted reports older safe and finalized blocks, which are ignored. */

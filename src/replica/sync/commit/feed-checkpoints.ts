@@ -5,7 +5,7 @@
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { FeedMachine } from '#feed/fork-choice/machine.ts'
 import { RETAINED_BLOCKS } from '#feed/fork-choice/tree.ts'
-import { CHECKPOINT_SLOTS, checkpointSlot, type RecordRef } from '#feed/records/truncation.ts'
+import { CHECKPOINT_SLOTS, checkpointSlot, type RecordRef } from '#feed/codec/truncation.ts'
 import { fromUtf8, toHex, utf8 } from '#lib/bytes.ts'
 import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
 import type { StoreWriter } from '#store/store.ts'

@@ -46,7 +46,7 @@ import { UnappliedFrames } from '#replica/sync/side-chain/unapplied-frames.ts'
 import { sideBlocksRetainedAbove } from '#feed/fork-choice/tree.ts'
 import type { ForkTracker } from '#replica/sync/commit/fork-schedule.ts'
 import type { AnnouncedSettings } from '#replica/sync/commit/announced-settings.ts'
-import { digestOf, type RecordRef } from '#feed/records/truncation.ts'
+import { digestOf, type RecordRef } from '#feed/codec/truncation.ts'
 
 /** Maximum number of blocks in one transaction. */
 const BLOCKS_PER_COMMIT_MAX = 64

@@ -25,7 +25,7 @@ import { describeDispute } from '#feed/fork-choice/disputes/disputes.ts'
 import { createForkTracker, type ForkTracker } from '#replica/sync/commit/fork-schedule.ts'
 import { AnnouncedSettings } from '#replica/sync/commit/announced-settings.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
-import { hasLost } from '#feed/records/truncation.ts'
+import { hasLost } from '#feed/codec/truncation.ts'
 import { rejoinFeed } from './rejoin.ts'
 
 const RECONNECT_MS_MIN = 100

@@ -18,7 +18,7 @@ import {
 } from '#feed/fork-choice/machine.ts'
 import { RETAINED_BLOCKS, sideBlocksRetainedAbove } from '#feed/fork-choice/tree.ts'
 import type { FramePart, Generation, Rebase, RecordBody } from '#feed/records/records.ts'
-import { lastCommon } from '#feed/records/truncation.ts'
+import { lastCommon } from '#feed/codec/truncation.ts'
 import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'

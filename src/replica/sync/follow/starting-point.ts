@@ -25,7 +25,7 @@ import { decodeFeedProgress, encodeFeedProgress } from '#store/progress/feed-pro
 import { SideChainStore } from '#replica/sync/side-chain/side-chain-store.ts'
 import { commonAncestorNumber, readPlan, type CommitPlan } from '#store/progress/commit-plan.ts'
 import { traceFormatField } from '#chain/trace-format.ts'
-import { hasLost } from '#feed/records/truncation.ts'
+import { hasLost } from '#feed/codec/truncation.ts'
 
 /** The state of the store when sync starts. */
 export interface StartingPoint {
