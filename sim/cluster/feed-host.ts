@@ -4,7 +4,7 @@ import { openSegmentedLog } from '#io/record-log/segmented-log.ts'
 import type { Network } from '#sim/net/network.ts'
 import { FEED_SECRETS } from '#sim/net/feed-client.ts'
 import { createTransport } from '#sim/net/transport.ts'
-import { checksum } from '#sim/storage/checksum.ts'
+import { checksum } from '#lib/crc32c.ts'
 import type { SimDisk } from '#sim/storage/disk.ts'
 import { noopMeter } from '#sim/world/meter.ts'
 import type { Program } from '#sim/world/incarnation.ts'
@@ -32,6 +32,17 @@ export function feedHostProgram({ disk, network, monitor }: FeedHostDeps): Progr
         log: incarnation.log,
       },
     )
+    monitor.onOpened(log.bounds().next)
+    const append = log.append.bind(log)
+    log.append = (records) => {
+      const appended = append(records)
+      appended.then(
+        (positions) =>
+          positions.forEach((position, i) => monitor.onWritten(position, records[i] as Uint8Array)),
+        () => {}, // the host reports it
+      )
+      return appended
+    }
     log.onAppend(() => monitor.onSynced(log.bounds().next))
     const host = await startFeedHost(
       { listen: FEED, ...FEED_SECRETS },

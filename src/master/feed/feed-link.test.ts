@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import '#test/support/wasm.ts'
 import { toHex, utf8 } from '#lib/bytes.ts'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
@@ -89,34 +90,36 @@ test('FeedLink rejects appends while reconnecting, until it has read the newer r
   assert.equal(await opened.append([utf8('c')]), 2)
 })
 
-test('FeedLink does not append to a truncated feed, and fails if other records reuse the lost positions', async () => {
-  const [whole, restored] = [createMemoryRecordLog(), createMemoryRecordLog()]
-  await whole.append([utf8('a'), utf8('b')])
-  await restored.append([utf8('a')])
-  const logs = [whole]
-  const clock = createVirtualClock()
-  const taken: number[] = []
-  const opened = await FeedLink.open(
-    ({ position }) => void taken.push(position),
-    {
-      openLog: async () => logs.pop() ?? restored,
-      clock,
-      random: createPrng(1),
-      log: silent,
-      metrics,
-      conditions,
-    },
-    signal,
-  )
-  const ended = opened.recover(signal).catch(faultCode)
-  await clock.advance(10_000)
-  await assert.rejects(opened.append([utf8('c')]), { code: 'feed/lost' })
-  await restored.append([utf8('another b'), utf8('another c')])
-  await assert.rejects(opened.readToEnd(), { code: 'feed/lost' })
-  await clock.advance(10_000)
-  assert.equal(await ended, 'feed/replaced')
-  assert.deepEqual(taken, [0, 1])
-})
+for (const [how, since] of [
+  ['is shorter', []],
+  ['has other records', ['x', 'y']],
+] as const)
+  test(`FeedLink fails without appending if the feed has lost its tail and ${how}`, async () => {
+    const [whole, restored] = [createMemoryRecordLog(), createMemoryRecordLog()]
+    await whole.append([utf8('a'), utf8('b')])
+    await restored.append(['a', ...since].map(utf8))
+    const logs = [whole]
+    const clock = createVirtualClock()
+    const taken: number[] = []
+    const opened = await FeedLink.open(
+      ({ position }) => void taken.push(position),
+      {
+        openLog: async () => logs.pop() ?? restored,
+        clock,
+        random: createPrng(1),
+        log: silent,
+        metrics,
+        conditions,
+      },
+      signal,
+    )
+    const ended = opened.recover(signal).catch(faultCode)
+    await clock.advance(10_000)
+    assert.equal(await ended, 'feed/truncated')
+    await assert.rejects(opened.append([utf8('c')]), { code: 'feed/lost' })
+    await assert.rejects(opened.readToEnd(), { code: 'feed/lost' })
+    assert.deepEqual(taken, [0, 1])
+  })
 
 const HASH = toHex(new Uint8Array(32)) as BlockHash
 const GENERATION: Generation = {
@@ -138,7 +141,7 @@ async function join(id: string, log: RecordLog, waitForClient = async (): Promis
   const opened = await FeedLink.open((record) => readBack.apply(record), deps, signal)
   readBack.claimEpoch()
   const chain = { newFeed: () => waitForClient().then(() => GENERATION), async accept() {} }
-  const joined = joinFeed({ cluster: undefined }, { link: opened, readBack, chain, random }, signal)
+  const joined = joinFeed({ cluster: undefined }, { link: opened, readBack, chain }, signal)
   await Promise.all([joined, clock.advance(0).then(() => clock.advance(1_000))])
 }
 
