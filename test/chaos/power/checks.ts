@@ -10,10 +10,10 @@ import { describeStatus, isWell } from '#test/chaos/hosts/trial.ts'
 import { CHANGING_ACCOUNT } from '#test/e2e/cluster/geth-rig.ts'
 import { toHex } from '#test/e2e/geth/devnet.ts'
 import { callData } from '#test/e2e/geth/wallet.ts'
-import { resultsOf } from '#test/support/json-rpc.ts'
-import { scaled, waitFor } from '#test/support/wait.ts'
+import { result, resultsOf } from '#test/support/json-rpc.ts'
+import { scaled } from '#test/support/wait.ts'
 import { CHAIN, type PowerCluster } from './cluster.ts'
-import { type Machine, NODE_MACHINES } from './cuts.ts'
+import { type Machine, NODE_MACHINES, TRIE_MACHINE } from './cuts.ts'
 import { type Inventory, TAGS } from './judge.ts'
 import type { Traffic } from './traffic.ts'
 
@@ -60,7 +60,8 @@ async function findAmissOn(machine: Machine, cluster: PowerCluster): Promise<str
     if ((await get(`${cluster.url(machine, role)}/ready`)) === undefined) return `the ${role} is not ready`
   const replica = await cluster.metrics(machine, 'replica')
   if (replica('state_sync_progress_ratio') !== 1) return 'the replica lacks the full state'
-  if (machine === 'node1' && replica('trie_progress_ratio') !== 1) return 'the replica has no trie'
+  if (machine !== TRIE_MACHINE) return undefined
+  if (replica('trie_progress_ratio') !== 1) return 'the replica has no trie'
   const master = await cluster.metrics(machine, 'master')
   return master('local_proving') === 1 ? undefined : 'the master does not prove blocks on its local store'
 }
@@ -74,11 +75,7 @@ export async function takeInventory(cluster: PowerCluster, machines: readonly Ma
     const paths = globSync('{master,replica}/**/data.mdb', { cwd, exclude: ['replica/base'] })
     assert.ok(paths.length > 0, `${name} has no stores`)
     for (const path of paths) storesCreatedMs[`${name}/${path}`] = statSync(join(cwd, path)).birthtimeMs
-    historyFrom[name] = await waitFor(`the metrics of ${name}`, RECOVERY_MS, async () => {
-      const replica = await cluster.metrics(name, 'replica')
-      const from = replica('head_block') - replica('state_history_blocks')
-      return Number.isNaN(from) ? undefined : from
-    })
+    historyFrom[name] = await oldestBlock('state', cluster.url(name, 'replica'))
   }
   return { storesCreatedMs, historyFrom }
 }
@@ -97,7 +94,8 @@ export async function findWrongValues(cluster: PowerCluster, { historyFrom }: In
         ['eth_getLogs', [{ address: TOKEN, fromBlock: toHex(number), toBlock: toHex(number) }]],
       )
     for (let i = 0; i < HOLDERS; i++) calls.push(['eth_getBalance', [holder(i), 'latest']])
-    if (name === 'node1') calls.push(['eth_getProof', [TOKEN, ['0x2'], toHex(last)]])
+    if ((await oldestBlock('stateproofs', cluster.url(name, 'replica'))) <= last)
+      calls.push(['eth_getProof', [TOKEN, ['0x2'], toHex(last)]])
     const found = await resultsOf(cluster.url(name, 'replica'), calls)
     const expected = await resultsOf(network.builder.http, calls)
     const i = found.findIndex((value, at) => !isDeepStrictEqual(value, expected[at]))
@@ -107,4 +105,13 @@ export async function findWrongValues(cluster: PowerCluster, { historyFrom }: In
       )
   }
   return violations
+}
+
+/** Returns the oldest block for which a replica has a kind of data, or NaN if it has none. */
+async function oldestBlock(kind: 'state' | 'stateproofs', url: string): Promise<number> {
+  const capabilities = (await result(url, 'eth_capabilities')) as Record<
+    typeof kind,
+    { oldestBlock?: string }
+  >
+  return Number(capabilities[kind].oldestBlock)
 }

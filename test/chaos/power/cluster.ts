@@ -1,8 +1,8 @@
 /**
  * A cluster whose machines can lose power: simulated hosts, each with its data on a `Disk` and a boot ID of its own.
  *
- * `node1` and `node2` each run geth, a master, a replica and a gateway, and the replica on `node1` has a trie. `broker`
- * runs Kafka, in which case etcd is on `node2`, or else the embedded feed and the third member of the control store.
+ * `node1` and `node2` each run geth, a master, a replica and a gateway. `broker` runs Kafka, in which case etcd is
+ * on `node2`, or else the embedded feed and the third member of the control store.
  * geth's data is not on the disk, because a young geth loses all its state to SIGKILL anyway.
  */
 import { randomBytes, randomUUID } from 'node:crypto'
@@ -22,12 +22,12 @@ import type { DrivenClient } from '#test/e2e/geth/driven-client.ts'
 import { commandLine } from '#test/support/drover-process.ts'
 import type { KafkaBroker } from '#test/support/kafka-broker.ts'
 import { scaled } from '#test/support/wait.ts'
-import { type Machine, MACHINES, NODE_MACHINES } from './cuts.ts'
+import { type Machine, MACHINES, NODE_MACHINES, TRIE_MACHINE } from './cuts.ts'
 import { Disk, type WriteBack } from './disk.ts'
 import type { LogLine } from './judge.ts'
 
 export const CHAIN = {
-  blockTimeMs: 1_500,
+  blockTimeMs: 2_000,
   finalizedBehind: 4,
   reorgDepths: [1, 2],
   isRealTime: true,
@@ -212,8 +212,8 @@ export class PowerCluster {
           ? { roles: ['gateway'] }
           : {
               roles: ['master', 'replica', 'gateway'],
-              master: { client },
-              replica: { trie: name === 'node1' },
+              master: { client, localProving: name === TRIE_MACHINE ? 'auto' : 'off' },
+              replica: { trie: name === TRIE_MACHINE },
             }
       return [name, { address: name, datadir: join(this.disk(name).dir, 'drover'), ...roles }]
     })

@@ -7,6 +7,8 @@ export const MACHINES = ['node1', 'node2', 'broker', 'storage'] as const
 export type Machine = (typeof MACHINES)[number]
 /** The machines with a node, a master and a replica. */
 export const NODE_MACHINES = ['node1', 'node2'] as const
+/** Only here do the replica and the master keep a trie. The other master proves blocks with witnesses. */
+export const TRIE_MACHINE = 'node1'
 
 /** The moments that occur only once in a cluster's life. `synced` is just after the first state sync has completed. */
 const EARLY_MOMENTS = ['first-start', 'sync', 'synced'] as const
@@ -42,7 +44,7 @@ const CUTS: Readonly<Record<string, CutSpec>> = {
   'broker-tail': { machines: ['broker'], moment: 'serving', isKafkaUnsynced: true },
   'all-tail': { machines: MACHINES, moment: 'serving', isKafkaUnsynced: true, isReplayLate: true },
   snapshot: { machines: MACHINES, moment: 'snapshot', isPartial: true },
-  restore: { machines: ['node2'], moment: 'restore', isPartial: true, isReplayLate: true },
+  restore: { machines: ['node1'], moment: 'restore', isPartial: true, isReplayLate: true },
 }
 
 const DELAY_MAX_MS: Readonly<Record<Moment, number>> = {

@@ -60,13 +60,13 @@ const MOMENTS: Record<Moment, (cluster: PowerCluster) => Promise<((cutMs: number
     async restore(cluster) {
       if (globSync('manifests/*', { cwd: cluster.snapshotsDir }).length === 0)
         await runSnapshotCommand('create', cluster)
-      await cluster.cut(['node2', 'storage']) // a published snapshot must be durable
+      await cluster.cut(['node1', 'storage']) // a published snapshot must be durable
       for (const role of ['master', 'replica'])
-        rmSync(join(cluster.dataDir('node2'), role), { recursive: true })
-      await cluster.disk('node2').sync()
-      await cluster.boot('node2')
-      cluster.node('node2')?.release()
-      await waitForFile(cluster.dataDir('node2'), 'replica/**/chunks/*')
+        rmSync(join(cluster.dataDir('node1'), role), { recursive: true })
+      await cluster.disk('node1').sync()
+      await cluster.boot('node1')
+      cluster.node('node1')?.release()
+      await waitForFile(cluster.dataDir('node1'), 'replica/**/chunks/*')
     },
   }
 
