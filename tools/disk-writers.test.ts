@@ -78,7 +78,7 @@ test('every store, log, spool and directory that is opened for writing has a flo
   const isCovered = /floorOf\(|floorBytes|freeBytesMin|mode: 'reader'|\.syncDirectory$/
   assert.deepEqual(
     calls.filter((call) => !isCovered.test(call)),
-    ['service/control/gateway-group.ts: createDisk(directory)'], // it only replaces a small file, and a floor limits appends
+    Array(2).fill('service/control/gateway-group.ts: createDisk(directory)'), // it only rewrites small files, and a floor limits appends
   )
 })
 

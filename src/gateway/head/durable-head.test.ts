@@ -34,7 +34,7 @@ test('DurableHead restores the latest head of a feed, or the one before if any b
   assert.deepEqual([second.restored('a/1'), second.restored('b/1')], [headAt(3), undefined])
   const path = join(dir.path, 'served-head.1')
   const bytes = readFileSync(path)
-  for (const [at, byte] of bytes.subarray(0, bytes.indexOf('}\n') + 2).entries()) {
+  for (const [at, byte] of bytes.subarray(0, bytes.indexOf(0) + 1).entries()) {
     writeFileSync(path, bytes.with(at, byte ^ 1))
     assert.deepEqual((await open()).restored('a/1'), headAt(2))
   }

@@ -3,7 +3,7 @@
  * the nodes have lost blocks in the same power cut (docs/decisions/0094).
  *
  * Two files are overwritten in turn, which costs one `fdatasync` and leaves the other file intact if a write is torn.
- * Each has a checksum in its first line, and JSON in its second.
+ * Their content ends at a zero byte, because a longer one may have preceded it.
  *
  * Invariant: a head is on disk before it is served, unless the disk fails or takes longer than `SYNC_WAIT_MS`.
  */
@@ -11,11 +11,9 @@ import { sameHead } from '#chain/block/decided-head.ts'
 import type { Clock, Timer } from '#io/clock.ts'
 import { createProblemLog, type Logger } from '#io/logger.ts'
 import type { Disk, DiskFile } from '#io/storage/disk.ts'
-import { utf8 } from '#lib/bytes.ts'
-import { checksum } from '#lib/crc32c.ts'
+import { decodeChecked, encodeChecked } from '#io/storage/checked-file.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Scope } from '#lib/scope.ts'
-import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
 import { type GroupHead, isLater } from './leases/messages.ts'
 
 const FILES = ['served-head.0', 'served-head.1']
@@ -52,10 +50,10 @@ export class DurableHead {
     const files: DiskFile[] = []
     let newest: Saved | undefined
     for (const name of FILES) {
-      const [sum, json = ''] = decodeUtf8Lossy((await disk.readAll(name)) ?? new Uint8Array()).split('\n')
-      const saved =
-        json !== '' && sum === String(checksum(utf8(json))) ? (JSON.parse(json) as Saved) : undefined
-      if (saved === undefined && sum !== '')
+      const bytes = (await disk.readAll(name)) ?? new Uint8Array()
+      const json = decodeChecked(bytes.subarray(0, Math.max(0, bytes.indexOf(0))))
+      const saved = json === undefined ? undefined : (JSON.parse(json) as Saved)
+      if (saved === undefined && bytes.length > 0)
         log.warn('ignoring a damaged copy of the served head', { file: name })
       if (saved !== undefined && saved.sequence > (newest?.sequence ?? 0)) newest = saved
       const file = await disk.open(name)
@@ -109,9 +107,8 @@ export class DurableHead {
 
   async #write(saved: Saved): Promise<void> {
     const file = this.#files[saved.sequence % FILES.length] as DiskFile
-    const json = JSON.stringify(saved)
     try {
-      await file.write(0, [utf8(`${checksum(utf8(json))}\n${json}\n`)])
+      await file.write(0, [encodeChecked(JSON.stringify(saved)), Uint8Array.of(0)])
       await file.sync()
       this.#sequence = saved.sequence
       this.#problem.resolved()

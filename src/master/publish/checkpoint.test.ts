@@ -235,8 +235,9 @@ async function keptFeed() {
 
 async function positionAfter(folder: Disk, feed: RecordLog, identity?: string): Promise<[number, Reader]> {
   const next = reader()
+  const found = identity ?? (await feed.identity())
   const from = resumeFromCheckpoint({ folder, readBack: next.readBack, log: silent })
-  return [await from(feed, identity ?? (await feed.identity())), next]
+  return [await from({ ...feed, identity: async () => found }, found), next]
 }
 
 test('resumeFromCheckpoint uses a checkpoint of this feed, whether or not the feed still has its first record', async () => {
@@ -271,6 +272,23 @@ test('resumeFromCheckpoint ignores a checkpoint that is corrupt, from another fe
   assert.equal((await positionAfter(folder, feed))[0], 0)
   files.clear()
   assert.equal((await positionAfter(folder, feed))[0], 0)
+  await end()
+})
+
+test('resumeFromCheckpoint finds an older checkpoint near the end of a trimmed feed that has lost its tail', async () => {
+  const { feed, folder, first, clock, end } = await keptFeed()
+  const records = bytesOf([...COMMANDS, ...Array<string>(3_000).fill('heartbeat m1 serving')])
+  for (let position = (await feed.bounds()).next; position < records.length; position++) {
+    first.readBack.apply({ position, bytes: records[position] as Uint8Array })
+    if (position % 50 === 0) await clock.advance(30_000)
+  }
+  for (let lost = 50; lost < 1_500; lost += 50) {
+    const rest = createMemoryRecordLog()
+    await rest.append([...records.slice(0, -lost), ...records]) // it has grown past the old end
+    await rest.trim(100)
+    const reread = records.length - lost - (await positionAfter(folder, rest))[0]
+    assert.ok(reread >= 0 && reread <= 3 * lost + 128, `rereads ${reread} records after a loss of ${lost}`)
+  }
   await end()
 })
 

@@ -88,8 +88,9 @@ export async function openDurableHead(
   const { control, group, id, host, port } = values
   if (control === undefined && port === 0) return undefined
   const name = control === undefined ? `${host}-${port}-${worker}` : `${group}-${id}`
+  const directory = await directoryOf(name, values)
   try {
-    return await DurableHead.open({ ...runtime, disk: createDisk(await directoryOf(name, values)) })
+    return await DurableHead.open({ ...runtime, disk: createDisk(directory) })
   } catch (error) {
     if (!(error instanceof Fault)) throw error
     runtime.log.warn('cannot keep the served head on disk: set --control-cache-dir to a writable directory', {

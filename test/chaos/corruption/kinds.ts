@@ -44,6 +44,8 @@ import * as v from 'valibot'
 import { dataFile, readAt, readLastCommit, withFile } from '#store/lmdb/data-file.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { loseUnsyncedCommits } from '#store/testing/power-cut.ts'
+import { DurableHead } from '#gateway/head/durable-head.ts'
+import type { GroupHead } from '#gateway/head/leases/messages.ts'
 
 export interface Fixture {
   /** Writes the files into an empty directory. */
@@ -140,6 +142,18 @@ const gateway: Fixture = {
       () => restored.withdrawn,
       () => (incarnation.endsWith('.1') ? assert.fail() : [restored, incarnation]),
     ]
+  },
+}
+
+const servedHead: Fixture = {
+  async create(dir) {
+    await using scope = openScope('create')
+    const durable = await DurableHead.open({ ...depsOf(dir), scope })
+    durable.save({ feed: 'a/1', position: 1_234_567 } as GroupHead, () => {})
+  },
+  async open(dir, scope) {
+    const durable = await DurableHead.open({ ...depsOf(dir), scope })
+    return [() => durable.restored('a/1') ?? assert.fail()]
   },
 }
 
@@ -345,6 +359,7 @@ export const KINDS: readonly (readonly [
   ['control snapshot', control, 'snapshot-*'],
   ['control metadata', control, '{member,manifest}'],
   ['gateway hard state', gateway, '{hard-state,withdrawal}'],
+  ['served head', servedHead, 'served-head.1'],
   ['feed checkpoint', smallFiles, CHECKPOINT_FILE],
   ['cache', smallFiles, '{gossip-cache,control-*,CLUSTER_FILE_*}'],
   ['identity', smallFiles, '{id,node.key}'],

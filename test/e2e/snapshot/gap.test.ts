@@ -42,9 +42,12 @@ test('a replica skips a snapshot from before a feed gap, but a master does not',
     ...old,
     block: refOf(header),
     position: old.position + 1,
+    lastDigest: undefined,
     checkpoint: { hash: '0'.repeat(64), bytes: 1 },
   })
   assert.deepEqual(await restored('state'), [young])
+  const lost = { ...young, lastDigest: old.lastDigest }
+  assert.match((await joinCheckFromRecords(feed.log, [lost]))(lost) ?? '', /has lost the record/)
 })
 
 test('hasGapAfter and joinCheckFromRecords detect a gap from heartbeats that report the start block, or else by reading the feed', async () => {

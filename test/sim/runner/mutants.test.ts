@@ -12,6 +12,7 @@ import { snapshotMutants } from './snapshot-mutants.ts'
 import { storeMutants } from './store-mutants.ts'
 import { followNodeMutants } from './follow-node-mutants.ts'
 import { statusMutants } from './status-mutants.ts'
+import { powerMutants } from './power-mutants.ts'
 
 const root = join(import.meta.dirname, '..', '..', '..')
 const all = [
@@ -20,6 +21,7 @@ const all = [
   ...controlMutants,
   ...headSwitchMutants,
   ...followNodeMutants,
+  ...powerMutants,
   ...storeMutants,
   ...snapshotMutants,
   ...forkMutants,

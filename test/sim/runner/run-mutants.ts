@@ -18,6 +18,7 @@ import { snapshotMutants } from './snapshot-mutants.ts'
 import { storeMutants } from './store-mutants.ts'
 import { followNodeMutants } from './follow-node-mutants.ts'
 import { statusMutants } from './status-mutants.ts'
+import { powerMutants } from './power-mutants.ts'
 
 const root = join(import.meta.dirname, '..', '..', '..')
 const COPIED = [
@@ -58,6 +59,7 @@ export async function runMutants(
     ...controlMutants,
     ...headSwitchMutants,
     ...followNodeMutants,
+    ...powerMutants,
     ...storeMutants,
     ...snapshotMutants,
     ...forkMutants,
