@@ -56,6 +56,7 @@ function differenceAt(
   { number, model }: BuiltBlock,
   find: FindBlock,
 ): string | undefined {
+  if (snapshot.isInGap(number)) return undefined // responses at such a block are checked all the same
   const first = snapshot.hasPartialState ? startBlockOfStore(snapshot, find)?.model : undefined
   return stateDifference(snapshot.stateAt(number), model, first)
 }

@@ -50,6 +50,8 @@ export interface Cluster {
   readonly horizonBlocks: number
   readonly isAttached: boolean
   readonly dishonesty: Dishonesty | undefined
+  /** The masters' `--master-quorum`. */
+  readonly agree?: number | undefined
   /**
    * Returns the running instance of the gateway at `index` (by default the first), or undefined if it is
    * down.
@@ -207,7 +209,7 @@ function createMasters(
         settings,
         client: clientOf(i),
         clientId: clientOf(i === dishonesty?.masterIndex ? i + 1 : i).url,
-        agree: dishonesty?.quorum,
+        agree: options.agree,
         forgeFrom: i === dishonesty?.masterIndex ? dishonesty.from : undefined,
         heartbeatMs: options.heartbeatMs,
         partBytesMax: options.partBytesMax,

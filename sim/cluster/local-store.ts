@@ -215,6 +215,7 @@ function startStore(incarnation: Incarnation, deps: LocalStoreDeps): RunningStor
 function copyState(snapshot: Snapshot, copy: KeyValue, consensus: Consensus): void {
   const block = consensus.block(snapshot.heads.head.hash)
   if (block === undefined || snapshot.catchingUpTo !== undefined || snapshot.stateSyncMarker()) return
+  if (snapshot.isInGap(block.number)) return
   const { accounts, slots } = block.state.contents()
   const entries: Entry[] = [
     ...accounts.flatMap(({ address, after }) =>

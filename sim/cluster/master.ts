@@ -70,6 +70,8 @@ export interface MasterDeps {
 const CLIENT_TIMEOUT_MS = 3_000
 /** How long a gap waits for the local store. It outlasts any fault of the store. */
 const STORE_WAIT_MS = 8_000
+/** Small enough that a gap's difference takes several frames. */
+const HEAL_LEAVES_MAX = 16
 /** Small enough that the simulated users reach it. */
 const FORWARDED_CALLS_MAX = 8
 
@@ -110,6 +112,8 @@ export function masterProgram(deps: MasterDeps): Program {
       cluster: undefined,
       heartbeatMs: deps.heartbeatMs,
       peerFillWaitMs: 2 * deps.heartbeatMs,
+      stateWaitMs: STORE_WAIT_MS,
+      healLeavesMax: HEAL_LEAVES_MAX,
       clientId: deps.clientId,
       agree: deps.agree,
       forgeFrom: deps.forgeFrom,

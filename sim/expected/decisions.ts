@@ -6,10 +6,11 @@
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
 import type { LogRecord } from '#io/record-log/record-log.ts'
-import type { CheckedBlock, FeedRecord, Fence, HeadEvent, Rebase } from '#feed/records/records.ts'
+import type { CheckedBlock, FeedRecord, Fence, FramePart, HeadEvent, Rebase } from '#feed/records/records.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { ancestorAt } from '#sim/client/consensus.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
+import { isHealFrame, type Level } from '#chain/block/frame.ts'
 
 export interface Decision {
   readonly head: BuiltBlock
@@ -93,10 +94,14 @@ class ReferenceForkChoice {
   #highest: number
   #cluster: string | undefined
   #quorum = 1
+  #healingTo = -1
   /** True if a fence has invalidated the head's frame. */
   #isHeadInvalid = false
   /** For each valid complete frame, its delta hash and the nodes that produced the same delta. */
-  readonly #deltas = new Map<BuiltBlock, { readonly hash: string; readonly clients: Set<unknown> }>()
+  readonly #deltas = new Map<
+    BuiltBlock,
+    { readonly hash: string; readonly level: Level; readonly clients: Set<unknown> }
+  >()
   #dispute: { readonly block: BuiltBlock; readonly by: string } | undefined
   readonly #fenced = new Map<string, number>()
 
@@ -120,8 +125,7 @@ class ReferenceForkChoice {
       producer.event = { event: body, position }
       for (const checked of body.checked) this.#compare(record.producer, checked)
       this.#applyChange(record.producer, () => {
-        for (const { block } of body.checked)
-          this.#deltas.get(this.#block(block.hash))?.clients.add(body.client)
+        for (const checked of body.checked) this.#vote(checked, body.client)
       })
     } else if (body.kind === 'fence') {
       this.#fence(body)
@@ -132,15 +136,41 @@ class ReferenceForkChoice {
     } else if (body.kind === 'rebase') {
       this.#restart(record.producer, body)
     } else if (body.kind === 'framePart') {
-      const { index, count, frameDigest: digest } = body
-      const isNext = index === 0 || (producer.parts?.digest === digest && producer.parts.received === index)
-      producer.parts = isNext ? { digest, received: index + 1 } : undefined
-      if (index === 0 || producer.parts?.received === count) this.#compare(record.producer, body)
-      if (producer.parts?.received !== count) return
-      const key = body.block.hash + body.deltaHash
-      if (!this.completedAt.has(key)) this.completedAt.set(key, position)
-      this.#complete(this.#block(body.block.hash), body.deltaHash)
+      this.#addPart(record.producer, body, position)
     }
+  }
+
+  #addPart(id: string, part: FramePart, position: number): void {
+    const producer = this.#producers.get(id) as Producer
+    const { index, count, frameDigest: digest } = part
+    const isNext =
+      index === 0
+        ? !this.#isRefused(part)
+        : producer.parts?.digest === digest && producer.parts.received === index
+    producer.parts = isNext ? { digest, received: index + 1 } : undefined
+    if (index === 0 || producer.parts?.received === count) this.#compare(id, part)
+    if (producer.parts?.received !== count || this.#isRefused(part)) return
+    const key = part.block.hash + part.deltaHash
+    if (!this.completedAt.has(key)) this.completedAt.set(key, position)
+    this.#complete(this.#block(part.block.hash), part)
+  }
+
+  /** Applies the rules for frames in and after a gap that is healed. */
+  #isRefused({ block: { hash }, level }: FramePart): boolean {
+    const block = this.#block(hash)
+    const floor = Math.max(this.current.finalized.number, this.#base.number)
+    const hasParent = this.#completeBlocks.has(block.parent as BuiltBlock)
+    if (!isHealFrame(level))
+      return this.#healingTo >= floor && (!hasParent || block.number <= this.#healingTo + 1)
+    const hasChild = [...this.#completeBlocks].some(({ parent }) => parent === block)
+    return !hasParent || block.number <= floor || (level === 'healing' && hasChild)
+  }
+
+  #vote({ block, deltaHash, level }: CheckedBlock, client: string | undefined): void {
+    const first = this.#deltas.get(this.#block(block.hash))
+    const isSame =
+      first?.level === 'healing' ? level === 'healing' : level !== 'healing' && first?.hash === deltaHash
+    if (isSame) first?.clients.add(client)
   }
 
   #producerOf({ producer: id, epoch, incarnation }: FeedRecord): Producer | undefined {
@@ -183,6 +213,7 @@ class ReferenceForkChoice {
     this.#base = first
     this.#completeBlocks = new Set([first])
     this.#deltas.clear()
+    this.#healingTo = -1
     this.completedAt.clear()
     this.#isHeadInvalid = false
     this.#highest = base.number
@@ -217,6 +248,7 @@ class ReferenceForkChoice {
 
   #compare(by: string, checked: CheckedBlock): void {
     const block = this.#block(checked.block.hash)
+    if (isHealFrame(checked.level) || isHealFrame(this.#deltas.get(block)?.level ?? 'root')) return
     if ((this.#deltas.get(block)?.hash ?? checked.deltaHash) !== checked.deltaHash)
       this.#dispute ??= { block, by }
   }
@@ -240,11 +272,12 @@ class ReferenceForkChoice {
       Object.assign(producer, { event: undefined, parts: undefined })
   }
 
-  #complete(block: BuiltBlock, deltaHash: string): void {
+  #complete(block: BuiltBlock, { deltaHash, level }: FramePart): void {
     if (this.#completeBlocks.has(block) || this.#dispute !== undefined) return
     this.#applyChange(undefined, () => {
       this.#completeBlocks.add(block)
-      this.#deltas.set(block, { hash: deltaHash, clients: new Set() })
+      this.#deltas.set(block, { hash: deltaHash, level, clients: new Set() })
+      if (level === 'healing') this.#healingTo = Math.max(this.#healingTo, block.number)
     })
   }
 

@@ -6,6 +6,8 @@ import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { RETAINED_STATES } from '#sim/client/state-rpc.ts'
 import type { CheckerDeps } from '#sim/checker/checker.ts'
 import { startBlockOfFeed } from './decisions.ts'
+import type { Level } from '#chain/block/frame.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
 
 export interface StateAvailability {
   /** Returns the start block of an attached cluster's feed, once it is known. */
@@ -26,4 +28,12 @@ export function stateAvailabilityOf({
     startBlock,
     isPruned: ({ number }) => number + RETAINED_STATES < consensus.highest(),
   }
+}
+
+/** Returns the hashes of the blocks for which a master has published a frame of this level. */
+export function framesOfLevel({ monitor }: CheckerDeps['cluster'], level: Level): ReadonlySet<string> {
+  const bodies = monitor.records().map(({ bytes }) => decodeRecord(bytes).body)
+  return new Set(
+    bodies.flatMap((body) => (body.kind === 'framePart' && body.level === level ? body.block.hash : [])),
+  )
 }

@@ -40,6 +40,7 @@ export const SCENARIOS = [
   'throttled',
   'local-proving',
   'unknown-forks',
+  'gaps',
   'zones',
   'hosts',
   'status',
@@ -127,6 +128,7 @@ const SCENARIO_FAULTS: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways
     ...(['sourcesWithheld', 'clientLies', 'reorg', 'split'] as const),
     ...(['kill', 'stop', 'killAtCommit', 'killInSwitch', 'clientRestart', 'masterOutage'] as const),
   ],
+  gaps: ['masterOutage', 'reorg', 'split', 'kill', 'killAtCommit', 'pause', 'breakConnection', 'clientSlow'],
   'deep-reorgs': ['reorg', 'killInSwitch', 'kill', 'killAtCommit', 'replicaLags', 'clientRestart'],
 }
 
@@ -151,6 +153,7 @@ export function probabilitiesOf(name: ScenarioName, random: Prng): Probabilities
       return isOn && !NEVER_MIXED.includes(fault) ? MAX_PROBABILITIES[fault] * intensity : 0
     if (!SCENARIO_FAULTS[name].includes(fault)) return 0
     if (name === 'stalls' && fault === 'reorg') return (MAX_PROBABILITIES.reorg * intensity) / 2
+    if (name === 'gaps' && fault !== 'masterOutage') return isOn ? MAX_PROBABILITIES[fault] * intensity : 0
     // A deadline for the head applies only while the processes stay up, so some seeds must have few faults.
     const isLeftOut = !isOn && fault !== 'reorg'
     return MAX_PROBABILITIES[fault] * (name !== 'unknown-forks' ? 1 : isLeftOut ? 0 : intensity)

@@ -25,7 +25,11 @@ import { createProvenChecker } from '#sim/checker/proven.ts'
 import { createPublishedOnceChecker } from '#sim/checker/published-once.ts'
 import { checkWithoutLease } from '#sim/checker/without-lease.ts'
 import { createSubscriptionChecker } from '#sim/user/subscriber.ts'
-import { type StateAvailability, stateAvailabilityOf } from '#sim/expected/state-availability.ts'
+import {
+  framesOfLevel,
+  type StateAvailability,
+  stateAvailabilityOf,
+} from '#sim/expected/state-availability.ts'
 import type { ScenarioName } from '#sim/fault/probabilities.ts'
 import type { ForkPlan } from '#sim/fault/unknown-fork.ts'
 import { noCompression } from '#sim/storage/no-compression.ts'
@@ -50,6 +54,8 @@ export interface Checkers {
   localBlocks(): number
   /** Returns the number of frames without rules that masters proved. */
   framesWithoutRules(): number
+  /** Returns the number of frames that ended a gap. */
+  healedGaps(): number
 }
 
 export function createCheckers(
@@ -80,10 +86,10 @@ export function createCheckers(
     ...(scenario === 'faulty-replicas' ? [createResponseLatencyChecker(deps)] : []),
     ...(scenario === 'dropped-blocks' ? [createLatestReadsChecker(deps)] : []),
     ...(forkPlan
-      ? [createTrustedRulesChecker, createSkippedFailuresChecker, createHeadMovesChecker].map((create) =>
-          create(deps, forkPlan),
-        )
+      ? [createTrustedRulesChecker, createSkippedFailuresChecker].map((create) => create(deps, forkPlan))
       : []),
+    // Its deadline assumes that no process is paused or slow, and that one master is enough.
+    ...(forkPlan && scenario !== 'gaps' ? [createHeadMovesChecker(deps, forkPlan)] : []),
   ]
   let framesWithoutRules = 0
   for (const master of cluster.masters.filter(({ local }) => local ?? forkPlan))
@@ -146,6 +152,7 @@ export function createCheckers(
     responses: () => responses,
     onDemandReads: fetchedState.reads,
     localBlocks: localProving.blocks,
+    healedGaps: () => framesOfLevel(cluster, 'healed').size,
     framesWithoutRules: () => framesWithoutRules,
   }
 }

@@ -77,6 +77,7 @@ export function drawTries(
 const ATTACHED_CHANCE: Partial<Record<ScenarioName, number>> = {
   attached: 1,
   'local-proving': 1,
+  gaps: 1,
   'dropped-blocks': 1,
   'dishonest-master': 0.3,
   'deep-reorgs': 0,
@@ -102,7 +103,7 @@ export function drawBlocksBefore(
 
 /** Returns which masters of an attached cluster keep a local store. Clusters mix both kinds of master. */
 export function drawLocalStores({ scenario }: ScenarioOptions, { masters }: Sizes, random: Prng): boolean[] {
-  const isOwnScenario = scenario === 'local-proving'
+  const isOwnScenario = scenario === 'local-proving' || scenario === 'gaps'
   const isMixed = scenario === 'dishonest-master' || (scenario === 'unknown-forks' && random.chance(0.3))
   if (!isOwnScenario && !isMixed) return []
   return Array.from({ length: masters }, (_, i) => random.chance(0.5) || (isOwnScenario && i === 0))
@@ -120,6 +121,7 @@ const FAULTS_MS_MIN: Partial<Record<ScenarioName, number>> = {
   throttled: 6_000,
   'local-proving': 8_000,
   'unknown-forks': 5_000,
+  gaps: 14_000,
   zones: 18_000,
 }
 

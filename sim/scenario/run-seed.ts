@@ -65,6 +65,8 @@ export interface SeedRun {
   readonly localBlocks: number
   /** Number of frames without rules that masters proved. */
   readonly framesWithoutRules: number
+  /** Number of frames that ended a gap. */
+  readonly healedGaps: number
   /** Number of completed maintenance windows. */
   readonly maintenances: number
   /** Set in the `zones` scenario. */
@@ -136,6 +138,7 @@ export async function runSeed(
     onDemandReads: checkers.onDemandReads(),
     localBlocks: checkers.localBlocks(),
     framesWithoutRules: checkers.framesWithoutRules(),
+    healedGaps: checkers.healedGaps(),
     maintenances: operators.maintenance.count(),
     reads: zones?.summary(),
     outage: hosts?.summary(),
@@ -155,9 +158,13 @@ function createSimulation(options: ScenarioOptions, world: World) {
       ? drawDishonesty(sizes.masters, blocksBefore, world.random.child('lying'))
       : undefined
   const forkPlan =
-    options.scenario === 'unknown-forks'
+    options.scenario === 'unknown-forks' || options.scenario === 'gaps'
       ? new ForkPlan({ ...sizes, blocksBefore: blocksBefore ?? 0 }, world.random.child('fork'))
       : undefined
+  if (options.scenario === 'gaps')
+    for (const offer of forkPlan?.offers ?? []) offer.sources = [...offer.sources, 'snap']
+  const hasQuorum =
+    options.scenario === 'gaps' && sizes.masters > 1 && world.random.child('quorum').chance(0.3)
   const builder = (sharedBuilder ??= createBlockBuilder(createGenesis()))
   builder.trimCache()
   const probabilities = probabilitiesOf(options.scenario, world.random.child('scenario'))
@@ -189,6 +196,7 @@ function createSimulation(options: ScenarioOptions, world: World) {
       dropsBlocks: options.scenario === 'dropped-blocks',
       requestTimeMaxMs: requestTimeoutMsOf(options),
       dishonesty,
+      agree: hasQuorum ? 2 : dishonesty?.quorum,
       gateways:
         options.scenario === 'gateways' || hasZones
           ? 3

@@ -66,6 +66,7 @@ import { SettingsTracker } from './profile/settings-tracker.ts'
 import { traceFormatField } from '#chain/trace-format.ts'
 import { RecentBlocks } from '#master/session/recent-blocks.ts'
 import { forwardUntilRestart, mayOutlive } from './session/pipeline-failure.ts'
+import { Healer } from './publish/healer.ts'
 
 /** How long a stopping master waits for its last records to reach the feed. */
 const SHUTDOWN_FLUSH_MS_MAX = 2_000
@@ -284,16 +285,19 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
     onHead: (head) => publisher.head(head),
     ceiling: () => executionCeiling(readBack),
     fetch: (hash) => prover.fetch(hash),
-    execute: (fetched) => prover.prove(fetched),
+    // Fork choice refuses an ordinary frame on a block that may be in a gap.
+    execute: async (fetched) =>
+      fetched.header.number - 1 > readBack.trust().healingTo() ? prover.prove(fetched) : 'gap',
     hasSource: (hash) => prover.hasSource(hash),
     fromFeed,
   })
   startBackgroundTasks(session, { ...joinedFeed, maintenance, walker }, scope)
   const fencedWalker = enforceFences(walker, publisher, feed)
-  const gapDeps = { ...feed, chain, publisher, onSkip: (after: number) => prover.onSkip(after) }
+  const gapDeps = { ...feed, client, chain, publisher, onSkip: (after: number) => prover.onSkip(after) }
+  const createHealer = () => new Healer(gapDeps, options.healLeavesMax)
   await followHeads(
     session,
-    crossGaps(fencedWalker, gapDeps, session.options.peerFillWaitMs),
+    crossGaps(fencedWalker, { ...gapDeps, createHealer }, options),
     blockTime,
     signal,
   )

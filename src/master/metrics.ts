@@ -83,6 +83,7 @@ export function createMasterMetrics(meter: Meter) {
       'drover_master_local_store_filled_ratio',
       'Local store progress: the fraction of the state that has been copied. The trie is built afterwards.',
     ),
+    healedKeys: meter.counter('drover_master_healed_keys_total', 'Accounts and slots fetched to heal gaps.'),
     blocksImported: meter.counter(
       'drover_master_blocks_imported_total',
       'Blocks imported from the feed, without execution.',

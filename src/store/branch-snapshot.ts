@@ -73,6 +73,8 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
         ? snapshot.stateAt(number)
         : stateAfter(snapshot.stateAt(from - 1), frames.slice(0, number - from + 1), pace)
     },
+    isInGap: (number) =>
+      number < from ? snapshot.isInGap(number) : frames[number - from]?.level === 'healing',
     changedBy: (number) =>
       at(
         number,

@@ -25,6 +25,7 @@ import {
   putMachine,
   putRestart,
   putStatus,
+  readHasPartialState,
   readIdentity,
   readRestart,
   readStatus,
@@ -35,7 +36,7 @@ import {
 } from './meta.ts'
 import { DiffLayerCache } from './diff-layers/diff-layers.ts'
 import { removeValues } from './diff-layers/diff-layer.ts'
-import { putParts } from './parts.ts'
+import { putParts, replaceParts } from './parts.ts'
 import { PreimageWriter } from './preimages.ts'
 import { CHAIN_TABLES, readRetained, retainBlocks, settleRetained } from './retained-blocks.ts'
 import { encodeAccount, encodeSlot } from './rows/rows.ts'
@@ -43,6 +44,7 @@ import { stateRootOf } from './trie/block-trie.ts'
 import { TrieBuilder } from './trie/build.ts'
 import { NOT_WIDENED } from './history/segments.ts'
 import { BASE_KEY } from './chunks/base-marker.ts'
+import type { JoinPoint } from './base-state/join-point.ts'
 
 /** Maximum rows per transaction, because LMDB's list of dirty pages is bounded. */
 const ROWS_MAX = 30_000
@@ -81,7 +83,7 @@ export function putFeedCursor(tx: WriteTx, { position, machine, finality, side, 
     heads: { ...status.heads, safe: finality.safe, finalized: finality.finalized },
   })
   putMachine(tx, machine)
-  if (forks !== undefined) putParts(tx, 'meta', FORKS_KEY, forks)
+  if (forks !== undefined) replaceParts(tx, 'meta', FORKS_KEY, forks)
   for (const { key, value } of side) tx.put('side', key, value)
 }
 
@@ -150,6 +152,35 @@ export function finishRestart(kv: KeyValue, compress: Compressor): void {
   })
 }
 
+/**
+ * Moves a partial-state store that its feed has left behind to a later join point of that feed. It retains its blocks,
+ * as at a rebase. The feed position is written last, so an interrupted attempt is repeated at the next start.
+ *
+ * @param deps.finish runs in the last transaction
+ * @returns false, without a change, for any other store
+ */
+export function rejoinAt(
+  kv: KeyValue,
+  point: JoinPoint,
+  { compress, finish }: { readonly compress: Compressor; readonly finish?: (tx: WriteTx) => void },
+): boolean {
+  const { feed, holds } = reading(kv, readIdentity) ?? {}
+  if (feed !== point.identity.feed || holds !== point.identity.holds || !reading(kv, readHasPartialState))
+    return false
+  const status = reading(kv, readStatus)
+  if (status.position >= point.joined.position || status.chainFrom > point.header.number + 1) return false
+  kv.write((tx) => {
+    restartAt(tx, status, { start: point, blockHistory: holds === 'state' ? 0 : Number.POSITIVE_INFINITY })
+    putStatus(tx, status)
+  })
+  finishRestart(kv, compress)
+  kv.write((tx) => {
+    putFeedCursor(tx, point.joined)
+    finish?.(tx)
+  })
+  return true
+}
+
 function writeGenesis(
   kv: KeyValue,
   identity: StoreIdentity,
@@ -192,6 +223,7 @@ export function firstStatus(head: BlockRef): Status {
     tracksTrie: false,
     repairedAt: 0,
     lastClearedAt: 0,
+    healingTo: 0,
     heads: { head, safe: head, finalized: head, verified: head },
   }
 }

@@ -61,6 +61,8 @@ export interface Status {
   repairedAt: number
   /** No marker of cleared storage (cleared-storage.ts) has a higher block than this. 0 if there is no marker. */
   lastClearedAt: number
+  /** No block above this one has the level `healing`. 0 if none has. */
+  healingTo: number
 }
 
 /**
@@ -222,6 +224,7 @@ function decodeStatus(row: Uint8Array): Status {
     tracksTrie: !from.ended && from.u8() === 1,
     repairedAt: from.ended ? 0 : from.u32(),
     hasPrunedBlocks: !from.ended && from.u8() === 1,
+    healingTo: from.ended ? 0 : from.u32(),
     indexed,
     catchingUpTo,
     widening,
@@ -258,6 +261,7 @@ export function putStatus(tx: WriteTx, status: Status): void {
   out.u8(Number(status.tracksTrie))
   out.u32(status.repairedAt)
   out.u8(Number(status.hasPrunedBlocks))
+  if (status.healingTo > 0) out.u32(status.healingTo)
   tx.put('meta', STATUS_KEY, out.done())
 }
 

@@ -24,7 +24,7 @@ import {
   readTimestamp,
   readTransactionHashes,
 } from './rows/chain-rows.ts'
-import { readGroup, readGroups } from './rows/body-rows.ts'
+import { isInGap, readGroup, readGroups } from './rows/body-rows.ts'
 import { BaseLayers, type BaseSources } from './base-state/base-layers.ts'
 import { readCorrections, readRepairMarker } from './base-state/corrections.ts'
 import { readJoinPoint } from './base-state/join-point.ts'
@@ -39,7 +39,7 @@ import { shouldPrune } from './history/pruning.ts'
 import { runsToJoin } from './log-index/log-postings.ts'
 import { changedKeys, readChanges } from './history/history.ts'
 import type { StoreStartBlock, StoreIdentity } from './identity.ts'
-import { buildFullTrie, finishRestart, initialiseStore } from './initialise.ts'
+import { buildFullTrie, finishRestart, initialiseStore, rejoinAt } from './initialise.ts'
 import { LogRow, visitLogs, visitSomeLogs } from './log-index/log-rows.ts'
 import {
   createStatusReader,
@@ -152,6 +152,8 @@ export function openStore(
       const stored = identity()
       if (stored === undefined) initialiseStore(kv, wanted, checked(wanted, start), { compress, trie })
       else verifyIdentity(stored, wanted)
+      if (stored && 'joined' in start && start.joined)
+        rejoinAt(kv, { ...start, joined: start.joined, identity: wanted }, { compress })
       if (enableTrie() && !reading(kv, hasPartialState)) buildFullTrie(kv)
     },
     keepsTrie: () => trieStatus().kind === 'verified',
@@ -292,6 +294,7 @@ function bindSnapshot(
     holds,
     machine: () => readMachine(tx),
     stateAt: (number) => stateCache.view(flatState(tx, positionOf(number), baseLayers), number, revision),
+    isInGap: (number) => isInGap(tx, status, number),
     seeksAt: (number) => countSegments({ number, head: head.number, widening: status.widening }),
     changedBy(number) {
       assert(
@@ -307,7 +310,7 @@ function bindSnapshot(
     hasHashOnlySlots: (account, number) =>
       hasPartialState || hasHashOnlySlots(tx, positionOf(number), account),
     proofsAt(number, pace) {
-      const rows = this.trieRows(number, pace)
+      const rows = this.isInGap(number) ? undefined : this.trieRows(number, pace)
       return rows && proofsOf(rows)
     },
     trieRows: (number = head.number, pace) => trieRowsIf('verified', number, pace),
@@ -321,7 +324,7 @@ function bindSnapshot(
     stateSyncMarker: () =>
       hasPartialState && status.catchingUpTo === undefined ? baseLayers().syncMarker : undefined,
     localRows: (number, wanted) => readLocalRows(tx, positionOf(number), wanted),
-    joinPoint: () => readJoinPoint(tx),
+    joinPoint: () => (isInGap(tx, status, head.number) ? undefined : readJoinPoint(tx)),
     hashAt,
     header: (number) => (hasHeader(number) ? readHeader(tx, number) : undefined),
     numberOf(hash) {

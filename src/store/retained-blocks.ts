@@ -43,10 +43,10 @@ export function readRetained(tx: Pick<ReadTx, 'get'>): RetainedRange[] {
  */
 export function retainBlocks(tx: WriteTx, status: Readonly<Status>, oldestWanted: number): void {
   if (readRestart(tx) !== undefined) return // a failed reset is being repeated
-  const to = status.heads.head.number
-  // An interrupted catch-up batch leaves rows above the head.
-  const isWhole = status.catchingUpTo === undefined && readBlockHash(tx, to + 1) === undefined
-  if (!isWhole || to + 1 < oldestWanted) return forgetRetained(tx)
+  let to = status.heads.head.number
+  // An interrupted catch-up batch leaves whole blocks above the head.
+  while (readBlockHash(tx, to + 1) !== undefined) to++
+  if (to + 1 < oldestWanted) return forgetRetained(tx)
   const bodiless = status.olderBlocks === 0 ? readHeader(tx, status.chainFrom - 1) : undefined
   if (bodiless !== undefined) removeBlock(tx, bodiless, [])
   const from = status.chainFrom - status.olderBlocks

@@ -96,6 +96,11 @@ export interface Snapshot {
   readonly catchingUpTo: number | undefined
   /** The state after block `number`, which must be within historyFrom..head. Valid until release. */
   stateAt(number: number): StateView
+  /**
+   * Returns true for a block of level `healing`. What the store has in place of its state is partly older and partly
+   * newer, so it must not be served, exported, or combined with state from elsewhere.
+   */
+  isInGap(number: number): boolean
   /** Estimates how many history seeks it may take to read one key at block `number`. */
   seeksAt(number: number): number
   /** Lists the state keys that block `number` changed. The block must be above `historyFrom`. */

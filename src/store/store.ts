@@ -24,6 +24,7 @@ export interface Store {
   /**
    * Writes the first block, the state of a genesis and the identity, in several transactions if needed. An
    * interrupted attempt is repeated from the start. If the store has the full state, this also completes its trie.
+   * An existing store moves to `start` if that is a later join point, and retains only its blocks.
    * @throws Fault store/foreign where the store belongs to another cluster, chain, generation, feed or schema
    */
   initialise(identity: StoreIdentity, start: Genesis | StoreStartBlock): void

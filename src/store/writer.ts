@@ -6,7 +6,7 @@
  */
 import type { Part } from '#chain/part.ts'
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
-import { refOf } from '#chain/block/frame.ts'
+import { isHealFrame, refOf } from '#chain/block/frame.ts'
 import type { Delta } from '#chain/delta/delta.ts'
 import { assert } from '#lib/assert.ts'
 import { concatBytes } from '#lib/bytes.ts'
@@ -36,6 +36,7 @@ import { keyChangeSets, undoInTrie } from './trie/block-trie.ts'
 import { followBlock, keysToUndo, undoByKeys } from './trie/follow-blocks.ts'
 import { setBaseSnapshot, sweep } from './chunks/sweep.ts'
 import { type BlockPruningContext, pruneBlocks } from './history/block-pruning.ts'
+import { isInGap } from './rows/body-rows.ts'
 
 export const SIDE_KEY_BYTES_MAX = 64
 
@@ -67,6 +68,11 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
       const { head } = status.heads
       assert(header.parentHash === head.hash, 'an applied block must extend the head')
       assert(header.number === head.number + 1, 'the number of an applied block must follow that of the head')
+      assert(
+        isHealFrame(frame.level) || !isInGap(tx, status, head.number),
+        'a gap must be healed before a block is applied',
+      )
+      if (frame.level === 'healing') status.healingTo = header.number
       applyDelta(tx, status, { ...frame, head: refOf(header) }, context)
       followBlock(tx, status, frame, context.prefetchTrie)
       putBlock(sinkInto(tx), frame, compress)

@@ -37,9 +37,17 @@ export interface Block {
   readonly systemCalls?: readonly SystemCall[]
 }
 
-/** Proof levels: how thoroughly a frame's delta was verified, weakest first. See `docs/concepts/verification.md`. */
-export const LEVELS = ['none', 'receipts', 'agreed', 'root', 'hash'] as const
+/**
+ * Proof levels: how thoroughly a frame's delta was verified, weakest first (`docs/concepts/verification.md`). The last
+ * two mark the frames of a gap. The state after a `healing` frame is not its block's, and after a `healed` one it is.
+ */
+export const LEVELS = ['none', 'receipts', 'agreed', 'root', 'hash', 'healing', 'healed'] as const
 export type Level = (typeof LEVELS)[number]
+
+/** Returns whether a frame's delta is a part of a gap's difference, and not what its block has changed. */
+export function isHealFrame(level: Level): boolean {
+  return level === 'healing' || level === 'healed'
+}
 
 /**
  * Returns whether a canonical block counts as verified, which takes the level `receipts` or a stronger one.

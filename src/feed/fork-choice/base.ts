@@ -65,6 +65,7 @@ export function applyRebase({ state, tree }: MachineState, producer: string, reb
   state.leader = undefined
   state.firstFrames = []
   state.voidFrom = undefined
+  delete state.healingTo
   for (const each of state.producers.values())
     Object.assign(each, { event: undefined, unfinished: undefined })
   tree.restart(base)

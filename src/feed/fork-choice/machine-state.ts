@@ -75,6 +75,8 @@ export interface FeedState {
   voidFrom: number | undefined
   /** Incremented whenever a block's frame may be replaced. */
   revision: number
+  /** The highest block with a frame of level `healing`, on any branch since the base. */
+  healingTo?: number
 }
 
 /** The dispute and fence state of a new feed. */
@@ -120,8 +122,8 @@ export function encodeState({ state, side }: StoredState): Uint8Array {
     leader,
     highest,
   }
-  const { agree, dispute, fenced, voidFrom, revision } = state
-  const trust = { agree, dispute, fenced, voidFrom, revision }
+  const { agree, dispute, fenced, voidFrom, revision, healingTo } = state
+  const trust = { agree, dispute, fenced, voidFrom, revision, healingTo }
   return utf8(JSON.stringify({ ...heads, ...trust, producers, firstFrames, side }))
 }
 

@@ -4,7 +4,7 @@
  * the records and their order, so all readers agree, even those that start from a stored state.
  * docs/internals/fork-choice.md is the specification.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
 import { Fault } from '#lib/fault.ts'
 import { dropUnfinished, addPart } from '#feed/records/assembly.ts'
@@ -18,6 +18,7 @@ import { BlockTree, type SideBlock } from './tree.ts'
 import { countVotes, type Proposal, proposals } from './disputes/agreement.ts'
 import { detectDispute, forgetFirstFrames } from './disputes/disputes.ts'
 import { isFenced, applyFence, validateFence } from './disputes/fence.ts'
+import type { Level } from '#chain/block/frame.ts'
 
 /**
  * A cluster has only a few masters. Above this limit, the producer that has been silent longest is evicted.
@@ -84,6 +85,11 @@ export interface FeedMachine {
   voidFrom(): number | undefined
   /** A counter that increases with each fence, and again when the voided frames are replaced. */
   revision(): number
+  /** The highest block that has a frame of level `healing`, or -1. Ordinary frames need a higher parent. */
+  healingTo(): number
+  /** The level of a recent block's accepted frame. */
+  levelOf(hash: BlockHash): Level | undefined
+  hasCompleteFrame(block: BlockRef): boolean
   isFenced(id: string): boolean
   /** Returns the ids of the fenced masters. */
   fenced(): readonly string[]
@@ -168,6 +174,9 @@ function machine(restored: MachineState | undefined): FeedMachine {
     proposals: () => (current === undefined ? [] : proposals(current.state)),
     dispute: () => current?.state.dispute,
     revision: () => current?.state.revision ?? 0,
+    healingTo: () => current?.state.healingTo ?? -1,
+    levelOf: (hash) => current?.state.firstFrames.find((first) => first.hash === hash)?.level,
+    hasCompleteFrame: (block) => current?.tree.hasCompleteFrame(block, current.state.voidFrom) === true,
     voidFrom: () => current?.state.voidFrom,
     isFenced: (id) => current !== undefined && isFenced(current.state, id),
     fenced: () => current?.state.fenced.map(({ master }) => master) ?? [],

@@ -8,6 +8,7 @@ import type { FeedEffect, CompleteFrame } from '#feed/fork-choice/effects.ts'
 import type { FeedState, ProducerState } from '#feed/fork-choice/machine-state.ts'
 import type { FramePart } from './records.ts'
 import { type BlockTree, sideBlocksRetainedAbove } from '#feed/fork-choice/tree.ts'
+import { fitsParent } from '#feed/fork-choice/healing.ts'
 
 /** Processes one part. If the effects contain `frameComplete`, the frame is already in the tree. */
 export function addPart(
@@ -51,11 +52,13 @@ function continues({ unfinished }: ProducerState, part: FramePart): boolean {
   )
 }
 
-function isWanted(state: FeedState, tree: BlockTree, { block }: { block: CompleteFrame['block'] }): boolean {
+function isWanted(state: FeedState, tree: BlockTree, frame: Omit<CompleteFrame, 'producer'>): boolean {
+  const { block } = frame
   if (state.dispute !== undefined) return false // the fence that ends it would make the frame void
   return (
     block.number > sideBlocksRetainedAbove(state.floor.number, state.highest) &&
-    !tree.hasCompleteFrame(block, state.voidFrom)
+    !tree.hasCompleteFrame(block, state.voidFrom) &&
+    fitsParent(state, tree, frame)
   )
 }
 
@@ -75,5 +78,6 @@ function complete(
   const frame: CompleteFrame = { ...rest, producer: id }
   tree.add({ block: frame.block, parent: frame.parent })
   recordFirstFrame(state, frame)
+  if (frame.level === 'healing') state.healingTo = Math.max(state.healingTo ?? 0, frame.block.number)
   return [{ kind: 'frameComplete', frame }]
 }

@@ -81,6 +81,10 @@ export class CompleteFrames {
     for (const hash of this.#complete.keys()) if (!kept.has(hash)) this.#complete.delete(hash)
     for (const current of this.#incarnations.values()) current.unfinished = undefined
   }
+  /** Forgets the frames of a block, because fork choice has accepted none of them. */
+  forget(hash: BlockHash): void {
+    this.#complete.delete(hash)
+  }
   /** Forgets the incarnations of all other producers. */
   keepProducers(isKept: (producer: string) => boolean): void {
     for (const producer of this.#incarnations.keys())

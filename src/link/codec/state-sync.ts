@@ -71,6 +71,8 @@ const MESSAGES = {
    * path within its storage trie. `nodes` is empty if the replica has no verified trie.
    */
   proof: { request: { block, key: bytes }, response: { nodes: list } },
+  /** Served by a replica: see store/trie/read-nodes.ts. `root` is empty if the replica has no trie. */
+  trieNodes: { request: { block, revision: number, wanted: rows }, response: { root: bytes, nodes: list } },
   /** Served by a replica: the approximate number of storage slots of the contract with this address hash. */
   slotCount: { request: { account: bytes }, response: { slots: number } },
   /**

@@ -127,6 +127,8 @@ export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): voi
       local?.prover.remember(frame)
       return extend(frame)
     },
+    encode: (frame) => toEncodedFrame({ ...provenFrame(frame), level: frame.level }, compress),
+    trieNodes: (request) => local?.prover.trieNodes(request) ?? STORE_CLOSED,
     checkStore() {
       if (local === undefined) {
         assert(deps.openStore !== undefined, 'a master with a local store can open it')

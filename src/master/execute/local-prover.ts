@@ -41,6 +41,7 @@ import type { PayloadExtras } from './engine-payload.ts'
 import type { StoreObstacle } from './messages.ts'
 import { wordKey } from '#chain/codec/map-key.ts'
 import { cellsOf } from '#store/rows/delta-columns.ts'
+import { readTrieNodes, type TrieNodesRequest } from '#store/trie/read-nodes.ts'
 
 /** More than a master executes while it waits for a quorum. */
 const LAYERS_MAX = 160
@@ -97,6 +98,7 @@ export class LocalProver {
     return this.#read((snapshot): Proof => {
       const branch = this.#branchTo(parent, snapshot)
       if ('obstacle' in branch) return branch
+      if (snapshot.isInGap(branch.ancestor)) return { obstacle: 'block', reason: 'its parent is in a gap' }
       const below = snapshot.trieRows(branch.ancestor) ?? rewoundTrie(snapshot, branch.ancestor)
       if ('obstacle' in below) return below
       // anvil's block 0 has the wrong root.
@@ -127,7 +129,7 @@ export class LocalProver {
   reexecute(block: Block, rules: Rules): PayloadExtras | { readonly reason: string } {
     const parent = { number: block.header.number - 1, hash: block.header.parentHash }
     return this.#read((snapshot) => {
-      if (parent.number < snapshot.historyFrom)
+      if (parent.number < snapshot.historyFrom || snapshot.isInGap(parent.number))
         return { reason: `the store has no state as old as block ${parent.number}` }
       if (snapshot.catchingUpTo !== undefined || snapshot.hashAt(parent.number) !== parent.hash)
         return { reason: 'the store is catching up with the feed' }
@@ -137,6 +139,10 @@ export class LocalProver {
       const { missing, difference } = checked
       return { reason: missing ? 'the store is not filled yet' : `the result differs in ${difference.field}` }
     })
+  }
+
+  trieNodes(request: TrieNodesRequest): ReturnType<typeof readTrieNodes> {
+    return this.#read((snapshot) => readTrieNodes(snapshot, request))
   }
 
   /** Remembers a block that was verified in another way, so that its child can be proven before the store has it. */

@@ -13,6 +13,7 @@ import type { FramePart } from '#feed/records/records.ts'
 import { Channel, type ChannelMailbox, type NoMethods } from '#io/channel.ts'
 import type { EngineCall } from './engine-payload.ts'
 import type { DeltaDifference } from '#chain/delta/delta-difference.ts'
+import type { TrieNodes, TrieNodesRequest } from '#store/trie/read-nodes.ts'
 
 /** A frame ready for the feed. The executor encodes it, so the follower never handles the decoded form. */
 export interface EncodedFrame {
@@ -102,6 +103,10 @@ export interface ExecutorMethods {
   execute(input: ExecutionInput): ExecutionResult | { missing: MissingState }
   /** Makes a proven child of the head the new head. */
   accept(block: ProvenBlock): ExecutionResult
+  /** Encodes a frame that heals a gap. The head stays where it is. */
+  encode(frame: Omit<Frame, 'deltaHash'>): EncodedFrame
+  /** Reads nodes of the local store's trie, or returns why it cannot. */
+  trieNodes(request: TrieNodesRequest): TrieNodes | { readonly reason: string }
   /** Builds the Engine API call that sends this block to a node, or returns why it cannot. */
   payload(frame: FeedFrame): PayloadResult
   /** Finds the first key in which two frames of one block differ. Undefined if either cannot be decoded. */

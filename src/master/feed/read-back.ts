@@ -288,6 +288,11 @@ export class ReadBack {
     return this.#machine.first(this.#id)
   }
 
+  /** Returns whether the latest head change came from this master. */
+  hasMovedHead(): boolean {
+    return this.#machine.leader() === this.#id
+  }
+
   /** Returns the heads according to fork choice, or undefined until the feed has a generation. */
   heads(): FeedHeads | undefined {
     return this.#machine.heads()
@@ -310,7 +315,15 @@ export class ReadBack {
 
   trust(): Pick<
     FeedMachine,
-    'agree' | 'dispute' | 'voidFrom' | 'revision' | 'isFenced' | 'fenced' | 'validateFence'
+    | 'agree'
+    | 'dispute'
+    | 'voidFrom'
+    | 'revision'
+    | 'healingTo'
+    | 'levelOf'
+    | 'isFenced'
+    | 'fenced'
+    | 'validateFence'
   > {
     return this.#machine
   }
@@ -416,6 +429,14 @@ export class ReadBack {
     if (this.#machine.isFenced(record.producer)) return
     if (!this.#frames.step(record)) return
     if (this.#isFromDuplicate(record)) throw duplicateId(record)
+    const { body } = record
+    // A frame that was refused during healing may be needed afterwards.
+    if (
+      body.kind === 'framePart' &&
+      this.#machine.healingTo() >= 0 &&
+      !this.#machine.hasCompleteFrame(body.block)
+    )
+      this.#frames.forget(body.block.hash)
     if (record.producer === this.#id && record.body.kind === 'heartbeat')
       this.#isIdReleased = record.body.phase === 'draining'
     const heads = this.#machine.heads()

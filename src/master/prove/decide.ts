@@ -16,7 +16,7 @@ export const REFUSAL_TIMEOUT_MS = 1_000
 export const STATE_WAIT_MS = 60_000
 /** Errors that would affect every prover. */
 const OUTAGES = ['master/client-lost', 'master/client-busy', 'net/unreachable']
-const WAITS_FOR_STATE = ['master/store-not-ready', 'master/no-replica']
+export const WAITS_FOR_STATE = ['master/store-not-ready', 'master/no-replica']
 
 export interface Situation {
   /** The provers on offer, in the order in which they are tried. */

@@ -40,27 +40,31 @@ function masterAfter(...commands: readonly string[]) {
   }
   const clock = createVirtualClock()
   const startBlock = { chainConfig: '{}', hashesBelow: new Uint8Array() }
-  const { advance } = crossGaps(walk, {
-    chain: {
-      async newFeed(proposed: readonly string[]) {
-        offered.push(...proposed)
-        offers++
-        return { ...start, baseHeader: new Uint8Array(), startBlock } as unknown as Generation
+  const { advance } = crossGaps(
+    walk,
+    {
+      chain: {
+        async newFeed(proposed: readonly string[]) {
+          offered.push(...proposed)
+          offers++
+          return { ...start, baseHeader: new Uint8Array(), startBlock } as unknown as Generation
+        },
+        open: async () => (done.push('opened'), readBack.base().base),
       },
-      open: async () => (done.push('opened'), readBack.base().base),
-    },
-    publisher: {
-      append: async (body: RecordBody) => published.push(body) > 0,
-      restart: () => void done.push('queue dropped'),
-    },
-    log: {
-      ...silent,
-      warn: (line: string, facts: object) => void lines.push(`${line} ${JSON.stringify(facts)}`),
-    },
-    onSkip: (head: number) => void done.push(`skips after ${head}`),
-    readBack,
-    clock,
-  } as unknown as CrossGapDeps)
+      publisher: {
+        append: async (body: RecordBody) => published.push(body) > 0,
+        restart: () => void done.push('queue dropped'),
+      },
+      log: {
+        ...silent,
+        warn: (line: string, facts: object) => void lines.push(`${line} ${JSON.stringify(facts)}`),
+      },
+      onSkip: (head: number) => void done.push(`skips after ${head}`),
+      readBack,
+      clock,
+    } as unknown as CrossGapDeps,
+    { stateWaitMs: 600_000 },
+  )
   const once = (head = '420') => advance(refNamed(head), signal)
   /**
    * Advances, and again after `waitMs` if there is a gap. The default is the time that a master waits for its

@@ -1,14 +1,15 @@
 /**
  * Handles a gap: blocks that this master cannot execute, because its node keeps only recent states.
  *
- * Serving peers normally publish the missing frames. If there are none, this master writes a rebase record,
- * which continues the feed at a newer block. Every master that reads a rebase reopens its executor at that
- * block. If masters must agree, a rebase is a vote, and masters without a gap add theirs.
+ * Serving peers normally publish the missing frames. If there are none, this master heals the gap (healer.ts). If that
+ * is impossible too, it writes a rebase record, which continues the feed at a newer block. Every master that reads
+ * either reopens its executor at the feed's head.
+ * If masters must agree, a rebase is a vote, and masters without a gap add theirs.
  */
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
 import type { Clock } from '#io/clock.ts'
-import { type Logger, createProblemLog } from '#io/logger.ts'
+import { type Logger, type ProblemLog, createProblemLog } from '#io/logger.ts'
 import { orAborted } from '#lib/abort.ts'
 import type { Walker } from '#master/client/chain-walker.ts'
 import type { ExecutorClient } from '#master/execute/messages.ts'
@@ -16,10 +17,14 @@ import { masterLimits } from '#master/limits.ts'
 import type { ChainSource } from '#master/source/chain-source.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import type { Publisher } from './publisher.ts'
+import { Fault, faultCode } from '#lib/fault.ts'
+import { isOutage, WAITS_FOR_STATE } from '#master/prove/decide.ts'
+import type { Healer } from './healer.ts'
 
 export interface CrossGapDeps {
   readonly readBack: ReadBack
-  readonly chain: Pick<ChainSource, 'newFeed' | 'open'>
+  readonly chain: Pick<ChainSource, 'newFeed' | 'open' | 'retention' | 'wasCreatedTooEarly'>
+  readonly createHealer: () => Pick<Healer, 'step'>
   readonly executor: ExecutorClient
   readonly publisher: Pick<Publisher, 'append' | 'restart'>
   /** Called with the number of the feed's last block before this master proposes a rebase, or follows one. */
@@ -28,17 +33,30 @@ export interface CrossGapDeps {
   readonly log: Logger
 }
 
+/** Faults which show that waiting will not make healing possible. */
+const CANNOT_HEAL = ['master/no-trie', 'peer/address', 'peer/no-snap']
+/** Even after a timeout, healing must fail this often in the same way. By then the pivot is the node's head. */
+const ATTEMPTS_MIN = 8
+
+interface Timeouts {
+  /** How long peers may make no progress before a rebase. Healing starts after half of it, so that it comes first. */
+  readonly peerFillWaitMs?: number | undefined
+  /** How long a gap waits for a member's state, or for healing to continue. */
+  readonly stateWaitMs: number
+}
+
 /**
- * Wraps a chain walker with gap handling. It writes a rebase only after peers have made no progress for
- * `peerWaitMs`.
+ * Wraps a chain walker with gap handling.
  */
 export function crossGaps(
   walk: Walker,
   deps: CrossGapDeps,
-  peerWaitMs: number = masterLimits.gapFillTimeoutMs.value,
+  { peerFillWaitMs = masterLimits.gapFillTimeoutMs.value, stateWaitMs }: Timeouts,
 ): Pick<Walker, 'advance' | 'head'> {
   const { chain, executor, publisher, readBack, clock, log } = deps
   let { hash: openedAt } = readBack.base().base
+  let openedHealingTo = -1
+  const healing = new Healing({ peerFillWaitMs, stateWaitMs }, deps)
   /** The feed's head when a gap below it was last encountered. */
   let gapBelow: BlockHash | undefined
   const waiting = createProblemLog(log, {
@@ -59,11 +77,11 @@ export function crossGaps(
    * Returns whether a peer may still fill the gap. Such a peer does not report `serving` until it has reached
    * the head.
    */
-  const mayPeerFill = (): boolean => {
+  const mayPeerFill = (waitMs: number): boolean => {
     const progress = readBack.peerProgress()
     if (progress === undefined) return false
     if (lastProgress?.progress !== progress) lastProgress = { progress, sinceMs: clock.nowMs() }
-    return clock.nowMs() - lastProgress.sinceMs < peerWaitMs
+    return clock.nowMs() - lastProgress.sinceMs < waitMs
   }
 
   /** Publishes a rebase. If the record is not accepted or not read back yet, the next head retries. */
@@ -84,20 +102,45 @@ export function crossGaps(
     await orAborted(publisher.append({ kind: 'rebase', after, base, baseHeader, startBlock }), signal)
   }
 
+  /** Reopens the executor after a rebase, and along with healing. Queued frames would be refused in both cases. */
+  const followFeed = async (): Promise<void> => {
+    const { base, after = base } = readBack.base()
+    const healingTo = readBack.trust().healingTo()
+    if (base.hash === openedAt && healingTo === openedHealingTo && walk.head().number > healingTo) return
+    deps.onSkip(base.hash === openedAt ? walk.head().number : after.number)
+    publisher.restart()
+    walk.restart(await chain.open(readBack, executor))
+    openedAt = base.hash
+    openedHealingTo = healingTo
+  }
+
+  /** Heals or skips the gap, unless a peer is likely to close it. */
+  const cross = async (target: BlockRef, signal: AbortSignal): Promise<'gap'> => {
+    const head = readBack.heads()?.head as BlockRef
+    const isBegun = walk.head().number <= readBack.trust().healingTo()
+    const isOwnTurn =
+      !mayPeerFill(peerFillWaitMs / 2) ||
+      (isBegun && (readBack.hasMovedHead() || readBack.trust().agree() > 1))
+    const mayHeal = isOwnTurn && (isBegun || readBack.mayRebase())
+    if (mayHeal && (await healing.attempt(signal))) return 'gap'
+    if (mayHeal && !mayPeerFill(peerFillWaitMs) && readBack.mayRebase())
+      await writeRebase(head, target, signal)
+    else waiting.report({ feedEnd: describeBlock(head) })
+    return 'gap'
+  }
+
   return {
     head: () => walk.head(),
     async advance(target, signal) {
-      const { base, after = base } = readBack.base()
-      if (base.hash !== openedAt) {
-        deps.onSkip(after.number)
-        publisher.restart()
-        walk.restart(await chain.open(readBack, executor))
-        openedAt = base.hash
-      }
+      await followFeed()
+      if (isHealing(readBack) && readBack.trust().dispute() === undefined) return cross(target, signal)
       const isUnchanged =
         tooEarlyAt?.client === target.hash && tooEarlyAt.feed === readBack.heads()?.head.hash
       if (isUnchanged && !readBack.isRebaseVoteNeeded()) return 'gap'
-      const outcome = await walk.advance(target, signal)
+      const outcome = await walk.advance(target, signal).catch((error: unknown) => {
+        if (WAITS_FOR_STATE.includes(faultCode(error) ?? '')) healing.stall()
+        throw error
+      })
       const head = readBack.heads()?.head
       assert(head !== undefined, 'a joined feed has a head')
       if (readBack.isRebaseVoteNeeded()) {
@@ -105,8 +148,11 @@ export function crossGaps(
         return 'gap'
       }
       if (outcome !== 'gap') {
-        if (outcome === 'reached') lastProgress = undefined
-        if (outcome === 'reached') tooEarly.resolved()
+        if (outcome === 'reached') {
+          lastProgress = undefined
+          tooEarly.resolved()
+          healing.end()
+        }
         waiting.resolved()
         return outcome
       }
@@ -119,9 +165,75 @@ export function crossGaps(
         gapBelow = head.hash
         return outcome
       }
-      if (!mayPeerFill() && readBack.mayRebase()) await writeRebase(head, target, signal)
-      else waiting.report({ feedEnd: describeBlock(head) })
-      return outcome
+      return cross(target, signal)
     },
+  }
+}
+
+/** Returns whether the feed's head is in a gap that a master has begun to heal. */
+function isHealing(readBack: ReadBack): boolean {
+  return (readBack.heads()?.head.number ?? 0) <= readBack.trust().healingTo()
+}
+
+interface Stall {
+  readonly head: BlockHash
+  readonly sinceMs: number
+  /** The attempts that have had each outcome. */
+  readonly attempts: Map<string, number>
+}
+
+/** Runs the healer, and decides how long its failures are tolerated. */
+class Healing {
+  readonly #timeouts: Record<keyof Timeouts, number>
+  readonly #deps: CrossGapDeps
+  readonly #problem: ProblemLog
+  #healer: Pick<Healer, 'step'> | undefined
+  #stall: Stall | undefined
+
+  constructor(timeouts: Record<keyof Timeouts, number>, deps: CrossGapDeps) {
+    this.#timeouts = timeouts
+    this.#deps = deps
+    this.#problem = createProblemLog(deps.log, {
+      message: 'cannot heal the gap in the feed; if this lasts, replicas must copy the state again',
+      resolved: 'the feed has crossed the gap',
+    })
+  }
+
+  /** Takes one step. Resolves with false if the gap must be skipped instead. */
+  async attempt(signal: AbortSignal): Promise<boolean> {
+    const { chain, readBack, createHealer, clock } = this.#deps
+    const { peerFillWaitMs, stateWaitMs } = this.#timeouts
+    if (chain.retention === undefined || (await chain.wasCreatedTooEarly())) return false
+    const { sinceMs, attempts } = this.stall()
+    const isWithin = (ms: number, outcome: string): boolean => {
+      const count = 1 + (attempts.get(outcome) ?? 0)
+      attempts.set(outcome, count)
+      return count < ATTEMPTS_MIN || clock.nowMs() - sinceMs < ms
+    }
+    try {
+      await orAborted((this.#healer ??= createHealer()).step(signal), signal)
+      return isWithin(stateWaitMs, 'published') // fork choice may refuse the frames
+    } catch (error) {
+      if (!(error instanceof Fault) || isOutage(error) || signal.aborted) throw error
+      const waitsForState = WAITS_FOR_STATE.includes(error.code)
+      // After each step, a store needs a moment to apply the frames.
+      if (!waitsForState || clock.nowMs() - sinceMs >= peerFillWaitMs)
+        this.#problem.report({ reason: error.message })
+      if (waitsForState || isHealing(readBack)) return isWithin(stateWaitMs, error.code)
+      return !CANNOT_HEAL.includes(error.code) && isWithin(2 * peerFillWaitMs, error.code)
+    }
+  }
+
+  /** Returns the record of the wait at the feed's current head. The first call starts that wait. */
+  stall(): Stall {
+    const { hash } = this.#deps.readBack.heads()?.head as BlockRef
+    if (this.#stall?.head !== hash)
+      this.#stall = { head: hash, sinceMs: this.#deps.clock.nowMs(), attempts: new Map() }
+    return this.#stall
+  }
+
+  end(): void {
+    this.#healer = undefined
+    this.#problem.resolved()
   }
 }

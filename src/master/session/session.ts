@@ -47,6 +47,8 @@ export interface FollowerOptions extends MasterOptions {
   readonly partBytesMax?: number
   /** Overrides the limit of the same name, for simulations. */
   readonly peerFillWaitMs?: number
+  /** Accounts and slots in one frame that heals a gap. Only the simulation lowers it. */
+  readonly healLeavesMax?: number
   /** Peers the node with those of the other masters. If undefined, peering is left to the operator. */
   readonly peering?: PeeringOptions | undefined
 }

@@ -30,6 +30,8 @@ import { configText, configUpTo } from '#chain/fork/later-forks.ts'
 import { reportedSince } from '#chain/fork/reported-rules.ts'
 import { initialConfig } from '#store/stored-config.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
+import { ClientPeer } from '#master/client/client-peer.ts'
+import type { ReadReplicaTrie } from './proofs/replica-state.ts'
 
 /** A node whose head has jumped this far from block 0 has synced an existing chain. */
 const INITIAL_SYNC_BLOCKS_MIN = 100_000
@@ -43,7 +45,10 @@ export interface ChainSource extends Pick<ProverDeps, 'isFarBehind'> {
   /** How long a gap waits for the store. */
   readonly storeWaitMs: number
   /** Undefined if the feed starts at genesis, because it cannot skip a gap. */
-  readonly retention: Pick<StateRetention, 'gapIfPruned'> | undefined
+  readonly retention: Pick<StateRetention, 'gapIfPruned' | 'oldest'> | undefined
+  /** The connection to the node's P2P port. */
+  readonly peer: Pick<ClientPeer, 'request'>
+  readonly readReplicaTrie: ReadReplicaTrie | undefined
   /** Returns the provers that are on offer now, in the order of preference. The first executes blocks. */
   provers(): readonly [Prover, ...Prover[]]
   /**
@@ -78,6 +83,7 @@ export interface ChainDeps
   extends Omit<ProverDeps, 'profile' | 'retention' | 'store' | 'revision' | 'isFarBehind'> {
   /** `waitMs` is how long a gap waits for the store. */
   readonly local?: { readonly host: LocalStoreHost; readonly waitMs: number } | undefined
+  readonly readReplicaTrie?: ReadReplicaTrie | undefined
   readonly expected?: ExpectedChain | undefined
   readonly trustRulesAt?: number | undefined
   /** Set if this master has joined a feed before. It then starts without a source of state too, and forwards calls. */
@@ -107,13 +113,16 @@ export async function identifyChain(
   const revision = (): number => feed?.trust().revision() ?? 0
   const startsOnStore = genesis !== undefined && store !== undefined && !chain.isDev
   const isFarBehind = (): boolean => startsOnStore && profile.now().head - feedHead() > OLD_BLOCK_DEPTH
-  const provers = await createProvers(client, { ...deps, revision, isFarBehind }, signal)
+  const sharedPeer = new ClientPeer(client, deps, signal)
+  const provers = await createProvers(client, { ...deps, revision, isFarBehind, sharedPeer }, signal)
   const maySkip = genesis === undefined && !chain.isDev
   return {
     chainId: chain.chainId,
     profile,
     store,
     isFarBehind,
+    peer: sharedPeer,
+    readReplicaTrie: given.readReplicaTrie,
     storeWaitMs: maySkip && local ? local.waitMs : Number.POSITIVE_INFINITY,
     retention: maySkip ? retention : undefined,
     provers: () => provers.filter((prover) => prover.isOffered?.() !== false) as [Prover, ...Prover[]],

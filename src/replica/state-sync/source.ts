@@ -9,6 +9,7 @@ import type { RoundTripView } from '#net/round-trip.ts'
 import type { Range } from '#store/base-state/entries.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { FetchProof } from '#store/trie/find-wrong-leaves.ts'
+import { notReady } from './store-reads.ts'
 
 /** Every method throws a Fault if the source fails. The syncer then opens the next source. */
 export interface Source {
@@ -53,11 +54,18 @@ const DEPTH_WITHOUT_FINALITY = 64
  * Chooses the block at which the next range is read (the pivot, in geth's terms): one whose state a node
  * still has and that is unlikely to be reorged out. The header comes from the store, so a range is never
  * verified against a root that its source supplied.
+ *
+ * @throws Fault state-sync/not-ready
  */
 export function blockToRead(snapshot: Snapshot): Header {
-  const header = snapshot.header(
-    Math.max(settledNumber(snapshot), snapshot.historyFrom, snapshot.stateSyncMarker()?.readAt.number ?? 0),
+  let number = Math.max(
+    settledNumber(snapshot),
+    snapshot.historyFrom,
+    snapshot.stateSyncMarker()?.readAt.number ?? 0,
   )
+  while (snapshot.isInGap(number)) number++
+  if (number > snapshot.heads.head.number) throw notReady('a gap in the feed is being healed')
+  const header = snapshot.header(number)
   assert(header !== undefined, 'a store has the headers of all blocks whose state it can read')
   return header
 }

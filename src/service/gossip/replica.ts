@@ -122,8 +122,7 @@ export async function joinAsReplica(
   const neededProgress = (): number | undefined =>
     sharedStatus.isReady() && syncedRatio < 1 && !sharedStatus.baseProgress() ? syncedRatio : undefined
   member.watch(() => member.announce({ isStarting: sharedStatus.isReady() ? undefined : true }))
-  if (discovers && (hasSyncer || findsSnapshots || wantsBackfill(configured)))
-    member.watch(() => broadcast(found()))
+  if (discovers) member.watch(() => broadcast(found()))
   if (hasSyncer)
     member.watch(() => {
       syncedRatio = syncProgress()

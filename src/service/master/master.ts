@@ -56,7 +56,7 @@ import { createPendingListener } from '#master/pending/listen.ts'
 import { createPendingSource } from '#master/pending/source.ts'
 import { HEARTBEAT_MS, type MasterOptions } from '#master/options.ts'
 import { identifyChain } from '#master/source/chain-source.ts'
-import { createReplicaStateFetcher } from '#master/source/proofs/replica-state.ts'
+import { createReplicaStateFetcher, createReplicaTrieReader } from '#master/source/proofs/replica-state.ts'
 import { restoreMaster, restoreExecutionClient } from '#service/snapshot/master.ts'
 import type { RepositoryOptions } from '#snapshot/options.ts'
 import { locationKind } from '#service/snapshot/locations.ts'
@@ -119,11 +119,9 @@ export async function runMaster({
       values,
       runtime,
     )
-    const fetchReplicaState = createReplicaStateFetcher(
-      { ...values, secret, findStateServers: member.findStateServers },
-      runtime,
-      scope.signal,
-    )
+    const replicas = { ...values, secret, findStateServers: member.findStateServers }
+    const fetchReplicaState = createReplicaStateFetcher(replicas, runtime, scope.signal)
+    const readReplicaTrie = createReplicaTrieReader(replicas, runtime, scope.signal)
     let started: Follower | undefined
     const readClientUsage = createUsageReader(values.clientUrl)
     const describe = () => ({
@@ -167,6 +165,7 @@ export async function runMaster({
       engine,
       peer,
       fetchReplicaState,
+      readReplicaTrie,
       genesis,
       expected,
       isMember: (await folder.readAll(CHECKPOINT_FILE)) !== undefined,

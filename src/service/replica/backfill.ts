@@ -12,12 +12,14 @@ import { runBackfill, type BackfillDeps } from '#replica/sync/backfill/backfill.
 import { blockWindowOf, wantsBackfill, type BackfillOptions } from '#replica/sync/backfill/options.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
-import type { Store } from '#store/store.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
 import { createBackfillThreads } from './backfill-threads.ts'
 
+const POLL_INTERVAL_MS = 1_000
+
 /**
- * Backfills older blocks from other replicas and from masters, in the background. Does nothing if
- * `--block-history` is not set.
+ * Backfills older blocks from other replicas and from masters, in the background. Without `--block-history`, it
+ * fetches only the blocks of gaps.
  */
 export function startBackfill(
   options: ReplicaOptions & BackfillOptions & StateSyncOptions & FeedSettings & GenesisSettings,
@@ -27,17 +29,21 @@ export function startBackfill(
   },
   scope: Scope,
 ): void {
-  if (!wantsBackfill(options)) return
+  const { store, sharedStatus, clock } = deps
+  const fillsOnlyGaps = !wantsBackfill(options)
+  const hasGap = (): boolean =>
+    sharedStatus.isReady() && inSnapshot(store, (view) => view.retainedTo() !== undefined)
   const window = blockWindowOf(options, deps.store)
   const workers = createBackfillThreads(options, deps, scope)
   const masters = (): readonly string[] => deps.found?.().masters ?? options.masters
   const hasFreeSpace = (): boolean => freeDiskBytes(options.dataPath) > floorOf('backfill', options)
   const commit: BackfillDeps['commit'] = (change) => hasFreeSpace() && deps.commit(change)
-  scope.spawn('backfill blocks', (signal) =>
-    runBackfill(
-      { window, loadPercent: options.syncDutyCyclePercent },
+  scope.spawn('backfill blocks', async (signal) => {
+    if (fillsOnlyGaps) while (!hasGap()) await clock.sleep(POLL_INTERVAL_MS, signal)
+    await runBackfill(
+      { window, fillsOnlyGaps, loadPercent: options.syncDutyCyclePercent },
       { ...deps, masters, workers, hasFreeSpace, commit },
       signal,
-    ),
-  )
+    )
+  })
 }

@@ -28,19 +28,19 @@ export function spawnWriterThreads(
       transfer: [meterPort, backfillPort, stateSyncPort].filter((port) => port !== undefined),
     })
   }
-  const backfill = wantsBackfill(options) ? new MessageChannel() : undefined
   const servesBlocks =
     options.found !== undefined && options.genesisPath === undefined && !options.isLocalStore
-  const stateSyncThread =
-    downloadsState(options) || backfill || servesBlocks
-      ? spawnWriter(
-          {
-            name: 'state-sync',
-            entry: new URL('./workers/state-sync.ts', import.meta.url),
-          },
-          backfill?.port1,
-        )
-      : undefined
+  const backfill =
+    downloadsState(options) || wantsBackfill(options) || servesBlocks ? new MessageChannel() : undefined
+  const stateSyncThread = backfill
+    ? spawnWriter(
+        {
+          name: 'state-sync',
+          entry: new URL('./workers/state-sync.ts', import.meta.url),
+        },
+        backfill.port1,
+      )
+    : undefined
   const applier = spawnWriter(
     { name: 'applier', entry: new URL('./workers/applier.ts', import.meta.url) },
     backfill?.port2,

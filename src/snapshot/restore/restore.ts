@@ -70,7 +70,7 @@ export async function restoreStore(
     ).finally(() => space?.hold(0))
   }
   await deps.base.publish('manifests', manifest)
-  initialiseOnSnapshot(kv, manifest.id, point)
+  initialiseOnSnapshot(kv, { id: manifest.id, compress }, point)
 }
 
 async function* framesIn(blocks: Run, { repository, compress, step }: RestoreDeps): AsyncGenerator<Frame[]> {

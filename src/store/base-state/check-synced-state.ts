@@ -29,6 +29,8 @@ export function checkSyncedState(
   deps: CheckDeps,
 ): CheckResult {
   const block = snapshot.heads.head.number
+  if (snapshot.isInGap(block))
+    throw new Fault('check/incomplete', 'cannot check a store within a gap: let the replica catch up first')
   const state = snapshot.stateAt(block)
   const result = computeStateRoot(
     entriesAtHead(snapshot, copy, deps),

@@ -42,6 +42,7 @@ import { changesOfRows } from '#store/trie/state-changes.ts'
 import { followsBlocks, readTrie, type StoredTrie } from '#store/trie/trie-status.ts'
 import { flushDiffLayers } from '#store/diff-layers/merge.ts'
 import { storeWriter, type WriteContext } from '#store/writer.ts'
+import { isInGap } from '#store/rows/body-rows.ts'
 
 /** Maximum rows per transaction, because LMDB's list of dirty pages is bounded. */
 const ROWS_MAX = 30_000
@@ -78,7 +79,8 @@ export class BulkRun implements BulkApply {
   #pendingRows = 0
   #deletedSlots = 0
   #last: BlockRef
-  #lastRoot: Uint8Array = new Uint8Array(0)
+  /** Undefined if the last block is in a gap, where no root is known. */
+  #lastRoot: Uint8Array | undefined
   /** True if the root can be checked only after the state has been written. */
   #checksLate: boolean
   /** The values and trie rows to write at the end, after their root was computed. */
@@ -96,7 +98,15 @@ export class BulkRun implements BulkApply {
     return this.#last
   }
 
-  add({ block, parent, stateRoot, chain, chainCount, ...values }: Parameters<BulkApply['add']>[0]): void {
+  add({
+    block,
+    parent,
+    stateRoot,
+    level,
+    chain,
+    chainCount,
+    ...values
+  }: Parameters<BulkApply['add']>[0]): void {
     assert(parent === this.#last.hash, 'each added block must extend the previous one')
     assert(this.#proven === undefined, 'no block may be added after the state root was verified')
     if (this.#last === this.#options.head) flushDiffLayers(this.#kv, this.#context)
@@ -110,7 +120,7 @@ export class BulkRun implements BulkApply {
     this.#slots.add(values.slots)
     for (const rows of [values.accounts, values.slots]) release(rows)
     this.#last = block
-    this.#lastRoot = stateRoot
+    this.#lastRoot = level === 'healing' ? undefined : stateRoot
     this.#pending.push(chain)
     this.#pendingRows += chainCount
     if (this.#pendingRows >= ROWS_MAX) this.#writeBlocks()
@@ -134,7 +144,7 @@ export class BulkRun implements BulkApply {
     }
     const trie = stageBatches(this.#kv, { ...latest, slots: latest.slots.map(withoutPreimage) })
     this.#proven = { latest, trie }
-    return equalBytes(trie.root, this.#lastRoot) && !trie.hasOrphan
+    return equalBytes(trie.root, this.#lastRoot ?? trie.root) && !trie.hasOrphan
   }
 
   finish(change: (writer: StoreWriter) => void): number {
@@ -198,7 +208,7 @@ export class BulkRun implements BulkApply {
 
   #writeTrie(): void {
     for (const batch of this.#proven?.trie.batches ?? []) this.#kv.write((tx) => writeRows(tx, batch))
-    if (this.#trie().kind === 'verified')
+    if (this.#trie().kind === 'verified' && this.#lastRoot !== undefined)
       verifyStateRoot(reading(this.#kv, stateRootOf), this.#last, this.#lastRoot)
   }
 
@@ -249,6 +259,7 @@ function moveHead(
   status.sequence += 1
   status.heads = { ...status.heads, head: last }
   status.historyFrom = last.number
+  if (isInGap(tx, { healingTo: last.number }, last.number)) status.healingTo = last.number
   status.catchingUpTo = undefined
   change(storeWriter(tx, status, context))
   putStatus(tx, status)

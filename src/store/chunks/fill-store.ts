@@ -13,6 +13,7 @@ import {
   emptyStore,
   firstStatus,
   putFeedCursor,
+  rejoinAt,
   buildFullTrie,
 } from '#store/initialise.ts'
 import { INITIALISING_KEY, putIdentity, putStatus, readStatus, upgradeSchema } from '#store/meta.ts'
@@ -27,12 +28,19 @@ import { setBaseSnapshot } from './sweep.ts'
 import { fromHex } from '#lib/bytes.ts'
 import { u32 } from '#store/codec/bytes.ts'
 
-/** Clears the store and starts an empty local layer on top of the snapshot with this id. */
-export function initialiseOnSnapshot(kv: KeyValue, id: string, point: JoinPoint): void {
+/** Starts an empty local layer on top of the snapshot with this id. A store of the same feed retains its blocks. */
+export function initialiseOnSnapshot(
+  kv: KeyValue,
+  { id, compress }: { readonly id: string; readonly compress: Compressor },
+  point: JoinPoint,
+): void {
+  const finish = (tx: WriteTx): void =>
+    setBaseSnapshot(tx, { id, block: refOf(point.header) }, new Uint8Array(0))
+  if (rejoinAt(kv, point, { compress, finish })) return
   emptyStore(kv)
   kv.write((tx) => {
     initialiseAtStartBlock(tx, point.identity, point)
-    setBaseSnapshot(tx, { id, block: refOf(point.header) }, new Uint8Array(0))
+    finish(tx)
   })
 }
 

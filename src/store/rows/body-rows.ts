@@ -13,7 +13,8 @@ import type { Compressor } from '#io/compress.ts'
 import type { ReadTx } from '#io/storage/key-value.ts'
 import { type Body, decodeBody, encodeBody } from '#store/codec/body.ts'
 import { ByteReader, getU32, u32 } from '#store/codec/bytes.ts'
-import { getParts, getRange } from '#store/parts.ts'
+import { getParts, getRange, partKey } from '#store/parts.ts'
+import type { Status } from '#store/meta.ts'
 
 export const GROUP_TRANSACTIONS = 32
 
@@ -72,6 +73,12 @@ export function readBody(
     ...(groups[0]?.annexes && { annexes: joined('annexes') }),
   }
   return { body, provenance: decodeProvenance(value) }
+}
+
+/** Implements `Snapshot.isInGap`. */
+export function isInGap(tx: Gets, { healingTo }: Pick<Status, 'healingTo'>, number: number): boolean {
+  const row = number > healingTo ? undefined : tx.get('bodies', partKey(u32(number), 0))
+  return row !== undefined && decodeProvenance(row).level === 'healing'
 }
 
 /** Reads and decompresses all groups of a block. Each is an encoded body. */

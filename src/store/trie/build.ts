@@ -48,6 +48,7 @@ import {
   type TrieStatus,
   type TrieStep,
 } from './trie-status.ts'
+import { isInGap } from '#store/rows/body-rows.ts'
 
 /** Leaves per transaction if nothing else waits for the store. Each needs a few branch rows of its own. */
 const LEAVES_MAX = 8_000
@@ -117,7 +118,8 @@ export class TrieBuilder {
   step(leavesMax: number): TrieStep {
     const trie = this.#stored()
     if (trie.kind === 'none' || trie.kind === 'verified') return trie
-    if (reading(this.#kv, readStatus).catchingUpTo !== undefined)
+    const now = reading(this.#kv, readStatus)
+    if (now.catchingUpTo !== undefined || reading(this.#kv, (tx) => isInGap(tx, now, now.heads.head.number)))
       return { kind: 'waiting', reason: 'catch-up' }
     if (trie.kind === 'building' && (trie.stage === 'clear' || trie.stage === 'import')) {
       if (isAllKeys(trie.range) && this.#kv.bytes('trie') > CLEAR_BYTES_MAX) {

@@ -27,6 +27,7 @@ import { clearStorageTrie } from './bulk-trie.ts'
 import { firstChangeSetRow } from './change-sets.ts'
 import { changesOfRows } from './state-changes.ts'
 import { followsBlocks, putTrie, readTrie, rebuildOf } from './trie-status.ts'
+import { isInGap } from '#store/rows/body-rows.ts'
 
 type LocalContext = Pick<MergeContext, 'cache' | 'hasPartialState'>
 
@@ -38,7 +39,7 @@ type LocalContext = Pick<MergeContext, 'cache' | 'hasPartialState'>
 export function followBlock(
   tx: WriteTx,
   status: Status,
-  { block: { header }, delta }: Frame,
+  { block: { header }, delta, level }: Frame,
   prefetch?: (delta: Delta) => void,
 ): void {
   const trie = readTrie(tx, status)
@@ -49,7 +50,7 @@ export function followBlock(
     verifyCleared(tx, refOf(header), delta)
   }
   const root = applyToTrie(tx, header.number, delta)
-  if (trie.kind === 'mismatch' || equalBytes(root, header.stateRoot)) return
+  if (trie.kind === 'mismatch' || level === 'healing' || equalBytes(root, header.stateRoot)) return
   const [expected, computed] = [toHex(header.stateRoot), toHex(root)]
   throw new Fault(
     'store/state-root',
@@ -117,8 +118,9 @@ export function undoByKeys(
   const [from, last] = [hidden[0], hidden.at(-1)]
   // Only the base state has the slots that are visible again.
   if (from && last) putTrie(tx, status, rebuildOf(trie, { from, to: afterAccount(last) }))
-  else if (trie.kind === 'verified') putTrie(tx, status, compareRoot(tx, status))
-  else if (trie.kind === 'mismatch') putTrie(tx, status, { ...trie, from: number })
+  else if (trie.kind === 'verified' && !isInGap(tx, status, number))
+    putTrie(tx, status, compareRoot(tx, status))
+  else if ('from' in trie) putTrie(tx, status, { ...trie, from: number })
 }
 
 /** Returns the position of the state at the head. */

@@ -52,7 +52,7 @@ async function restored(more: Pick<RpcHandlerDeps, 'offload' | 'methods'> = {}) 
     block: refOf(header),
   } as unknown as Manifest)
   const older = { number: 15, hash: header.parentHash }
-  initialiseOnSnapshot(kv, id, {
+  initialiseOnSnapshot(kv, { id, compress: stored }, {
     identity: chain.identity,
     header,
     hashesBelow: new Uint8Array(0),

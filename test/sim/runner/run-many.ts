@@ -28,6 +28,7 @@ export const SLOW_SCENARIOS: readonly ScenarioName[] = [
   'throttled',
   'local-proving',
   'unknown-forks',
+  'gaps',
   'dishonest-master',
   'gateways',
   'zones',
@@ -45,7 +46,7 @@ export async function runMany(many: ManyOptions, options: ScenarioOptions): Prom
   const failed: string[] = []
   const running = new Set<number>()
   let [started, done, responses, onDemandReads, localBlocks, maintenances, cpuMicros] = [0, 0, 0, 0, 0, 0, 0]
-  let framesWithoutRules = 0
+  let [framesWithoutRules, healedGaps] = [0, 0]
   let reportedMs = startedMs
   let isStopped = false
   process.once('SIGINT', () => (isStopped = true)).once('SIGTERM', () => (isStopped = true))
@@ -62,6 +63,7 @@ export async function runMany(many: ManyOptions, options: ScenarioOptions): Prom
     onDemandReads += report.onDemandReads
     localBlocks += report.localBlocks
     framesWithoutRules += report.framesWithoutRules
+    healedGaps += report.healedGaps
     maintenances += report.maintenances
     cpuMicros += report.cpuMicros
     if (performance.now() - reportedMs >= PROGRESS_MS) {
@@ -94,7 +96,7 @@ export async function runMany(many: ManyOptions, options: ScenarioOptions): Prom
     }),
   )
   console.log(
-    `${done} seeds from ${from}, ${failed.length} failed, ${responses} answers checked, ${maintenances > 0 ? `${maintenances} maintenances, ` : ''}${onDemandReads > 0 ? `${onDemandReads} cold reads, ` : ''}${localBlocks > 0 ? `${localBlocks} blocks proven locally, ` : ''}${framesWithoutRules > 0 ? `${framesWithoutRules} frames without rules, ` : ''}${((performance.now() - startedMs) / 1_000).toFixed(1)} s, ${(cpuMicros / 1_000 / Math.max(1, done)).toFixed(1)} ms of CPU a seed`,
+    `${done} seeds from ${from}, ${failed.length} failed, ${responses} answers checked, ${maintenances > 0 ? `${maintenances} maintenances, ` : ''}${onDemandReads > 0 ? `${onDemandReads} cold reads, ` : ''}${localBlocks > 0 ? `${localBlocks} blocks proven locally, ` : ''}${framesWithoutRules > 0 ? `${framesWithoutRules} frames without rules, ` : ''}${healedGaps > 0 ? `${healedGaps} gaps healed, ` : ''}${((performance.now() - startedMs) / 1_000).toFixed(1)} s, ${(cpuMicros / 1_000 / Math.max(1, done)).toFixed(1)} ms of CPU a seed`,
   )
   if (failed.length > 0) console.log(`failed: ${failed.join(', ')}`)
   if (isStopped && !many.untilFailure) console.log(`stopped early; the rest: ${resumeCommand()}`)

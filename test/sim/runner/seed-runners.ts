@@ -18,7 +18,13 @@ export interface SeedJob {
 export interface SeedReport
   extends Pick<
     SeedRun,
-    'seed' | 'responses' | 'onDemandReads' | 'localBlocks' | 'framesWithoutRules' | 'maintenances'
+    | 'seed'
+    | 'responses'
+    | 'onDemandReads'
+    | 'localBlocks'
+    | 'framesWithoutRules'
+    | 'healedGaps'
+    | 'maintenances'
   > {
   /** The end of the trace after a violation; otherwise undefined. */
   readonly failure: readonly string[] | undefined
@@ -45,8 +51,16 @@ export function createLocalRunner(): SeedRunner {
   let before = process.cpuUsage()
   return {
     async run({ seed, options }) {
-      const { responses, onDemandReads, localBlocks, framesWithoutRules, maintenances, violation, trace } =
-        await runOne(seed, options, 'short')
+      const {
+        responses,
+        onDemandReads,
+        localBlocks,
+        framesWithoutRules,
+        healedGaps,
+        maintenances,
+        violation,
+        trace,
+      } = await runOne(seed, options, 'short')
       const now = process.cpuUsage()
       const cpuMicros = now.user + now.system - before.user - before.system
       before = now
@@ -57,6 +71,7 @@ export function createLocalRunner(): SeedRunner {
         onDemandReads,
         localBlocks,
         framesWithoutRules,
+        healedGaps,
         maintenances,
         failure,
         cpuMicros,

@@ -10,9 +10,11 @@ import type { FeedState } from '#feed/fork-choice/machine-state.ts'
 export function countVotes(state: FeedState, producer: string, { client, checked }: HeadEvent): boolean {
   if (client === undefined) return false
   let isAnyAgreed = false
-  for (const { block, deltaHash } of checked) {
+  for (const { block, deltaHash, level } of checked) {
     const first = state.firstFrames.find(({ hash }) => hash === block.hash)
-    if (first?.votes === undefined || first.deltaHash !== deltaHash) continue
+    if (first?.votes === undefined || (first.level === 'healing') !== (level === 'healing')) continue
+    // Within a gap, a vote confirms only the block. The votes for the `healed` frame confirm the resulting state.
+    if (level !== 'healing' && first.deltaHash !== deltaHash) continue
     if (first.votes.some((vote) => vote.client === client || vote.producer === producer)) continue
     first.votes.push({ producer, client })
     if (first.votes.length < state.agree) continue

@@ -8,6 +8,7 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Dispute, FeedEffect, CompleteFrame } from '#feed/fork-choice/effects.ts'
 import type { CheckedBlock } from '#feed/records/records.ts'
 import type { FeedState } from '#feed/fork-choice/machine-state.ts'
+import { isHealFrame } from '#chain/block/frame.ts'
 
 /** Number of blocks to compare. Masters check the same block within a few blocks of each other. */
 const COMPARED_BLOCKS = 32
@@ -36,6 +37,8 @@ export function detectDispute(state: FeedState, producer: string, reported: Chec
   const first = state.firstFrames.find(({ hash }) => hash === reported.block.hash)
   if (first === undefined || first.deltaHash === reported.deltaHash || state.dispute !== undefined) return []
   const { block, level } = reported
+  // Masters may divide a gap's difference among its blocks in different ways.
+  if (isHealFrame(level) || isHealFrame(first.level)) return []
   const dispute = { producer, block, level, against: first.producer, levelAgainst: first.level }
   if (stopsAtDisputes(state)) state.dispute = dispute
   return [{ kind: 'alarm', alarm: { code: 'dispute', ...dispute } }]

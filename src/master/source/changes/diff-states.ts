@@ -98,6 +98,19 @@ export async function diffStates(
   return new StateDiff(deps).run(roots)
 }
 
+/**
+ * Works like {@link diffStates}, but stops after about `leavesMax` accounts and slots. Applying the result to the
+ * earlier state always brings it closer to the later one.
+ */
+export async function diffStatesUpTo(
+  roots: Readonly<Record<Side, Uint8Array>>,
+  leavesMax: number,
+  deps: DiffDeps,
+): Promise<{ readonly accounts: readonly AccountDiff[]; readonly isComplete: boolean }> {
+  const diff = new StateDiff(deps, leavesMax)
+  return { accounts: await diff.run(roots), isComplete: diff.isComplete }
+}
+
 /** The trie nodes and the code that have been received for one block, by their own hashes. */
 export class Received {
   readonly #byHash = new Map<string, Uint8Array>()
@@ -154,8 +167,11 @@ class StateDiff {
   readonly #received: Received
   readonly #accounts: Account[] = []
   #pairs = 0
+  #leavesLeft: number
+  isComplete = true
 
-  constructor(deps: DiffDeps) {
+  constructor(deps: DiffDeps, leavesMax = Number.POSITIVE_INFINITY) {
+    this.#leavesLeft = leavesMax
     this.#deps = deps
     this.#limits = deps.limits ?? LIMITS
     this.#received = new Received(deps.slices, this.#limits.bytesMax, deps.onProgress)
@@ -192,6 +208,11 @@ class StateDiff {
     }
     const stack = tasks.toReversed()
     for (let task = stack.pop(); task !== undefined; task = stack.pop()) {
+      // Each blocked task leads to at least one leaf.
+      if (blocked.length >= this.#leavesLeft) {
+        this.isComplete = false
+        break
+      }
       if (slices.isOver()) await slices.pause()
       const [hasBefore, hasAfter] = [resolve(task, 'before'), resolve(task, 'after')]
       if (!hasBefore || !hasAfter) blocked.push(task)
@@ -213,13 +234,16 @@ class StateDiff {
   /** Records a leaf that differs. For an account, it returns the comparison of its storage. */
   #addLeaf({ key: hash, ours, theirs }: LeafDifference, owner: Account | undefined): Task[] {
     if (owner !== undefined) {
+      this.#leavesLeft--
       owner.slots.push({ hash, before: slotOf(ours), after: slotOf(theirs) })
       return []
     }
     const [before, after] = [ours && accountOf(ours), theirs && accountOf(theirs)]
     const account = { hash, before, after, slots: [] }
     this.#accounts.push(account)
-    return this.#tasksOf(after && rootPair(before?.storageRoot ?? EMPTY_ROOT, after.storageRoot), account)
+    const storage = after && rootPair(before?.storageRoot ?? EMPTY_ROOT, after.storageRoot)
+    if (storage === undefined) this.#leavesLeft--
+    return this.#tasksOf(storage, account)
   }
 
   async #withCodes(): Promise<AccountDiff[]> {

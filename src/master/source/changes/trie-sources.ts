@@ -27,6 +27,8 @@ export interface TrieSourceDeps {
   readonly log: Logger
   /** Without it, only JSON-RPC is used. */
   readonly peer?: ClientPeerOptions | undefined
+  /** A connection to share, because a node accepts only one from each peer. */
+  readonly sharedPeer?: ClientPeer
 }
 
 interface Attempt {
@@ -48,7 +50,7 @@ export function createTrieSources(
   lifetime: AbortSignal,
 ): { readonly hints: ChangeSource; readonly walk: ChangeSource } {
   const { clock } = deps
-  const peer = new ClientPeer(client, deps, lifetime)
+  const peer = deps.sharedPeer ?? new ClientPeer(client, deps, lifetime)
   const cache = createNodeCache()
   const known = new KnownKeys()
 

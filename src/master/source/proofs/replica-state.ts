@@ -2,7 +2,7 @@
  * Fills a gap from a replica: blocks whose parent state the node has pruned are executed on a
  * replica's full state. A replica has no trie, so these frames have the level `receipts`. Otherwise the feed
  * would skip the gap and every replica would lose its synced state, so a master waits some time for an
- * unreachable replica.
+ * unreachable replica. If the blocks cannot be executed, a replica's trie serves to heal the gap (publish/healer.ts).
  */
 import { encodeBlock } from '#chain/block/block-rlp.ts'
 import type { Block } from '#chain/block/frame.ts'
@@ -19,8 +19,9 @@ import type { Random } from '#io/random.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchBlock } from '#master/client/fetch.ts'
 import type { DecodedInput } from '#master/execute/messages.ts'
-import { createStateRequester } from '#link/codec/state-sync.ts'
+import { createStateRequester, type StateRequester } from '#link/codec/state-sync.ts'
 import { attemptOf, PRUNED, type Prover } from '#master/source/prover.ts'
+import type { TrieNodes, TrieNodesRequest } from '#store/trie/read-nodes.ts'
 
 const FILLING_GAP = "node has pruned the state for the next blocks; executing them on a replica's state"
 
@@ -82,6 +83,12 @@ function withRecoveredSenders(block: Block): Block {
   )
 }
 
+interface CallDeps {
+  readonly transport: Transport
+  readonly clock: Clock
+  readonly random: Random
+}
+
 export interface ReplicasOptions {
   readonly id: string
   readonly secret: string | undefined
@@ -96,18 +103,66 @@ export interface ReplicasOptions {
  * there is no source of replica addresses. Aborting the signal cancels requests in flight.
  */
 export function createReplicaStateFetcher(
-  { id: name, secret, stateFrom, findStateServers, stateWaitMs }: ReplicasOptions,
-  deps: { readonly transport: Transport; readonly clock: Clock; readonly random: Random },
+  options: ReplicasOptions,
+  deps: CallDeps,
   signal: AbortSignal,
 ): FetchReplicaState | undefined {
-  const find = stateFrom.length > 0 ? async () => stateFrom : findStateServers
-  if (find === undefined) return undefined
-  /** The replica that responded last is tried first, because it has the preceding blocks. */
-  let last: string | undefined
+  if (options.stateFrom.length === 0 && options.findStateServers === undefined) return undefined
+  const call = createReplicaCaller(options, deps, signal)
   let waiting: { readonly number: number; readonly untilMs: number } | undefined
   return async ({ block, chainConfig = '' }, revision) => {
+    const { found, reasons } = await call(async (request) => {
+      const { senders } = block
+      const { rows } = await request('prestate', { rlp: encodeBlock(block), senders, chainConfig, revision })
+      return rows.length === 0 ? undefined : decodePrestate(rows)
+    })
+    if (found !== undefined) return found
+    const { number } = block.header
+    if (waiting?.number !== number) waiting = { number, untilMs: deps.clock.nowMs() + options.stateWaitMs }
+    if (reasons.length === 0 || deps.clock.nowMs() >= waiting.untilMs) return undefined
+    throw new Fault(
+      'master/no-replica',
+      `block ${number} is waiting for state from a replica (--state-timeout): ${reasons.join('; ')}`,
+    )
+  }
+}
+
+/**
+ * Reads trie nodes from a replica. Resolves with undefined if none has a trie.
+ *
+ * @throws Fault master/no-replica if one that may have a trie is not ready
+ */
+export type ReadReplicaTrie = (request: TrieNodesRequest) => Promise<TrieNodes | undefined>
+
+/** Creates a function that reads from the first replica with a trie. Aborting the signal cancels requests in flight. */
+export function createReplicaTrieReader(
+  options: ReplicasOptions,
+  deps: CallDeps,
+  signal: AbortSignal,
+): ReadReplicaTrie {
+  const call = createReplicaCaller(options, deps, signal)
+  return async (wanted) => {
+    const { found, reasons } = await call(async (request) => {
+      const response = await request('trieNodes', wanted)
+      return response.root.length === 0 ? undefined : response
+    })
+    if (found !== undefined || reasons.length === 0) return found
+    throw new Fault('master/no-replica', `no replica has served its trie: ${reasons.join('; ')}`)
+  }
+}
+
+/** Creates a function that tries the replicas in turn until `read` has a result, and lists why any have failed. */
+function createReplicaCaller(
+  { id: name, secret, stateFrom, findStateServers }: ReplicasOptions,
+  deps: CallDeps,
+  signal: AbortSignal,
+) {
+  /** The replica that responded last is tried first, because it has the preceding blocks. */
+  let last: string | undefined
+  return async <T>(read: (request: StateRequester) => Promise<T | undefined>) => {
     const reasons: string[] = []
-    for (const address of (await find()).toSorted((a, b) => Number(b === last) - Number(a === last))) {
+    const addresses = stateFrom.length > 0 ? stateFrom : ((await findStateServers?.()) ?? [])
+    for (const address of addresses.toSorted((a, b) => Number(b === last) - Number(a === last))) {
       const done = new AbortController()
       try {
         const exchange = await openExchange(
@@ -115,15 +170,10 @@ export function createReplicaStateFetcher(
           deps,
           anySignal(signal, done.signal),
         )
-        const { rows } = await createStateRequester(exchange)('prestate', {
-          rlp: encodeBlock(block),
-          senders: block.senders,
-          chainConfig,
-          revision,
-        })
-        if (rows.length === 0) continue
+        const found = await read(createStateRequester(exchange))
+        if (found === undefined) continue
         last = address
-        return decodePrestate(rows)
+        return { found, reasons }
       } catch (error) {
         if (!(error instanceof Fault)) throw error
         reasons.push(error.message)
@@ -131,12 +181,6 @@ export function createReplicaStateFetcher(
         done.abort()
       }
     }
-    const { number } = block.header
-    if (waiting?.number !== number) waiting = { number, untilMs: deps.clock.nowMs() + stateWaitMs }
-    if (reasons.length === 0 || deps.clock.nowMs() >= waiting.untilMs) return undefined
-    throw new Fault(
-      'master/no-replica',
-      `block ${number} is waiting for state from a replica (--state-timeout): ${reasons.join('; ')}`,
-    )
+    return { found: undefined, reasons }
   }
 }

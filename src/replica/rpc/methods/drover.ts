@@ -43,6 +43,8 @@ export const droverMethods = {
         `the changes of block ${number} are not available: this replica has them for blocks ${range}`,
       )
     }
+    if (snapshot.isInGap(number) || snapshot.isInGap(number - 1))
+      throw failed('server', `the changes of block ${number} are not available: it is in a gap of the feed`)
     offloadLargeBlock(context, number)
     return {
       ...refJson({ number, hash: snapshot.hashAt(number) as BlockRef['hash'] }),

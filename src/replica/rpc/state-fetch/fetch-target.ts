@@ -27,7 +27,7 @@ export function fetchTarget({ snapshot }: View, number: number): Omit<MissingKey
   if (!snapshot.hasPartialState) return undefined
   const base = snapshot.baseMarker()?.block ?? snapshot.first()
   // Fetched state is stored as that of the base's block, and outlives this store and its markers.
-  if (number < base.number) return undefined
+  if (number < base.number || snapshot.isInGap(number)) return undefined
   const header = snapshot.header(number)
   assert(header !== undefined, 'a block whose state can be read has its header')
   // anvil's block 0 has the empty state root, which proves nothing.

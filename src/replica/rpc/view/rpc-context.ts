@@ -495,6 +495,7 @@ function stateNumber(context: RpcContext, selector: BlockSelector): number {
         : `this replica holds the state of blocks ${range}`
     throw oldState(number, reason)
   }
+  if (snapshot.isInGap(number)) throw oldState(number, 'the node pruned it before a master could read it')
   return number
 }
 

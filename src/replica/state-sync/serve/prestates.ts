@@ -75,6 +75,7 @@ export function stateBefore(
   }
   if (oldest.number <= snapshot.historyFrom)
     throw notReady(`block ${header.number} is older than the replica's state history`)
+  if (snapshot.isInGap(oldest.number - 1)) throw notReady(`block ${header.number} is in a gap of the feed`)
   return stateAfter(snapshot.stateAt(oldest.number - 1), between, unpaced)
 }
 

@@ -34,6 +34,7 @@ import {
 } from '#replica/state-sync/store-reads.ts'
 import { offeredJoinPoint } from './join-points.ts'
 import { createPrestateHandler } from './prestates.ts'
+import { readTrieNodes } from '#store/trie/read-nodes.ts'
 
 /** Packs in one response to a member (240 KB). */
 const PACKS_MAX = 128
@@ -104,6 +105,17 @@ export function createStateServer(
         return {
           nodes: slot.length > 0 ? prove(rows, storageOwner(account), slot) : prove(rows, ACCOUNTS, account),
         }
+      }),
+    trieNodes: (request) =>
+      inSnapshot(store, (snapshot) => {
+        if (request.wanted.some(({ key }) => !isKey(key) || isEnd(key))) throw malformed()
+        const trie = snapshot.trieStatus()
+        // A build that has not begun waits for state, which cannot be synced during a gap.
+        if (trie.kind === 'building' ? trie.leaves === 0 : trie.kind !== 'verified')
+          return { root: NOTHING, nodes: [] }
+        const found = readTrieNodes(snapshot, request)
+        if ('reason' in found) throw notReady(found.reason)
+        return found
       }),
     slotCount: ({ account }) =>
       withSyncedState(store, (_, mark) => {

@@ -76,6 +76,8 @@ export interface BackfillDeps {
 
 interface BackfillSettings {
   readonly window: Horizon
+  /** If true, backfill ends at the blocks that a reset has retained. */
+  readonly fillsOnlyGaps?: boolean
   /** The duty cycle, in percent. */
   readonly loadPercent: number
 }
@@ -106,8 +108,13 @@ class Backfill {
   readonly #conditions: Conditions<BackfillCondition>
   readonly #backoff = new Backoff({ minMs: IDLE_MS, maxMs: RETRY_MS_MAX })
   readonly #oldestWanted = (snapshot: Snapshot): number =>
-    Math.max(this.#oldestMin, oldestWanted(this.#window, snapshot, this.#deps.store))
+    Math.max(
+      this.#oldestMin,
+      oldestWanted(this.#window, snapshot, this.#deps.store),
+      this.#fillsOnlyGaps ? (snapshot.retainedTo() ?? snapshot.chainFrom) : 0,
+    )
   readonly #window: Horizon
+  readonly #fillsOnlyGaps: boolean
   /** Raised above a block that cannot be proven. */
   #oldestMin = 0
   #failures = 0
@@ -120,10 +127,15 @@ class Backfill {
   /** The block for which an invalid response was last logged. */
   #rejected: number | undefined
 
-  constructor({ window, loadPercent }: BackfillSettings, deps: BackfillDeps, signal: AbortSignal) {
+  constructor(
+    { window, loadPercent, fillsOnlyGaps = false }: BackfillSettings,
+    deps: BackfillDeps,
+    signal: AbortSignal,
+  ) {
     this.#deps = deps
     this.#signal = signal
     this.#window = window
+    this.#fillsOnlyGaps = fillsOnlyGaps
     this.#loadPercent = loadPercent
     this.#progress = createProgress(deps)
     this.#conditions = createConditions(BACKFILL_CONDITIONS, {

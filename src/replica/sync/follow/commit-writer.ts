@@ -187,8 +187,8 @@ export class CommitWriter {
     if (below === undefined || apply.every((block) => frameOf(block).level === 'root')) return undefined
     const rows = stagedRows(below)
     for (const ref of apply) {
-      const { block, delta } = frameOf(ref)
-      if (equalBytes(updateStateTrie(rows, delta), block.header.stateRoot)) continue
+      const { block, delta, level } = frameOf(ref)
+      if (equalBytes(updateStateTrie(rows, delta), block.header.stateRoot) || level === 'healing') continue
       const reason = `state root mismatch after block ${describeBlock(ref)}: the block's delta is wrong`
       return { kind: 'wrongRoot', number: ref.number, reason }
     }

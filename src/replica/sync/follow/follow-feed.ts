@@ -43,7 +43,7 @@ export interface FollowDeps extends Omit<ApplierDeps, 'moved' | 'conditions'> {
   readonly genesis: GenesisSource | undefined
   /** May replace the store with a snapshot, before any reader has opened it. */
   readonly restore?: ((feed: RecordLog) => Promise<void>) | undefined
-  /** Fetches a join point for an empty store whose feed has been trimmed. */
+  /** Fetches a join point for a store whose feed has been trimmed. */
   readonly fetchJoinPoint?: FetchJoinPoint | undefined
   readonly openLog: () => Promise<RecordLog>
   /** Starts a thread that reads ahead while the store is far behind, if a CPU core is available for it. */
@@ -122,7 +122,7 @@ export async function followFeed(
       current = await deps.openLog()
       if (applier === undefined) {
         const feed = current
-        await retryWhileDiskFull(() => open(deps, feed, signal), deps, signal)
+        await retryWhileDiskFull(() => open(options, { ...deps, feed }, signal), deps, signal)
         shareTraceFormat()
         forks = createForkTracker(genesis?.config, deps)
         const start = await retryWhileDiskFull(
@@ -162,10 +162,15 @@ function headNumber(store: Store): number {
 }
 
 /** Creates or validates the store, and notifies the RPC threads that they can open it. */
-async function open(deps: FollowContext, feed: RecordLog, signal: AbortSignal): Promise<void> {
+async function open(
+  { horizon }: ApplierOptions,
+  { feed, ...deps }: FollowContext & { readonly feed: RecordLog },
+  signal: AbortSignal,
+): Promise<void> {
   const { rpcThreads, sharedStatus, store, genesis } = deps
   await deps.restore?.(feed)
-  if (deps.fetchJoinPoint !== undefined)
+  // Only an operator may discard the state history of an archive.
+  if (deps.fetchJoinPoint !== undefined && (horizon.kind !== 'all' || store.identity() === undefined))
     await joinTrimmedFeed(store, { feed, fetch: deps.fetchJoinPoint }, signal)
   const { sequence, position } = await prepareStore(store, genesis, feed, signal)
   deps.metrics.generation.set(store.identity()?.generation ?? 0)

@@ -63,7 +63,7 @@ export async function prepareStore(
 }
 
 /**
- * Initialises an empty store at another member's join point if the feed has been trimmed. An untrimmed feed
+ * Initialises a store at another member's join point if the feed has been trimmed past its position. An untrimmed feed
  * is read from its start instead, because that also yields all blocks.
  * @throws Fault state-sync/no-source, feed/foreign
  */
@@ -72,9 +72,10 @@ export async function joinTrimmedFeed(
   { feed, fetch }: { readonly feed: RecordLog; readonly fetch: FetchJoinPoint },
   signal: AbortSignal,
 ): Promise<void> {
-  if (store.identity() !== undefined) return
+  const identity = store.identity()
+  if (identity && (identity.feed !== (await feed.identity()) || !store.hasPartialState())) return
   const { first } = await feed.bounds()
-  if (first === 0) return
+  if (first <= (identity ? inSnapshot(store, ({ position }) => position) : 0)) return
   const point = await fetch(first, signal)
   if (point.identity.feed !== (await feed.identity()))
     throw new Fault(

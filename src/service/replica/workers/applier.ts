@@ -35,7 +35,7 @@ import { connectBlockSource } from '#replica/state-sync/backfill/block-source.ts
 import { relayTo } from '#replica/state-sync/serve/relay.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import { type DiscoveredPeers, createJoinPointFetcher } from '#replica/state-sync/sources.ts'
-import { type BackfillOptions, blockWindowOf, wantsBackfill } from '#replica/sync/backfill/options.ts'
+import { type BackfillOptions, blockWindowOf } from '#replica/sync/backfill/options.ts'
 import { openStore } from '#store/open-store.ts'
 import { PrefetchPool } from '#service/prefetch/prefetch-pool.ts'
 import { createThreadPeers } from '#runtime/thread-peers.ts'
@@ -47,7 +47,6 @@ import { startSnapshotSync } from '#service/snapshot/replica.ts'
 import type { Applier } from '#replica/sync/follow/applier.ts'
 import type { BaseOptions } from '#snapshot/options.ts'
 import { watchHolds } from '#service/snapshot/hold.ts'
-import type { Horizon } from '#lib/options.ts'
 
 export interface ApplierThreadData {
   readonly options: ReplicaOptions &
@@ -69,7 +68,7 @@ export interface ApplierThreadData {
    * Port to the state sync thread. Undefined if the replica syncs no state, and in that thread's own data.
    */
   readonly stateSyncPort?: MessagePort | undefined
-  /** Connects the applier's backfill with its source in the state sync thread. Undefined without `--block-history`. */
+  /** Connects the applier's backfill with its source in the state sync thread. Undefined without that thread. */
   readonly backfillPort?: MessagePort | undefined
 }
 
@@ -120,7 +119,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
     prefetchTrie,
     trie: options.trie,
     holds,
-    blockHistory: wantsBackfill(options) ? blocksWithHistory(options.history as Horizon) + 1 : 0,
+    blockHistory: holds === 'state' ? 0 : blocksWithHistory(options.history ?? { kind: 'all' }) + 1,
   })
   const window = options.isLocalStore ? SHORTEST_WINDOW : blockWindowOf(options, store)
   if (window.kind === 'all' && options.history === undefined)

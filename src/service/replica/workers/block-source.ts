@@ -20,9 +20,10 @@ import { SnapshotBlocks } from '#snapshot/restore/history.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
 import type { ApplierThreadData } from './applier.ts'
+import { wantsBackfill } from '#replica/sync/backfill/options.ts'
 
 interface Deps extends CallDeps {
-  /** The port on which the applier's backfill requests blocks. Undefined without `--block-history`. */
+  /** The port on which the applier's backfill requests blocks. */
   readonly backfillPort: MessagePort | undefined
   readonly openStore: () => Store
   readonly sharedStatus: SharedStatus
@@ -73,7 +74,7 @@ export async function startBlockExchange(
   // A replica that knows no other will use the node whatever they do, so they follow it even before it begins.
   const willFetch = (): boolean =>
     isAlone &&
-    backfillPort !== undefined &&
+    wantsBackfill(options) &&
     sharedStatus.backfillProgress()?.permille !== 1_000 &&
     !sharedStatus.conditions().some((code) => code.startsWith('backfill/'))
   const election = () => ({ ...peers.election(), ...(willFetch() && { claim: 'fetching' as const }) })

@@ -1328,6 +1328,20 @@ export enum Level {
    * @generated from enum value: LEVEL_HASH = 5;
    */
   HASH = 5,
+
+  /**
+   * The delta is a part of a gap's difference. The state after it is not the block's.
+   *
+   * @generated from enum value: LEVEL_HEALING = 6;
+   */
+  HEALING = 6,
+
+  /**
+   * The delta is the rest of a gap's difference. The state after it matches the block's state root.
+   *
+   * @generated from enum value: LEVEL_HEALED = 7;
+   */
+  HEALED = 7,
 }
 
 /**

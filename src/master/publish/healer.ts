@@ -1,0 +1,222 @@
+/**
+ * Heals a gap: publishes the blocks whose states the node has pruned, and moves the cluster's state forward by its
+ * difference to a state that the node still has (decision 95).
+ *
+ * Each step compares a member's trie at the feed's head with the node's trie at a recent block, the pivot, and publishes
+ * a bounded part of the difference as the delta of the next block. Such a frame has the level `healing`: its block and
+ * receipts are proven, but the state after it is not the block's, and is never served. The first block whose own state
+ * is reached has the level `healed`, and ordinary frames follow it.
+ *
+ * As in geth's trie healing, the trie itself records the progress. The pivot may therefore move, and any master can
+ * take the next step.
+ */
+import { type BlockRef, describeBlock, sameBlock } from '#chain/block/block-ref.ts'
+import type { Header } from '#chain/header/header.ts'
+import { type AccountDiff, deltaFromDiffs } from '#chain/delta/state-diff.ts'
+import type { SnapRequester } from '#devp2p/peer.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import { concatBytes } from '#lib/bytes.ts'
+import { Fault, faultCode } from '#lib/fault.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { fetchHeaderAt, fetchRef } from '#master/client/fetch.ts'
+import { fetchBlockWithoutRules } from '#master/client/fetch-without-rules.ts'
+import type { ExecutorClient } from '#master/execute/messages.ts'
+import type { ReadBack } from '#master/feed/read-back.ts'
+import type { MasterMetrics } from '#master/metrics.ts'
+import type { ChainSource } from '#master/source/chain-source.ts'
+import { createNodeCache, diffStatesUpTo, type NodeSource } from '#master/source/changes/diff-states.ts'
+import { snapNodes } from '#master/source/changes/snap-nodes.ts'
+import { TimeSlices } from '#master/source/changes/time-slices.ts'
+import { droppedBlock } from '#master/source/prover.ts'
+import { pauseAfter } from '#store/progress/throttle.ts'
+import { TRIE_NODES_MAX, type TrieNodes, type TrieNodesRequest } from '#store/trie/read-nodes.ts'
+import type { Publisher } from './publisher.ts'
+
+/** Accounts and slots in one frame: those of about ten mainnet blocks. */
+const LEAVES_MAX = 16_384
+/** The first step is this much smaller, so that other masters soon see that the gap is being healed. */
+const FIRST_STEP_SHARE = 1 / 16
+/** Half of the tries that geth serves, and deeper than ordinary reorgs. */
+const PIVOT_DEPTH_MAX = 64
+/** The pivot moves once it is this many times as deep, which leaves time to prove the blocks after it. */
+const STALE_PIVOT_FACTOR = 1.5
+/** The node has one request at a time, for at most this share of the time (promise P11). */
+const DUTY_CYCLE_PERCENT = 50
+/** Blocks in one step, after which the master attends to fences and to its peers again. */
+const STEP_BLOCKS_MAX = 128
+
+export interface HealerDeps {
+  readonly client: ExecutionClient
+  readonly chain: Pick<ChainSource, 'profile' | 'store' | 'retention' | 'peer' | 'readReplicaTrie'>
+  readonly executor: ExecutorClient
+  readonly readBack: Pick<ReadBack, 'canonical' | 'heads' | 'trust'>
+  readonly publisher: Pick<Publisher, 'frame' | 'flushed'>
+  /** Called with the parent's number before blocks are published that have not been executed. */
+  readonly onSkip: (after: number) => void
+  readonly clock: Clock
+  readonly log: Logger
+  readonly metrics: Pick<MasterMetrics, 'healedKeys'>
+}
+
+/** The newest block that the feed and the node have in common, and the heads of both. */
+interface Position {
+  readonly parent: BlockRef
+  readonly feedHead: BlockRef
+  readonly nodeHead: number
+}
+
+/** Heals one gap. */
+export class Healer {
+  readonly #deps: HealerDeps
+  readonly #cache = createNodeCache()
+  readonly #leavesMax: number
+  #leaves: number
+  #depth = PIVOT_DEPTH_MAX
+  #pivot = Number.NEGATIVE_INFINITY
+
+  constructor(deps: HealerDeps, leavesMax = LEAVES_MAX) {
+    this.#deps = deps
+    this.#leavesMax = leavesMax
+    this.#leaves = Math.ceil(leavesMax * FIRST_STEP_SHARE)
+  }
+
+  /**
+   * Publishes the next blocks of the gap, and resolves once they are on the feed.
+   *
+   * @throws Fault master/no-trie, master/store-not-ready, master/no-replica, peer/*, and the errors of `diffStates`
+   *   and of ExecutionClient.call
+   */
+  async step(signal: AbortSignal): Promise<void> {
+    const { readBack, publisher, onSkip, log } = this.#deps
+    const at = { block: readBack.heads()?.head as BlockRef, revision: readBack.trust().revision() }
+    const { root } = await this.#readTrie({ ...at, wanted: [] })
+    const position = await this.#locate(at.block)
+    const { parent, feedHead, nodeHead } = position
+    const child = await this.#fetchHeader(parent.number + 1)
+    // If masters must agree, the first frame of a block decides whether it ends the gap.
+    const proposed = readBack.trust().levelOf(child.hash)
+    const pivot = proposed === 'healed' ? child : await this.#fetchHeader(await this.#choosePivot(position))
+    // No block follows the node's head that could carry a remainder.
+    const leavesMax =
+      proposed === 'healed' || child.number === nodeHead ? Number.POSITIVE_INFINITY : this.#leaves
+    const { accounts, isComplete } = await this.#diff({ ...at, root }, { pivot, leavesMax }, signal)
+    onSkip(parent.number)
+    let last = parent
+    // After a reorg the difference does not apply, and the stores must first move to the node's branch.
+    let emptyTo = Math.min(nodeHead, feedHead.number + 1)
+    if (sameBlock(parent, feedHead)) {
+      last = await this.#publishChild(
+        parent,
+        accounts,
+        isComplete && proposed !== 'healing' ? pivot : undefined,
+      )
+      if (isComplete) emptyTo = Math.min(pivot.number - 1, parent.number + STEP_BLOCKS_MAX)
+    }
+    while (last.number < emptyTo && !signal.aborted) last = await this.#publishChild(last, [])
+    await publisher.flushed()
+    log.info('healing a gap in the feed', { block: last.number, pivot: pivot.number })
+  }
+
+  async #locate(feedHead: BlockRef): Promise<Position> {
+    const { client, readBack } = this.#deps
+    const nodeHead = (await fetchRef(client, 'latest'))?.number ?? 0
+    const floor = readBack.heads()?.floor.number ?? 0
+    for (const parent of nodeHead > feedHead.number ? readBack.canonical().toReversed() : []) {
+      const found = parent.number < floor ? undefined : await fetchRef(client, parent.number)
+      if (found === undefined) break
+      if (found.hash === parent.hash) return { parent, feedHead, nodeHead }
+    }
+    throw new Fault('master/client-error', `the node has no blocks that follow ${describeBlock(feedHead)}`)
+  }
+
+  async #choosePivot({ parent, nodeHead }: Position): Promise<number> {
+    const { chain } = this.#deps
+    const retained = nodeHead - ((await chain.retention?.oldest())?.withValues ?? 0)
+    const depth = (this.#depth = Math.max(0, Math.min(this.#depth, retained >> 1)))
+    if (nodeHead - this.#pivot > STALE_PIVOT_FACTOR * (depth + 1)) this.#pivot = nodeHead - depth
+    return Math.max(Math.min(this.#pivot, nodeHead), parent.number + 1)
+  }
+
+  async #fetchHeader(number: number): Promise<Header> {
+    const header = await fetchHeaderAt(this.#deps.client, number)
+    if (header === undefined) throw droppedBlock(number)
+    return header
+  }
+
+  /** Compares the tries. After a failure, the next step is smaller or has a newer pivot. */
+  async #diff(
+    { root, ...at }: Omit<TrieNodesRequest, 'wanted'> & Pick<TrieNodes, 'root'>,
+    { pivot, leavesMax }: { readonly pivot: Header; readonly leavesMax: number },
+    signal: AbortSignal,
+  ): ReturnType<typeof diffStatesUpTo> {
+    const { chain, clock } = this.#deps
+    const roots = { before: root, after: pivot.stateRoot }
+    const request: SnapRequester = (what, fields) =>
+      this.#paced(() => chain.peer.request(pivot, what, fields))
+    const node = snapNodes(request, roots, signal)
+    const nodes: NodeSource['nodes'] = async (missing, received) => {
+      const { before = [], after = [] } = Object.groupBy(missing, ({ side }) => side)
+      const rows = before.map(({ owner, path, hash }) => ({
+        key: owner ? concatBytes(owner, path) : path,
+        value: hash,
+      }))
+      while (rows.length > 0)
+        await received.add((await this.#readTrie({ ...at, wanted: rows.splice(0, TRIE_NODES_MAX) })).nodes)
+      await node.nodes(after, received)
+    }
+    const deps = { source: { ...node, nodes }, cache: this.#cache, slices: new TimeSlices(clock, signal) }
+    try {
+      const found = await diffStatesUpTo(roots, leavesMax, deps)
+      this.#leaves = Math.min(this.#leavesMax, 2 * this.#leaves)
+      return found
+    } catch (error) {
+      if (faultCode(error) === 'master/changes-too-large') this.#leaves = Math.ceil(this.#leaves / 4)
+      if (faultCode(error) === 'master/changes-incomplete') {
+        this.#depth >>= 1
+        this.#pivot = Number.NEGATIVE_INFINITY
+      }
+      throw error
+    }
+  }
+
+  /** Reads from the local store, or else from a replica. */
+  async #readTrie(request: TrieNodesRequest): Promise<TrieNodes> {
+    const { store, readReplicaTrie } = this.#deps.chain
+    const local = await this.#deps.executor.request('trieNodes', request)
+    if ('root' in local) return local
+    const found = await readReplicaTrie?.(request)
+    if (found !== undefined) return found
+    if (store?.isExpected() || store?.mayBecomeReady())
+      throw new Fault('master/store-not-ready', local.reason)
+    throw new Fault('master/no-trie', 'neither this master nor a replica has a state trie')
+  }
+
+  /** @param reached the block whose state the cluster has after these changes, if any */
+  async #publishChild(
+    parent: BlockRef,
+    accounts: readonly AccountDiff[],
+    reached?: BlockRef,
+  ): Promise<BlockRef> {
+    const { client, chain, executor, publisher, clock, metrics } = this.#deps
+    const found = await this.#paced(async () => {
+      const child = await fetchRef(client, parent.number + 1)
+      return child && fetchBlockWithoutRules(client, child.hash, { profile: chain.profile.now(), clock })
+    })
+    if (found?.frame.block.header.parentHash !== parent.hash) throw droppedBlock(parent.number + 1)
+    const level = found.frame.block.header.hash === reached?.hash ? 'healed' : 'healing'
+    const { delta, before } = deltaFromDiffs(accounts)
+    const frame = await executor.request('encode', { ...found.frame, delta, before, source: 'walk', level })
+    metrics.healedKeys.add(delta.accounts.count + delta.slots.count)
+    await publisher.frame(frame, 'head')
+    return frame.block
+  }
+
+  async #paced<T>(request: () => Promise<T>): Promise<T> {
+    const { clock } = this.#deps
+    const startedMs = clock.nowMs()
+    const response = await request()
+    await clock.sleep(pauseAfter(clock.nowMs() - startedMs, DUTY_CYCLE_PERCENT))
+    return response
+  }
+}

@@ -1,0 +1,55 @@
+/** Reads nodes of a store's trie for a master that heals a gap (master/publish/healer.ts). */
+import { type BlockRef, describeBlock, sameBlock } from '#chain/block/block-ref.ts'
+import type { Header } from '#chain/header/header.ts'
+import { prove } from '#chain/trie/proof.ts'
+import { ACCOUNTS, storageOwner } from '#chain/trie/rows.ts'
+import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
+import { trieRootOf } from '#chain/trie/update.ts'
+import { decodeState } from '#feed/fork-choice/machine-state.ts'
+import type { Row } from '#io/storage/key-value.ts'
+import { equalBytes, toHex } from '#lib/bytes.ts'
+import { splitKey } from '#store/base-state/entries.ts'
+import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+
+/** Nodes in one request, which keeps the read short. */
+export const TRIE_NODES_MAX = 256
+
+export interface TrieNodesRequest {
+  /** The feed's head and revision, which together identify the frames that the store must have applied. */
+  readonly block: BlockRef
+  readonly revision: number
+  /** For each node, a hashed key whose path passes through it, and its hash. */
+  readonly wanted: readonly Row[]
+}
+
+export interface TrieNodes {
+  /** Within a gap, this is not the state root of any block. */
+  readonly root: Uint8Array
+  readonly nodes: readonly Uint8Array[]
+}
+
+/** Returns the root and the requested nodes of the trie at the store's head, or the reason why it cannot. */
+export function readTrieNodes(
+  snapshot: Snapshot,
+  { block, revision, wanted }: TrieNodesRequest,
+): TrieNodes | { readonly reason: string } {
+  const rows = snapshot.trieRows()
+  if (rows === undefined) return { reason: "the store's trie is not complete" }
+  const { state } = decodeState(decodeFeedProgress(snapshot.machine() as Uint8Array).machine)
+  const isAtBlock = sameBlock(snapshot.heads.head, block) && state.revision === revision
+  if (!isAtBlock || snapshot.catchingUpTo !== undefined)
+    return { reason: `the store is not at block ${describeBlock(block)}` }
+  const root = trieRootOf(rows, ACCOUNTS)
+  const isPlausible = snapshot.isInGap(block.number)
+    ? toHex(root) !== EMPTY_TRIE_ROOT
+    : equalBytes(root, (snapshot.header(block.number) as Header).stateRoot)
+  if (!isPlausible) return { reason: "the store's trie has the wrong root" }
+  const nodes = wanted.slice(0, TRIE_NODES_MAX).flatMap(({ key, value: hash }) => {
+    const { account, slot } = splitKey(key)
+    const path = slot.length > 0 ? prove(rows, storageOwner(account), slot) : prove(rows, ACCOUNTS, account)
+    return path.findLast((node) => equalBytes(keccak256(node), hash)) ?? []
+  })
+  return { root, nodes }
+}
