@@ -121,6 +121,7 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/geth/adversarial/adversarial.e2e.test.ts',
   'test/e2e/geth/attached/backfill-once.e2e.test.ts',
   'test/e2e/geth/attached/backfill.e2e.test.ts',
+  'test/e2e/geth/attached/gap.e2e.test.ts',
   'test/e2e/geth/attached/local-proving.e2e.test.ts',
   'test/e2e/geth/attached/retention.e2e.test.ts',
   'test/e2e/geth/attached/self-check.e2e.test.ts',
