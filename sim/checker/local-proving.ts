@@ -10,16 +10,16 @@ import { type LocalStoreDisk, readLocalStore } from '#sim/cluster/local-store.ts
 import { inSnapshot } from '#store/store.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
 
-export function createLocalProvingChecker({
-  world,
-  consensus,
-  cluster,
-}: CheckerDeps): Checker & { blocks(): number } {
+export function createLocalProvingChecker(
+  { world, consensus, cluster }: CheckerDeps,
+  { canHeal }: { readonly canHeal: boolean },
+): Checker & { blocks(): number } {
   let blocks = 0
   const couldContinue = (local: LocalStoreDisk, { number, hash }: BlockRef): boolean => {
     const store = readLocalStore(local)
     const { head } = consensus.canonical()
-    // A store is of no use for a block that cannot be executed.
+    if (canHeal) return store?.keepsTrie() === true
+    // Unless the node serves snap/1, a store is of no use for a block that cannot be executed.
     if (ancestorAt(head, number + 1)?.forked !== undefined) return false
     const isCanonical = ancestorAt(head, number)?.hash === hash
     return isCanonical && !!store?.keepsTrie() && inSnapshot(store, ({ hashAt }) => hashAt(number) === hash)
@@ -30,7 +30,7 @@ export function createLocalProvingChecker({
       if (!local.wasHit) world.violate('live', `${process.name} deleted a healthy local store`)
     }
     // If masters must agree, a rebase may be a vote for that of another master.
-    if (cluster.dishonesty !== undefined) continue
+    if (cluster.agree !== undefined) continue
     local.onAppend = (records) => {
       for (const { body } of records.map((bytes) => decodeRecord(bytes)))
         if (body.kind === 'rebase' && couldContinue(local, body.after))

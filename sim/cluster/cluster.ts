@@ -83,6 +83,7 @@ export interface Replica extends StatefulProcess {
 
 export interface ClusterOptions {
   readonly dishonesty: Dishonesty | undefined
+  readonly agree?: number | undefined
   readonly tries: Tries | undefined
   /** Which masters of an attached cluster keep a local store. */
   readonly localStores: readonly boolean[]
@@ -184,6 +185,7 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
     horizonBlocks: options.horizonBlocks,
     isAttached: options.isAttached,
     dishonesty: options.dishonesty,
+    agree: options.agree,
     runningGateway: (index = 0) => (gateways[index]?.isUp() ? running[index] : undefined),
     start() {
       auditor.start()

@@ -12,6 +12,7 @@ import type { SimProcess } from '#sim/world/process.ts'
 import type { World } from '#sim/world/world.ts'
 import { type FaultName, FAULTS, type Probabilities } from './probabilities.ts'
 import type { ForkPlan } from './unknown-fork.ts'
+import { readLocalStore } from '#sim/cluster/local-store.ts'
 
 export interface FaultPlan {
   start(): void
@@ -207,6 +208,10 @@ function collectiveFaults({ world: { scheduler, seed }, network, cluster }: Deps
     replicaOutage: (random) => during(2_000, 3_500, random.chance(0.5) ? killAll : () => pauseAll(replicas)),
     // Long enough for the nodes to prune the state at the end of the feed, unless blocks are slow.
     masterOutage: (random) => during(random.between(2_000, 4_500), 7_000, () => killAll(masters)),
+    gap(random) {
+      if (cluster.masters.every(({ local }) => local === undefined || readLocalStore(local)?.keepsTrie()))
+        during(random.between(2_200, 3_000), Infinity, () => killAll(masters))
+    },
     throttle: () => during(400, 1_000 - TICK_MS, () => pauseAll(cluster.processes)),
   }
 }

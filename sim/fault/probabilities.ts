@@ -10,7 +10,7 @@ export const FAULTS = [
   'failingDisk', 'fullStore', 'clockRate', 'clockJump', 'clientRestart', 'clientSlow', 'clientSilent', 'reorg', 'split',
   'gatewayRestart', 'replicaLags', 'killInSwitch', 'sleep', 'wrongReplica', 'stall', 'storeUnreachable',
   'replicaOutage', 'throttle', 'masterOutage', 'localStoreFails', 'clientLosesWitnesses', 'sourcesWithheld', 'clientLies',
-  'pipelineStall',
+  'pipelineStall', 'gap',
 ] as const // biome-ignore format: one table
 export type FaultName = (typeof FAULTS)[number]
 
@@ -84,6 +84,7 @@ const MAX_PROBABILITIES: Probabilities = {
   sourcesWithheld: 0.06,
   clientLies: 0.12,
   pipelineStall: 0.03,
+  gap: 0.3,
 }
 
 const SCENARIO_FAULTS: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways'>, readonly FaultName[]>> = {
@@ -128,7 +129,7 @@ const SCENARIO_FAULTS: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways
     ...(['sourcesWithheld', 'clientLies', 'reorg', 'split'] as const),
     ...(['kill', 'stop', 'killAtCommit', 'killInSwitch', 'clientRestart', 'masterOutage'] as const),
   ],
-  gaps: ['masterOutage', 'reorg', 'split', 'kill', 'killAtCommit', 'pause', 'breakConnection', 'clientSlow'],
+  gaps: ['gap', 'reorg', 'split', 'kill', 'killAtCommit', 'pause', 'breakConnection', 'clientSlow'],
   'deep-reorgs': ['reorg', 'killInSwitch', 'kill', 'killAtCommit', 'replicaLags', 'clientRestart'],
 }
 
@@ -142,6 +143,7 @@ const NEVER_MIXED: readonly FaultName[] = [
   'throttle',
   'masterOutage',
   'pipelineStall',
+  'gap',
 ]
 
 export function probabilitiesOf(name: ScenarioName, random: Prng): Probabilities {
@@ -153,7 +155,7 @@ export function probabilitiesOf(name: ScenarioName, random: Prng): Probabilities
       return isOn && !NEVER_MIXED.includes(fault) ? MAX_PROBABILITIES[fault] * intensity : 0
     if (!SCENARIO_FAULTS[name].includes(fault)) return 0
     if (name === 'stalls' && fault === 'reorg') return (MAX_PROBABILITIES.reorg * intensity) / 2
-    if (name === 'gaps' && fault !== 'masterOutage') return isOn ? MAX_PROBABILITIES[fault] * intensity : 0
+    if (name === 'gaps' && fault !== 'gap') return isOn ? MAX_PROBABILITIES[fault] * intensity : 0
     // A deadline for the head applies only while the processes stay up, so some seeds must have few faults.
     const isLeftOut = !isOn && fault !== 'reorg'
     return MAX_PROBABILITIES[fault] * (name !== 'unknown-forks' ? 1 : isLeftOut ? 0 : intensity)

@@ -14,6 +14,8 @@ import type { World } from '#sim/world/world.ts'
 const KEYS = ['futureTime', 'futureBlock', 'future.first']
 /** The fork's block, counted from the nodes' head at the start. An attached feed may start after it. */
 const FORK_DISTANCE = { min: -5, max: 8 }
+/** For the `gaps` scenario: forks whose blocks a local store cannot execute. */
+const GAP_CHANGES = ['headerField', 'transactionType', 'secretCredit', 'deletion'] as const
 const STEP_MS = { min: 100, max: 1_200 }
 
 export class ForkPlan {
@@ -34,10 +36,16 @@ export class ForkPlan {
   constructor(
     { masters, blockMs, blocksBefore }: Readonly<Record<'masters' | 'blockMs' | 'blocksBefore', number>>,
     random: Prng,
+    { isForGaps = false } = {},
   ) {
-    const change = random.pick([...FORK_CHANGES, 'nothing', 'gas', 'deletion'] as const)
+    const change = random.pick(
+      isForGaps ? GAP_CHANGES : ([...FORK_CHANGES, 'nothing', 'gas', 'deletion'] as const),
+    )
     const key = change === 'prague' ? 'pragueTime' : random.pick(KEYS)
-    const number = Math.max(2, blocksBefore + random.between(FORK_DISTANCE.min, FORK_DISTANCE.max))
+    const drawn = random.between(FORK_DISTANCE.min, FORK_DISTANCE.max)
+    // A deletion happens only once, so it must be late enough to fall into the gap.
+    const distance = isForGaps && change === 'deletion' ? 2 * FORK_DISTANCE.max : drawn
+    const number = Math.max(2, blocksBefore + distance)
     const timestamp = GENESIS_TIMESTAMP + number * Math.max(1, Math.round(blockMs / 1_000))
     this.fork = { change, key, at: key.endsWith('Time') ? timestamp : number }
     this.naming =
@@ -50,7 +58,9 @@ export class ForkPlan {
       const first = random.pick(CHANGE_SOURCES)
       return {
         config: this.naming === 'always' ? configNaming(this.fork) : CONFIG,
-        sources: CHANGE_SOURCES.filter((source) => source === first || random.chance(0.2)),
+        sources: CHANGE_SOURCES.filter(
+          (source) => source === first || (isForGaps && source === 'snap') || random.chance(0.2),
+        ),
         // The bytes of an unknown type cannot be rebuilt from JSON.
         servesRaw: random.chance(0.6) || change === 'transactionType' || change === 'headerField',
         isWithheld: false,

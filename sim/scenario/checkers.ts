@@ -65,7 +65,7 @@ export function createCheckers(
 ): Checkers {
   const { world, consensus, cluster } = deps
   const fetchedState = createFetchedStateChecker(deps)
-  const localProving = createLocalProvingChecker(deps)
+  const localProving = createLocalProvingChecker(deps, { canHeal: scenario === 'gaps' })
   const [exact, neverInvented] = [createExactChecker(deps), createNeverInventedChecker(deps)]
   const nothingLost = createNothingLostChecker(deps, genesis)
   const subscribed = cluster.isProduction ? cluster.gateways : cluster.gateways.slice(0, 1)

@@ -106,7 +106,10 @@ export function drawLocalStores({ scenario }: ScenarioOptions, { masters }: Size
   const isOwnScenario = scenario === 'local-proving' || scenario === 'gaps'
   const isMixed = scenario === 'dishonest-master' || (scenario === 'unknown-forks' && random.chance(0.3))
   if (!isOwnScenario && !isMixed) return []
-  return Array.from({ length: masters }, (_, i) => random.chance(0.5) || (isOwnScenario && i === 0))
+  return Array.from(
+    { length: masters },
+    (_, i) => random.chance(scenario === 'gaps' ? 0.85 : 0.5) || (isOwnScenario && i === 0),
+  )
 }
 
 /** Scenarios whose first phase is longer, to fit several maintenances, pauses or stalls in a row. */
@@ -121,7 +124,7 @@ const FAULTS_MS_MIN: Partial<Record<ScenarioName, number>> = {
   throttled: 6_000,
   'local-proving': 8_000,
   'unknown-forks': 5_000,
-  gaps: 14_000,
+  gaps: 8_000,
   zones: 18_000,
 }
 
@@ -182,6 +185,7 @@ export function drawSizes(options: ScenarioOptions, random: Prng): Sizes {
   if (scenario === 'status') sizes.streams = 1 // its runs are long
   // The nodes must keep the state of the served head until it follows them.
   if (scenario === 'stalls') sizes.blockMs = 1_200
+  if (scenario === 'gaps') Object.assign(sizes, { blockMs: 240, heartbeatMs: 560, replicas: replicas ?? 1 })
   const paced = isMaintenance ? { ...sizes, blockMs: random.pick(MAINTENANCE_BLOCK_MS) } : sizes
   return blockMs === undefined ? paced : { ...paced, blockMs }
 }

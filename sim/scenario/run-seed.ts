@@ -159,10 +159,10 @@ function createSimulation(options: ScenarioOptions, world: World) {
       : undefined
   const forkPlan =
     options.scenario === 'unknown-forks' || options.scenario === 'gaps'
-      ? new ForkPlan({ ...sizes, blocksBefore: blocksBefore ?? 0 }, world.random.child('fork'))
+      ? new ForkPlan({ ...sizes, blocksBefore: blocksBefore ?? 0 }, world.random.child('fork'), {
+          isForGaps: options.scenario === 'gaps',
+        })
       : undefined
-  if (options.scenario === 'gaps')
-    for (const offer of forkPlan?.offers ?? []) offer.sources = [...offer.sources, 'snap']
   const hasQuorum =
     options.scenario === 'gaps' && sizes.masters > 1 && world.random.child('quorum').chance(0.3)
   const builder = (sharedBuilder ??= createBlockBuilder(createGenesis()))

@@ -49,7 +49,8 @@ export const scenario: ChaosScenario = {
         counts.failedCuts += Number(hasFailed)
         counts.reads += outcome.reads
       }
-    if (options.flags['cuts']?.split(',').includes(GAP) ?? true) violations.push(...(await runGap(options.quick, log)))
+    if (options.flags['cuts']?.split(',').includes(GAP) ?? true)
+      violations.push(...(await runGap(options.quick, log)))
     if (violations.length === 0 && logs === undefined) rmSync(dir, { recursive: true })
     const kept = violations.length === 0 ? '' : `; see ${dir}`
     return { verdict: `${counts.reads} reads in ${counts.cuts} power cuts${kept}`, violations, counts }

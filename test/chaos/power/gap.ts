@@ -12,7 +12,7 @@ import { readAll } from '#service/feed/read-all.ts'
 import { withFeed } from '#test/e2e/cluster/published.ts'
 import { type Pool, type PoolMember, startPool, untilStateSynced } from '#test/e2e/geth/attached/pool.ts'
 import { createWorld, type World } from '#test/e2e/geth/attached/world.ts'
-import { type BuiltBlock, DEVNET_CHAIN_ID, toHex } from '#test/e2e/geth/devnet.ts'
+import { type BuiltBlock, DEVNET_CHAIN_ID, type Hex, toHex } from '#test/e2e/geth/devnet.ts'
 import { WITHOUT_RULES } from '#test/e2e/geth/dishonest/world.ts'
 import { Network } from '#test/e2e/geth/network.ts'
 import type { Scenario } from '#test/e2e/geth/scenario.ts'
@@ -65,21 +65,38 @@ export async function runGapTrial({ keys, trie }: GapOptions): Promise<{ readonl
     await waitFor('the node to import all blocks', WAIT_MS, () => node.isUpToDate || undefined)
   }
   const untilAtHead = ({ url }: PoolMember): Promise<unknown> =>
-    waitFor('the head', WAIT_MS, async () => Number(await result(url, 'eth_blockNumber', [])) === network.chain.length || undefined)
+    waitFor(
+      'the head',
+      WAIT_MS,
+      async () => Number(await result(url, 'eth_blockNumber', [])) === network.chain.length || undefined,
+    )
   await grow(2 * FINALITY_LAG)
   const proxy = await startRpcServer('http', async (call) => {
     const real = await rpcCall(node.node.http, call.method, call.params)
     return real.error ? real : { result: JSON.parse(WITHOUT_RULES(JSON.stringify(real.result), call)) }
   })
   stack.defer(() => proxy.stop())
-  const pool = await startPool(proxy.url, () => ['--local-proving', trie === 'master' ? 'auto' : 'off', ...FAST], 'gossip')
+  const pool = await startPool(
+    proxy.url,
+    () => ['--local-proving', trie === 'master' ? 'auto' : 'off', ...FAST],
+    'gossip',
+  )
   stack.defer(pool.stop)
   try {
     const { master } = pool
-    const replica = await pool.replica('r1', '--state=sync', ...FAST, ...(trie === 'replica' ? ['--trie'] : []))
+    const replica = await pool.replica(
+      'r1',
+      '--state=sync',
+      ...FAST,
+      ...(trie === 'replica' ? ['--trie'] : []),
+    )
     await untilStateSynced(replica)
     const members = { master, replica, none: undefined }
-    await waitFor('the trie', WAIT_MS, () => (members[trie]?.process.log.includes('state trie complete') ?? true) || undefined)
+    await waitFor(
+      'the trie',
+      WAIT_MS,
+      () => (members[trie]?.process.log.includes('state trie complete') ?? true) || undefined,
+    )
     const old = network.chain.length
     await grow(4)
     await untilAtHead(replica)
@@ -92,7 +109,11 @@ export async function runGapTrial({ keys, trie }: GapOptions): Promise<{ readonl
     network.begin()
     await Promise.all([master, replica].map(({ process }) => process.start()))
     if (trie !== 'none') {
-      await waitFor('healing', WAIT_MS, async () => (await master.metric('drover_master_healed_keys_total')) > 0 || undefined)
+      await waitFor(
+        'healing',
+        WAIT_MS,
+        async () => (await master.metric('drover_master_healed_keys_total')) > 0 || undefined,
+      )
       await master.process.kill('SIGKILL')
       await master.process.start()
     }
@@ -117,7 +138,11 @@ export async function runGapTrial({ keys, trie }: GapOptions): Promise<{ readonl
     }
     if (trie === 'none') return { fetchedKeys: keys }
 
-    assert.equal(await servedRangeBytes(metricsPort), rangeBytes, 'the node must serve no range of the state again')
+    assert.equal(
+      await servedRangeBytes(metricsPort),
+      rangeBytes,
+      'the node must serve no range of the state again',
+    )
     await replica.process.kill('SIGTERM')
     const { output } = await DroverProcess.run('check', '--datadir', replica.dataPath)
     assert.match(output, new RegExp(`state root ${String(network.chain.at(-1)?.payload['stateRoot'])}`))
@@ -134,8 +159,9 @@ function createScenario(world: World, mints: number): Scenario {
   let holder = 0
   const block: Scenario['block'] = async (on) => {
     nonces.push(payer.nonce)
-    const txs = []
-    for (let i = 0; i < mints; i++) txs.push(await payer.call('Token', world.token, 'mint', [world.holder(holder++), 1n]))
+    const txs: Hex[] = []
+    for (let i = 0; i < mints; i++)
+      txs.push(await payer.call('Token', world.token, 'mint', [world.holder(holder++), 1n]))
     if (chain.length % 50 === 0) {
       txs.push(await payer.sign({ data: INIT_CODE, gas: 200_000n }))
       txs.push(await payer.call('Burner', world.storageContract(chain.length / 50), 'store', [0n, 1n, 0n]))
@@ -159,13 +185,22 @@ function createScenario(world: World, mints: number): Scenario {
 
 /** Returns the bytes that geth has sent in snap/1's AccountRange and StorageRanges. */
 async function servedRangeBytes(port: number): Promise<number> {
-  const metrics = (await (await fetch(`http://127.0.0.1:${port}/debug/metrics`)).json()) as Record<string, number>
-  return Object.entries(metrics).reduce((sum, [name, value]) => sum + (/^p2p\/egress\/snap\/1\/0x0?[13]\.count$/.test(name) ? value : 0), 0)
+  const metrics = (await (await fetch(`http://127.0.0.1:${port}/debug/metrics`)).json()) as Record<
+    string,
+    number
+  >
+  return Object.entries(metrics).reduce(
+    (sum, [name, value]) => sum + (/^p2p\/egress\/snap\/1\/0x0?[13]\.count$/.test(name) ? value : 0),
+    0,
+  )
 }
 
 /** Counts the accounts and slots in the frames above a block, which must all be without rules. */
 async function publishedKeys({ feed }: Pool, above: number): Promise<number> {
-  const [openFeed, compress] = [feedOpener(feed, NO_SECURITY, { chainId: DEVNET_CHAIN_ID, mayCreate: false }), createZstd()]
+  const [openFeed, compress] = [
+    feedOpener(feed, NO_SECURITY, { chainId: DEVNET_CHAIN_ID, mayCreate: false }),
+    createZstd(),
+  ]
   let keys = 0
   await withFeed({ openFeed }, (log) =>
     readAll(log, 'records', (records) => {

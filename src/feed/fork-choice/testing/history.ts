@@ -4,9 +4,9 @@
  * - `generation P [quorum=N] [rewind] [base=B [safe=B] [finalized=B]]`: `base` makes it an attached feed, and `rewind`
  *   the feed of a dev node
  * - `rebase P after=B base=B [safe=B] [finalized=B] [client=C]`
- * - `frame P BLOCK PARENT [PART/OF] [delta=D]`
+ * - `frame P BLOCK PARENT [PART/OF] [delta=D] [level=L]`
  * - `chain P FROM TO`
- * - `head P BLOCK [safe=B] [finalized=B] [checked=B[:D],…] [client=C]`
+ * - `head P BLOCK [safe=B] [finalized=B] [checked=B[:D],…] [level=L] [client=C]`
  * - `fence P MASTER FROM`
  * - `heartbeat P [PHASE] [client=C]`
  * - `lease P ID [client=C]` and `release P ID`
@@ -22,6 +22,7 @@ import type { FeedEffect } from '#feed/fork-choice/effects.ts'
 import { createFeedMachine, type FeedMachine } from '#feed/fork-choice/machine.ts'
 import type { Envelope, FeedRecord, FramePart, Phase, RecordBody } from '#feed/records/records.ts'
 import { describeDispute } from '#feed/fork-choice/disputes/disputes.ts'
+import type { Level } from '#chain/block/frame.ts'
 
 interface ProducerIncarnation {
   readonly epoch: number
@@ -107,7 +108,7 @@ const BODIES: Record<string, (args: readonly string[], producer: string) => Reco
       checked: checked.map(([block = '', delta = 'd']) => ({
         block: refNamed(block),
         deltaHash: hashOf(delta),
-        level: 'root',
+        level: (option(args, 'level') ?? 'root') as Level,
       })),
     }
   },
@@ -148,7 +149,7 @@ function frameOf(args: readonly string[], producer: string): FramePart {
     parent: hashOf(parent),
     frameDigest: hashOf(`${block}${producer}${delta}`),
     deltaHash: hashOf(delta),
-    level: 'receipts',
+    level: (option(more, 'level') ?? 'receipts') as Level,
     index: index - 1,
     count,
     bytes: new Uint8Array(),

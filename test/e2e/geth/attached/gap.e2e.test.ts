@@ -7,6 +7,10 @@ test("a master without rules heals a gap with a replica's trie", needs('geth'), 
   await runGapTrial({ keys: 4_000, trie: 'replica' })
 })
 
-test('without any trie, a replica keeps its blocks and logs, and fetches those of the gap', needs('geth'), async () => {
-  await runGapTrial({ keys: 4_000, trie: 'none' })
-})
+test(
+  'without any trie, a replica keeps its blocks and logs, and fetches those of the gap',
+  needs('geth'),
+  async () => {
+    await runGapTrial({ keys: 4_000, trie: 'none' })
+  },
+)

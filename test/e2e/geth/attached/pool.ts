@@ -83,7 +83,13 @@ export async function startPool(
     }
     const extra = masterOptions(linkOf)
     const local = extra.includes('--local-proving') ? [] : ['--local-proving', 'off']
-    const master = await addMaster('m1', '--client', socket.includes("://") ? socket : `ipc:${socket}`, ...local, ...extra)
+    const master = await addMaster(
+      'm1',
+      '--client',
+      socket.includes('://') ? socket : `ipc:${socket}`,
+      ...local,
+      ...extra,
+    )
     const common = [...finding('--feed', feed, '--masters', master.link), '--rpc-threads', '1']
     return {
       feed,
