@@ -35,8 +35,8 @@ export interface CrossGapDeps {
 
 /** Faults which show that waiting will not make healing possible. */
 const CANNOT_HEAL = ['master/no-trie', 'peer/address', 'peer/no-snap']
-/** Even after a timeout, healing must fail this often in the same way. By then the pivot is the node's head. */
-const ATTEMPTS_MIN = 8
+/** Even after a timeout, healing must fail this often in the same way. By then the pivot is near the node's head. */
+const ATTEMPTS_MIN = 4
 
 interface Timeouts {
   /** How long peers may make no progress before a rebase. Healing starts after half of it, so that it comes first. */
@@ -212,14 +212,16 @@ class Healing {
     }
     try {
       await orAborted((this.#healer ??= createHealer()).step(signal), signal)
-      return isWithin(stateWaitMs, 'published') // fork choice may refuse the frames
+      return isWithin(2 * peerFillWaitMs, 'published') // the frames may be refused, or lack votes
     } catch (error) {
       if (!(error instanceof Fault) || isOutage(error) || signal.aborted) throw error
       const waitsForState = WAITS_FOR_STATE.includes(error.code)
       // After each step, a store needs a moment to apply the frames.
       if (!waitsForState || clock.nowMs() - sinceMs >= peerFillWaitMs)
         this.#problem.report({ reason: error.message })
-      if (waitsForState || isHealing(readBack)) return isWithin(stateWaitMs, error.code)
+      // With a quorum, a rebase is only a vote, which masters that are healing ignore.
+      if (waitsForState || (isHealing(readBack) && readBack.trust().agree() === 1))
+        return isWithin(stateWaitMs, error.code)
       return !CANNOT_HEAL.includes(error.code) && isWithin(2 * peerFillWaitMs, error.code)
     }
   }

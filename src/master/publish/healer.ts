@@ -173,7 +173,7 @@ export class Healer {
     } catch (error) {
       if (faultCode(error) === 'master/changes-too-large') this.#leaves = Math.ceil(this.#leaves / 4)
       if (faultCode(error) === 'master/changes-incomplete') {
-        this.#depth >>= 1
+        this.#depth >>= 2
         this.#pivot = Number.NEGATIVE_INFINITY
       }
       throw error

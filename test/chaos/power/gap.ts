@@ -137,6 +137,18 @@ export async function runGapTrial({ keys, trie }: GapOptions): Promise<{ readonl
       if (error === undefined || isRequired) await expectSame('eth_getStorageAt', ...supplyAt(number))
     }
     if (trie === 'none') return { fetchedKeys: keys }
+    const inGap = toHex(old + GAP_BLOCKS / 2)
+    for (const [method, ...params] of [
+      ['eth_getBalance', world.token, inGap],
+      ['eth_getTransactionCount', world.token, inGap],
+      ['eth_getCode', world.token, inGap],
+      ['eth_getProof', world.token, [], inGap],
+      ['drover_getBlockDelta', inGap],
+    ] as const)
+      assert.match(
+        (await rpcCall(replica.url, method, params)).error?.message ?? method,
+        /not available|state trie/,
+      )
 
     assert.equal(
       await servedRangeBytes(metricsPort),

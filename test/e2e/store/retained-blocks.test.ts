@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/wasm.ts'
-import type { Frame } from '#chain/block/frame.ts'
+import { type Frame, refOf } from '#chain/block/frame.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import { concatBytes, fromHex } from '#lib/bytes.ts'
 import { createPrng, type Prng } from '#lib/prng.ts'
@@ -15,6 +15,7 @@ import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts
 import { killAfter, Killed } from '#store/testing/kill-after.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
+import { blockRows } from '#store/rows/block-rows.ts'
 
 const [FIRST, LAST, ANCESTOR_HASHES] = [101, 190, 4]
 const NONE = new Uint8Array()
@@ -140,5 +141,41 @@ test('a reset drops the blocks that --block-history will not reach', () => {
       retainedTo,
     )
     assert.equal(dumpTables(kv).bodies.length > 0, retainedTo !== undefined)
+  }
+})
+
+test('a store that the feed has left behind retains its blocks at a join point, wherever it is killed', () => {
+  const finality = { safe: refOf(blockAt(130).block.header), finalized: refOf(blockAt(130).block.header) }
+  const point = { ...startAt(130), joined: { position: 50, machine: Uint8Array.of(1), finality, side: [] } }
+  for (let [transactions, isKilled] = [0, true]; isKilled; transactions++) {
+    const { kv, store } = createStore(120, Number.POSITIVE_INFINITY)
+    backfill(store, 110)
+    try {
+      openStore(killAfter(kv, transactions), { compress: stored }).initialise(builder.identity, point)
+      isKilled = false
+    } catch (error) {
+      if (!(error instanceof Killed)) throw error
+    }
+    store.initialise(builder.identity, point)
+    assert.equal(backfill(store, 110).length, 10)
+    assert.equal(
+      inSnapshot(store, ({ position }) => position),
+      50,
+    )
+  }
+})
+
+test('a reset retains the blocks of a store that was killed in a catch-up batch', () => {
+  for (let transactions = 1; transactions < 5; transactions++) {
+    const { kv, store } = createStore(120, Number.POSITIVE_INFINITY)
+    backfill(store, 110)
+    const bulk = openStore(killAfter(kv, transactions), { compress: stored }).bulk()
+    for (const number of [121, 122]) bulk.add(blockRows(blockAt(number), stored))
+    assert.throws(() => bulk.finish(() => {}), Killed)
+    reset(kv, store, 130)
+    assert.ok(backfill(store, 110).length <= 10)
+    const whole = createStore(130, 0)
+    backfill(whole.store, 110)
+    assert.deepEqual(chainRows(kv), chainRows(whole.kv))
   }
 })
