@@ -155,7 +155,10 @@ export function openStore(
       if (stored && 'joined' in start && start.joined)
         rejoinAt(kv, { ...start, joined: start.joined, identity: wanted }, { compress })
       if (enableTrie() && !reading(kv, hasPartialState)) buildFullTrie(kv)
+      // A copy of the state depends on the start block, and another start might pick a later one.
+      kv.sync()
     },
+    sync: () => kv.sync(),
     keepsTrie: () => trieStatus().kind === 'verified',
     trieStatus,
     buildTrie: (leavesMax) => (enableTrie() ? builder.step(leavesMax) : { kind: 'none' }),

@@ -42,6 +42,7 @@ export function initialiseOnSnapshot(
     initialiseAtStartBlock(tx, point.identity, point)
     finish(tx)
   })
+  kv.sync()
 }
 
 export interface FullSnapshot {
@@ -85,6 +86,7 @@ export async function fillFromSnapshot(
     if (readStatus(tx).hasPrunedBlocks) upgradeSchema(tx)
     tx.remove('meta', INITIALISING_KEY)
   })
+  kv.sync()
 }
 
 /** Stores the hashes that pruning keeps (history/block-pruning.ts). */
