@@ -61,7 +61,7 @@ export const scenario: ChaosScenario = {
 async function runGap(quick: boolean, log: (line: string) => void): Promise<string[]> {
   const keys = quick ? 120_000 : 480_000
   try {
-    const { fetchedKeys } = await runGapTrial({ keys, trie: 'master' })
+    const { fetchedKeys } = await runGapTrial({ keys, trie: 'master', log })
     const summary = `${GAP}: fetched ${fetchedKeys} of ${keys} accounts and slots`
     log(summary)
     return fetchedKeys <= keys / 10 ? [] : [summary]

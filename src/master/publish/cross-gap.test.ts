@@ -11,6 +11,7 @@ import type { AdvanceResult, Walker } from '#master/client/chain-walker.ts'
 import { ReadBack } from '#master/feed/read-back.ts'
 import { encodeRecord } from '#feed/codec/record.ts'
 import { crossGaps, type CrossGapDeps } from './cross-gap.ts'
+import { Fault } from '#lib/fault.ts'
 
 const { signal } = new AbortController()
 
@@ -32,6 +33,7 @@ function masterAfter(...commands: readonly string[]) {
   const offered: string[] = []
   const start = { base: refNamed('400') }
   let offers = 0
+  const healer = { step: (): Promise<void> => Promise.reject(new Fault('master/no-trie', 'no trie')) }
   let own: BlockRef = refNamed('14')
   const walk: Walker = {
     head: () => own,
@@ -43,7 +45,10 @@ function masterAfter(...commands: readonly string[]) {
   const { advance } = crossGaps(
     walk,
     {
+      createHealer: () => healer,
       chain: {
+        retention: {},
+        wasCreatedTooEarly: async () => false,
         async newFeed(proposed: readonly string[]) {
           offered.push(...proposed)
           offers++
@@ -77,6 +82,8 @@ function masterAfter(...commands: readonly string[]) {
     return once()
   }
   return {
+    healer,
+    clock,
     read,
     published,
     lines,
@@ -203,9 +210,44 @@ test("crossGaps reports once that the start block is below the feed's end, and t
   )
   start.base = refNamed('12')
   for (const head of ['420', '420', '421', '421']) assert.equal(await once(head), 'gap')
-  assert.match(lines.join('\n'), /^.*as after a deep reorg.*"blocksNeeded":3}$/)
+  assert.match(lines.join('\n'), /^cannot heal.*\n.*as after a deep reorg.*"blocksNeeded":3}$/)
   assert.deepEqual([offers(), published.length], [2, 0])
   start.base = refNamed('15')
   await once('422')
   assert.equal(published.length, 1)
+})
+
+test('crossGaps waits for healing as long as its failure deserves, and then skips the gap', async () => {
+  const begun = ['frame m2 15 14 level=healing', 'head m2 15']
+  for (const [code, records, seconds] of [
+    ['peer/no-snap', [], 0],
+    ['master/changes-incomplete', [], 60],
+    ['master/store-not-ready', [], 600],
+    ['master/no-replica', [], 600],
+    ['peer/no-snap', begun, 600],
+    [undefined, [], 60], // its frames do not move the head
+  ] as const) {
+    const { healer, clock, published, once } = master('heartbeat m2 syncing', ...records)
+    healer.step = () => (code ? Promise.reject(new Fault(code, 'failed')) : Promise.resolve())
+    const startMs = clock.nowMs()
+    for (await once(); published.length === 0; await once()) await clock.advance(5_000)
+    assert.equal(clock.nowMs() - startMs, 1_000 * seconds, code)
+  }
+})
+
+test('crossGaps heals for as long as that takes, unless the node outruns it', async () => {
+  for (const [nodeBlocks, isSkipped] of [
+    [1, false],
+    [100, true],
+  ] as const) {
+    const { healer, clock, read, published, once } = master('heartbeat m2 syncing')
+    let head = 14
+    healer.step = async () =>
+      [`frame m2 ${++head} ${head - 1} level=healing`, `head m2 ${head}`].forEach(read)
+    for (let minute = 0; minute < 30; minute++) {
+      await once(`${420 + minute * nodeBlocks}`)
+      await clock.advance(60_000)
+    }
+    assert.equal(published.length > 0, isSkipped)
+  }
 })

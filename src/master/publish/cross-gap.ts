@@ -37,6 +37,8 @@ export interface CrossGapDeps {
 const CANNOT_HEAL = ['master/no-trie', 'peer/address', 'peer/no-snap']
 /** Even after a timeout, healing must fail this often in the same way. By then the pivot is near the node's head. */
 const ATTEMPTS_MIN = 4
+/** Healing is given up once the gap has grown to this multiple of its length. */
+const LAG_FACTOR_MAX = 4
 
 interface Timeouts {
   /** How long peers may make no progress before a rebase. Healing starts after half of it, so that it comes first. */
@@ -108,6 +110,7 @@ export function crossGaps(
     const healingTo = readBack.trust().healingTo()
     if (base.hash === openedAt && healingTo === openedHealingTo && walk.head().number > healingTo) return
     deps.onSkip(base.hash === openedAt ? walk.head().number : after.number)
+    if (base.hash !== openedAt) healing.end()
     publisher.restart()
     walk.restart(await chain.open(readBack, executor))
     openedAt = base.hash
@@ -122,7 +125,7 @@ export function crossGaps(
       !mayPeerFill(peerFillWaitMs / 2) ||
       (isBegun && (readBack.hasMovedHead() || readBack.trust().agree() > 1))
     const mayHeal = isOwnTurn && (isBegun || readBack.mayRebase())
-    if (mayHeal && (await healing.attempt(signal))) return 'gap'
+    if (mayHeal && (await healing.attempt(target.number - head.number, signal))) return 'gap'
     if (mayHeal && !mayPeerFill(peerFillWaitMs) && readBack.mayRebase())
       await writeRebase(head, target, signal)
     else waiting.report({ feedEnd: describeBlock(head) })
@@ -188,6 +191,8 @@ class Healing {
   readonly #deps: CrossGapDeps
   readonly #problem: ProblemLog
   #healer: Pick<Healer, 'step'> | undefined
+  /** The first step that succeeded. */
+  #first: { readonly lag: number; readonly atMs: number } | undefined
   #stall: Stall | undefined
 
   constructor(timeouts: Record<keyof Timeouts, number>, deps: CrossGapDeps) {
@@ -199,11 +204,18 @@ class Healing {
     })
   }
 
-  /** Takes one step. Resolves with false if the gap must be skipped instead. */
-  async attempt(signal: AbortSignal): Promise<boolean> {
+  /**
+   * Takes one step. Resolves with false if the gap must be skipped instead.
+   *
+   * @param lag the number of blocks by which the feed is behind the node
+   */
+  async attempt(lag: number, signal: AbortSignal): Promise<boolean> {
     const { chain, readBack, createHealer, clock } = this.#deps
     const { peerFillWaitMs, stateWaitMs } = this.#timeouts
     if (chain.retention === undefined || (await chain.wasCreatedTooEarly())) return false
+    // The state may change faster than it is healed.
+    const first = this.#first
+    if (first && lag > LAG_FACTOR_MAX * first.lag && clock.nowMs() - first.atMs > stateWaitMs) return false
     const { sinceMs, attempts } = this.stall()
     const isWithin = (ms: number, outcome: string): boolean => {
       const count = 1 + (attempts.get(outcome) ?? 0)
@@ -212,6 +224,7 @@ class Healing {
     }
     try {
       await orAborted((this.#healer ??= createHealer()).step(signal), signal)
+      this.#first ??= { lag, atMs: clock.nowMs() }
       return isWithin(2 * peerFillWaitMs, 'published') // the frames may be refused, or lack votes
     } catch (error) {
       if (!(error instanceof Fault) || isOutage(error) || signal.aborted) throw error
@@ -235,7 +248,7 @@ class Healing {
   }
 
   end(): void {
-    this.#healer = undefined
+    this.#healer = this.#first = undefined
     this.#problem.resolved()
   }
 }

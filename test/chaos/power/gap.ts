@@ -37,6 +37,7 @@ export interface GapOptions {
   /** Accounts and slots in the genesis. From 120,000 on, a hundredth of them change in the gap. */
   readonly keys: number
   readonly trie: 'master' | 'replica' | 'none'
+  readonly log?: (line: string) => void
 }
 
 /**
@@ -44,7 +45,11 @@ export interface GapOptions {
  *
  * @throws if a check fails
  */
-export async function runGapTrial({ keys, trie }: GapOptions): Promise<{ readonly fetchedKeys: number }> {
+export async function runGapTrial({
+  keys,
+  trie,
+  log,
+}: GapOptions): Promise<{ readonly fetchedKeys: number }> {
   await using stack = new AsyncDisposableStack()
   const world = createWorld({ accounts: keys / 4, slots: (3 * keys) / 4 })
   const metricsPort = await freePort()
@@ -104,8 +109,10 @@ export async function runGapTrial({ keys, trie }: GapOptions): Promise<{ readonl
     assert.ok(rangeBytes > 0, "geth's metrics must show the first copy")
 
     await Promise.all([master, replica].map(({ process }) => process.kill('SIGTERM')))
+    log?.(`gap: the cluster has stopped at block ${network.chain.length}`)
     await network.reorg(2)
     await grow(GAP_BLOCKS)
+    log?.(`gap: it starts again at block ${network.chain.length}`)
     network.begin()
     await Promise.all([master, replica].map(({ process }) => process.start()))
     if (trie !== 'none') {
@@ -121,6 +128,7 @@ export async function runGapTrial({ keys, trie }: GapOptions): Promise<{ readonl
     await network.quiet()
     await untilAtHead(replica)
 
+    log?.(`gap: it has reached block ${network.chain.length}`)
     // A replica forwards nothing, so these responses come from its store.
     const expectSame = async (method: string, ...params: unknown[]): Promise<void> =>
       assert.deepEqual(await result(replica.url, method, params), await result(twin, method, params))
