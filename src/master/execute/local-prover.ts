@@ -42,6 +42,8 @@ import type { StoreObstacle } from './messages.ts'
 import { wordKey } from '#chain/codec/map-key.ts'
 import { cellsOf } from '#store/rows/delta-columns.ts'
 import { readTrieNodes, type TrieNodesRequest } from '#store/trie/read-nodes.ts'
+import { decodeState } from '#feed/fork-choice/machine-state.ts'
+import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
 
 /** More than a master executes while it waits for a quorum. */
 const LAYERS_MAX = 160
@@ -142,7 +144,10 @@ export class LocalProver {
   }
 
   trieNodes(request: TrieNodesRequest): ReturnType<typeof readTrieNodes> {
-    return this.#read((snapshot) => readTrieNodes(snapshot, request))
+    return this.#read((snapshot) => {
+      const { state } = decodeState(decodeFeedProgress(snapshot.machine() as Uint8Array).machine)
+      return readTrieNodes(snapshot, request, state.revision)
+    })
   }
 
   /** Remembers a block that was verified in another way, so that its child can be proven before the store has it. */

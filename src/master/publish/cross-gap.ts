@@ -241,7 +241,7 @@ class Healing {
 
   /** Returns the record of the wait at the feed's current head. The first call starts that wait. */
   stall(): Stall {
-    const { hash } = this.#deps.readBack.heads()?.head as BlockRef
+    const hash = this.#deps.readBack.heads()?.head.hash as BlockHash
     if (this.#stall?.head !== hash)
       this.#stall = { head: hash, sinceMs: this.#deps.clock.nowMs(), attempts: new Map() }
     return this.#stall

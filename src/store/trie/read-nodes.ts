@@ -5,11 +5,9 @@ import { prove } from '#chain/trie/proof.ts'
 import { ACCOUNTS, storageOwner } from '#chain/trie/rows.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { trieRootOf } from '#chain/trie/update.ts'
-import { decodeState } from '#feed/fork-choice/machine-state.ts'
 import type { Row } from '#io/storage/key-value.ts'
 import { equalBytes, toHex } from '#lib/bytes.ts'
 import { splitKey } from '#store/base-state/entries.ts'
-import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 
@@ -34,11 +32,11 @@ export interface TrieNodes {
 export function readTrieNodes(
   snapshot: Snapshot,
   { block, revision, wanted }: TrieNodesRequest,
+  storedRevision: number,
 ): TrieNodes | { readonly reason: string } {
   const rows = snapshot.trieRows()
   if (rows === undefined) return { reason: "the store's trie is not complete" }
-  const { state } = decodeState(decodeFeedProgress(snapshot.machine() as Uint8Array).machine)
-  const isAtBlock = sameBlock(snapshot.heads.head, block) && state.revision === revision
+  const isAtBlock = sameBlock(snapshot.heads.head, block) && storedRevision === revision
   if (!isAtBlock || snapshot.catchingUpTo !== undefined)
     return { reason: `the store is not at block ${describeBlock(block)}` }
   const root = trieRootOf(rows, ACCOUNTS)

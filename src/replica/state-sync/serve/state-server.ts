@@ -84,7 +84,7 @@ export function createStateServer(
         // A build that has not begun waits for state, which cannot be synced during a gap.
         if (trie.kind === 'building' ? trie.leaves === 0 : trie.kind !== 'verified')
           return { root: NOTHING, nodes: [] }
-        const found = readTrieNodes(snapshot, request)
+        const found = readTrieNodes(snapshot, request, readDisputeState(snapshot).revision)
         if ('reason' in found) throw notReady(found.reason)
         return found
       }),
