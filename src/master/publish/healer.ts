@@ -41,7 +41,7 @@ const FIRST_STEP_SHARE = 1 / 16
 const PIVOT_DEPTH_MAX = 64
 /** The pivot moves once it is this many times as deep, which leaves time to prove the blocks after it. */
 const STALE_PIVOT_FACTOR = 1.5
-/** The node has one request at a time, for at most this share of the time (promise P11). */
+/** The node has one request for trie nodes at a time, for at most this share of the time (promise P11). */
 const DUTY_CYCLE_PERCENT = 50
 /** Blocks in one step, after which the master attends to fences and to its peers again. */
 const STEP_BLOCKS_MAX = 128
@@ -199,10 +199,9 @@ export class Healer {
     reached?: BlockRef,
   ): Promise<BlockRef> {
     const { client, chain, executor, publisher, clock, metrics } = this.#deps
-    const found = await this.#paced(async () => {
-      const child = await fetchRef(client, parent.number + 1)
-      return child && fetchBlockWithoutRules(client, child.hash, { profile: chain.profile.now(), clock })
-    })
+    const child = await fetchRef(client, parent.number + 1)
+    const found =
+      child && (await fetchBlockWithoutRules(client, child.hash, { profile: chain.profile.now(), clock }))
     if (found?.frame.block.header.parentHash !== parent.hash) throw droppedBlock(parent.number + 1)
     const level = found.frame.block.header.hash === reached?.hash ? 'healed' : 'healing'
     const { delta, before } = deltaFromDiffs(accounts)
