@@ -63,7 +63,8 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/snapshot/layered-store-walk.test.ts',
   'test/e2e/store/large-genesis.e2e.test.ts',
   'tools/site.e2e.test.ts',
-  // It waits for a scrub.
+  // These wait for a scrub, or for hundreds of blocks.
+  'test/e2e/geth/attached/outrun.e2e.test.ts',
   'test/e2e/control/damage.e2e.test.ts',
   // Tests of benchmarks and other development tools.
   'test/bench/scale/scale.e2e.test.ts',

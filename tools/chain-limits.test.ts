@@ -43,7 +43,8 @@ const OTHERS = {
     traceStepsBytesMax rangeSlotsMax clientSubscriptionBytesMax txPoolSearchesMax
     gethTraceFilterBlocksMax gethTraceFilterTracesMax gethTracedCallsMax
     exchange:REQUEST_BYTES_MAX settings:BATCH_RESPONSE_BYTES_MAX`,
-  queues: `heldBytesMax unreadBytesMax scarceUnreadBytesMax stalledBytesMax clientCallsQueuedMax
+  queues: `prefetchedWitnessesMax prefetchedWitnessBytesMax
+    heldBytesMax unreadBytesMax scarceUnreadBytesMax stalledBytesMax clientCallsQueuedMax
     recentPendingTransactionsMax backlogBytesMax receivedMessagesBytesMax largeBodiesBytesMax
     callerLargeBodiesBytesMax callerSubscriptionsBytesMax subscriptionsBytesMax computeQueueBytesMax
     suspendedBytesMax pausedScanBytesMax waitingBatchBytesMax filterRecordsBytesMax stalledReadsMax

@@ -35,6 +35,7 @@ import { checkPeerPort } from './peer-port.ts'
 import { requireClient } from './require-client.ts'
 import { describeUntrustedForks } from './untrusted-forks.ts'
 import { SettingsTracker } from '#master/profile/settings-tracker.ts'
+import { checkOutage } from './outage.ts'
 
 export interface ExamineOptions {
   readonly clientUrl: string
@@ -84,7 +85,7 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
     const tracker = profile.isDev ? undefined : new SettingsTracker(client, { clock, log: silent })
     await tracker?.probe()
     const needsPeer = options.checksPeerPort && genesis === undefined && !profile.isDev
-    const rules = await checkRules(client, profile, options)
+    const { hasRules = true, ...rules } = await checkRules(client, profile, options)
     const isUsable = rules.status === 'ok' || rules.status === 'limited'
     const isReady = isUsable && !profile.isDev && profile.notReadyReason === undefined
     const isDecisive = genesis === undefined && lacksOnlyExecutionState(profile)
@@ -100,6 +101,7 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
       ...findingsOf(profile, { hasStore: genesis !== undefined, hasChangeSource }).map((finding) =>
         finding.status === 'failed' ? { ...finding, code: 'master/no-state' } : finding,
       ),
+      ...(isReady ? [await checkOutage(client, profile, { hasRules })] : []),
       ...(sources ? [changeSourcesFinding(sources, profile)] : []),
       ...(tracker ? settingsFindings(tracker.now()) : []),
       ...(options.disk && genesisHash
@@ -125,7 +127,7 @@ async function checkRules(
   client: ExecutionClient,
   { isDev, notReadyReason }: ClientProfile,
   { genesis: file, expected }: ExamineOptions,
-): Promise<Examination['findings'][number]> {
+): Promise<Examination['findings'][number] & { readonly hasRules?: boolean }> {
   const topic = 'rules'
   try {
     const chainId = await fetchChainId(client)
@@ -153,7 +155,7 @@ async function checkRules(
     })
     if (noRules !== undefined || verdict.confirmedBy === 'nothing') {
       const { text: why, remedy } = await describeMissingRules(client, verdict)
-      return limited(why, remedy)
+      return { ...limited(why, remedy), hasRules: false }
     }
     if (forks) return limited(forks.text, forks.remedy)
     if (missing)

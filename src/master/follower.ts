@@ -66,6 +66,7 @@ import { SettingsTracker } from './profile/settings-tracker.ts'
 import { traceFormatField } from '#chain/trace-format.ts'
 import { RecentBlocks } from '#master/session/recent-blocks.ts'
 import { forwardUntilRestart, mayOutlive } from './session/pipeline-failure.ts'
+import type { Backlog } from './source/witness-prefetcher.ts'
 
 /** How long a stopping master waits for its last records to reach the feed. */
 const SHUTDOWN_FLUSH_MS_MAX = 2_000
@@ -289,6 +290,9 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
     fromFeed,
   })
   startBackgroundTasks(session, { ...joinedFeed, maintenance, walker }, scope)
+  scope.spawn('prefetch witnesses', async (until) =>
+    chain.prefetcher?.run(() => backlogOf(session, chain), until),
+  )
   const fencedWalker = enforceFences(walker, publisher, feed)
   const gapDeps = { ...feed, chain, publisher, onSkip: (after: number) => prover.onSkip(after) }
   await followHeads(
@@ -297,6 +301,17 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
     blockTime,
     signal,
   )
+}
+
+function backlogOf(session: Session, chain: ChainSource): Backlog {
+  const { witness } = chain.profile.now()
+  const usesWitnesses = session.source?.() === 'witness' && chain.rules().now().config.noRules === undefined
+  return {
+    proven: session.provenHead?.().number ?? 0,
+    published: session.clusterHead() ?? 0,
+    head: session.polledChain?.blocks[0].number ?? 0,
+    method: usesWitnesses && 'method' in witness ? witness.method : undefined,
+  }
 }
 
 async function identifyClient(

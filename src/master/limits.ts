@@ -20,6 +20,18 @@ export const masterLimits = {
     over: 'it is spooled, and streamed as the node wrote it',
   },
   ...spoolLimits,
+  prefetchedWitnessesMax: {
+    value: 4_096,
+    unit: 'blocks',
+    what: 'witnesses that a master has fetched ahead while it is behind its node',
+    over: 'it fetches the next one when it has proven a block',
+  },
+  prefetchedWitnessBytesMax: {
+    value: 16 * 1024 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'disk space of those witnesses',
+    over: 'it fetches the next one when there is room',
+  },
   forwardedBytesMax: {
     value: 32 * 1024 * 1024, // parsing and encoding take several times as much memory
     unit: 'bytes',

@@ -1,4 +1,4 @@
-/** The spool files of a replica or a master (`spool` in its data directory). */
+/** The spool files of a replica or a master (`spool` and `witnesses` in its data directory). */
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { createSpools } from '#io/node/disk/spools.ts'
@@ -6,6 +6,7 @@ import { floorOf, type FloorOptions } from '#io/storage/disk-floor.ts'
 import { spoolLimits, type Spools } from '#io/storage/spools.ts'
 
 const DIRECTORY = 'spool'
+const WITNESS_DIRECTORY = 'witnesses'
 
 export interface SpoolOptions extends FloorOptions {
   readonly dataPath: string
@@ -25,7 +26,19 @@ export function openSpools(options: SpoolOptions): Spools {
   })
 }
 
+/** Opens the spools for a master's prefetched witnesses, which have their own limit and do not expire. */
+export function openWitnessSpools(options: SpoolOptions, bytesMax: number): Spools {
+  return createSpools(join(options.dataPath, WITNESS_DIRECTORY), {
+    responseBytesMax: options.responseBytesMax,
+    bytesMax,
+    clientBytesMax: bytesMax,
+    freeBytesMin: floorOf('spool', options),
+    ageMaxMs: Number.POSITIVE_INFINITY,
+  })
+}
+
 /** Deletes the spool files of an earlier process. Call it before the threads start. */
 export function clearSpools({ dataPath }: Pick<SpoolOptions, 'dataPath'>): void {
-  rmSync(join(dataPath, DIRECTORY), { recursive: true, force: true })
+  for (const name of [DIRECTORY, WITNESS_DIRECTORY])
+    rmSync(join(dataPath, name), { recursive: true, force: true })
 }

@@ -113,8 +113,9 @@ const RULES = {
   },
   headBehind: {
     name: 'DroverServedHeadBehind',
-    // The second part also covers a gateway that has no link to a master.
-    expression: `${condition('gateway', 'gateway/head-behind')} == 1 or on (cluster) ${clientHead} - on (cluster) ${byCluster('max', 'drover_gateway_head_block')} > 10`,
+    // The second part also covers a gateway that has no link to a master. It uses an older head of the node, because a
+    // fast chain adds more than ten blocks between the scrapes of two targets.
+    expression: `${condition('gateway', 'gateway/head-behind')} == 1 or on (cluster) ${byCluster('max', 'drover_master_client_head_block offset 30s')} - on (cluster) ${byCluster('max', 'drover_gateway_head_block')} > 10`,
     for: '1m',
   },
   headStale: {

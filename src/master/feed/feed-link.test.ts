@@ -169,3 +169,16 @@ test('a master adopts a generation record that was written while it waited for i
   await join('a', feed, () => join('b', feed))
   assert.equal((await feed.bounds()).next, 1)
 })
+
+test('FeedLink raises feed/damaged until it can read a damaged record', async () => {
+  const [feed, clock] = [createMemoryRecordLog(), createVirtualClock()]
+  await feed.append([utf8('a')])
+  let log: RecordLog = { ...feed, read: () => Promise.reject(new Fault('feed/damaged', 'a bad checksum')) }
+  const deps = { openLog: async () => log, clock, random: createPrng(1), log: silent, metrics, conditions }
+  const opening = FeedLink.open(() => {}, deps, signal)
+  await clock.advance(1)
+  assert.ok(conditions.has('feed/damaged'))
+  log = feed
+  await Promise.all([opening, clock.advance(10_000)])
+  assert.ok(!conditions.has('feed/damaged'))
+})

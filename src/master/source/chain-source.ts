@@ -36,7 +36,7 @@ const INITIAL_SYNC_BLOCKS_MIN = 100_000
 /** Some archive nodes build the witness of an old block by reverting every newer one. */
 const OLD_BLOCK_DEPTH = 1_024
 
-export interface ChainSource extends Pick<ProverDeps, 'isFarBehind'> {
+export interface ChainSource extends Pick<ProverDeps, 'isFarBehind' | 'prefetcher'> {
   readonly chainId: bigint
   readonly profile: ProfileTracker
   readonly store: LocalStore | undefined
@@ -114,6 +114,7 @@ export async function identifyChain(
     profile,
     store,
     isFarBehind,
+    prefetcher: given.prefetcher,
     storeWaitMs: maySkip && local ? local.waitMs : Number.POSITIVE_INFINITY,
     retention: maySkip ? retention : undefined,
     provers: () => provers.filter((prover) => prover.isOffered?.() !== false) as [Prover, ...Prover[]],

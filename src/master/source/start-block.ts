@@ -32,7 +32,7 @@ const REORG_DEPTH_BLOCKS = 64
 const SPARE_BLOCKS = 16
 const SPARE_SHARE = 1 / 8
 /** geth serves the tries of this many blocks over snap/1, even if it keeps older values. */
-const TRIE_DEPTH_BLOCKS = 128
+export const TRIE_DEPTH_BLOCKS = 128
 
 export interface AttachedChain {
   readonly chainId: bigint

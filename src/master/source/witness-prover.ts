@@ -19,6 +19,7 @@ import { remedyFor } from '#master/profile/remedies.ts'
 import type { ProfileTracker } from '#master/profile/tracker.ts'
 import type { StateRetention } from './state-retention.ts'
 import { attemptOf, type Prover, unavailable } from './prover.ts'
+import type { WitnessPrefetcher } from './witness-prefetcher.ts'
 
 /**
  * An oversized witness fails the others on its connection, and slow ones delay each other. Without proofs to fall
@@ -30,6 +31,7 @@ const TIMED_OUT: WitnessOutcome = { error: { code: CODE.tooLarge, message: 'the 
 export interface WitnessDeps {
   /** A dedicated connection for witnesses, so that small calls do not queue behind megabytes. */
   readonly heavy: ExecutionClient
+  readonly prefetcher?: WitnessPrefetcher | undefined
   readonly profile: ProfileTracker
   readonly retention: StateRetention
   readonly clock: Clock
@@ -38,7 +40,7 @@ export interface WitnessDeps {
 
 /** @param proofs completes a partial witness */
 export function witnessProver(client: ExecutionClient, proofs: Prover, deps: WitnessDeps): Prover {
-  const { heavy, profile, retention, clock, log } = deps
+  const { heavy, prefetcher, profile, retention, clock, log } = deps
   const noWitness = createProblemLog(log, {
     message: 'node returned no witness for a block; falling back to eth_getProof',
     resolved: 'node serves witnesses again',
@@ -64,7 +66,11 @@ export function witnessProver(client: ExecutionClient, proofs: Prover, deps: Wit
     basis: 'node',
     async fetch(hash, contents) {
       const known = contents?.frame.block
-      const [block, outcome] = await Promise.all([known ?? fetchBlock(client, hash), requestWitness(hash)])
+      const request = () => requestWitness(hash)
+      const [block, outcome] = await Promise.all([
+        known ?? fetchBlock(client, hash),
+        prefetcher?.get(hash, request) ?? request(),
+      ])
       if (block === undefined) return undefined
       if ('witness' in outcome) {
         noWitness.resolved()

@@ -64,13 +64,15 @@ import { createLocalStoreHost } from './local-store.ts'
 import { masterCommandOptions } from '#options/roles/master.ts'
 import { previousTraceFormat } from './previous-generation.ts'
 import { ConnectionPool } from '#master/client/connection-pool.ts'
-import { clearSpools, openSpools } from '#runtime/spools.ts'
+import { clearSpools, openSpools, openWitnessSpools } from '#runtime/spools.ts'
 import { describeMaster } from '#master/report.ts'
 import { createUsageReader } from '#io/node/process/listener.ts'
 import { loadJwtSecret } from '#runtime/secret.ts'
 import { openScope } from '#lib/scope.ts'
 import { CHECKPOINT_FILE } from '#master/publish/checkpoint.ts'
 import type { Invocation } from '#cluster-file/machine.ts'
+import { WitnessPrefetcher } from '#master/source/witness-prefetcher.ts'
+import { masterLimits } from '#master/limits.ts'
 
 /** Shutdown timeout. Most of it is for flushing a local store to disk, without which a reboot loses it. */
 const STOP_MS = storeLimits.closeTimeoutMs.value + 6_000
@@ -161,7 +163,9 @@ export async function runMaster({
     const folder = createDisk(values.dataPath, floorOf('metadata'))
     scope.defer(lockDirectory(values.dataPath, { code: 'store/locked', what: "master's data" }))
     clearSpools(values)
+    const spools = openWitnessSpools(values, masterLimits.prefetchedWitnessBytesMax.value)
     const chainDeps = {
+      prefetcher: new WitnessPrefetcher({ client, heavy: heavy ?? client, spools, clock, log }),
       heavy: heavy ?? client,
       bestEffortCalls,
       engine,

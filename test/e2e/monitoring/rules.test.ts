@@ -114,6 +114,11 @@ const CASES: readonly (readonly [what: string, changes: readonly Change[], firin
     [withValues('drover_master_head_block', '1000'), withValues('frames_published', '5'), headStalled],
     'MastersStalled ServedHeadBehind',
   ],
+  [
+    'the gateway of a fast chain is scraped earlier than the masters',
+    [withValues('_head_block', '1030+33'), withValues('drover_gateway_head_block', '1000+33')],
+    '',
+  ],
   ['the gateway reports a lag', [withValues('gateway/head-behind', '1')], 'ServedHeadBehind'],
   ['the head is old by the clock', [withValues('head/stale', '1')], 'ServedHeadOld'],
   ['the masters catch up', [withValues('drover_master_head_block', '0+1')], 'MastersBehind'],

@@ -23,6 +23,7 @@ export interface PoolMember {
 
 export interface Pool {
   readonly feed: string
+  readonly feedHost: DroverProcess
   readonly master: PoolMember
   /** Returns the link address of a member, even before it is started. */
   linkOf(id: string): string
@@ -77,7 +78,15 @@ export async function startPool(
   }
   try {
     const trimmed = ['--trim-secret', TRIM_SECRET]
-    await start('feed', 'serve', '--datadir', join(dir, 'feed'), '--listen', feed, ...trimmed)
+    const feedHost = await start(
+      'feed',
+      'serve',
+      '--datadir',
+      join(dir, 'feed'),
+      '--listen',
+      feed,
+      ...trimmed,
+    )
     const addMaster: Pool['addMaster'] = (id, ...options) => {
       return member('master', id, ['--feed', feed, ...finding(), ...options])
     }
@@ -87,6 +96,7 @@ export async function startPool(
     const common = [...finding('--feed', feed, '--masters', master.link), '--rpc-threads', '1']
     return {
       feed,
+      feedHost,
       master,
       linkOf,
       stop,
