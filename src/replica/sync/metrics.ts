@@ -14,6 +14,7 @@ export const REPLICA_CONDITIONS = [
   'feed/disputed',
   'feed/damaged',
   'feed/unreachable',
+  'feed/truncated',
   'feed/silent',
   'feed/low-retention',
   'fork/stopped',
