@@ -111,7 +111,7 @@ groups:
           description: The node is {{ $value }} blocks ahead of the feed. Unless the gateways follow the node, reads are stale and receipts do not arrive. Wait. If the lag grows, the masters’ machine is too slow.
           runbook: docs/operations/runbooks.md#drovermastersbehind
       - alert: DroverServedHeadBehind
-        expr: drover_gateway_condition{code="gateway/head-behind"} == 1 or on (cluster) max by (cluster) (drover_master_client_head_block) - on (cluster) max by (cluster) (drover_gateway_head_block) > 10
+        expr: drover_gateway_condition{code="gateway/head-behind"} == 1 or on (cluster) max by (cluster) (drover_master_client_head_block offset 30s) - on (cluster) max by (cluster) (drover_gateway_head_block) > 10
         for: 1m
         labels:
           severity: critical

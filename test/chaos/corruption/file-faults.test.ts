@@ -3,7 +3,7 @@ import test from 'node:test'
 import { runFileFaults } from './file-faults.ts'
 
 test('after drawn damage to each kind of file, every read is right or an error', async () => {
-  const { violations, verdict } = await runFileFaults({ from: 0, to: 24 })
+  const { violations, verdict } = await runFileFaults({ from: 0, to: 25 })
   assert.deepEqual(violations, [])
   assert.match(verdict, /\d\d with errors/)
 })

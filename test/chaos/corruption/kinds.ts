@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
 import { openDataDir } from '#control/server/disk/data-dir.ts'
 import { defaultSettings } from '#control/server/settings.ts'
 import { entryData, Store } from '#control/server/store/store.ts'
@@ -44,6 +45,8 @@ import * as v from 'valibot'
 import { dataFile, readAt, readLastCommit, withFile } from '#store/lmdb/data-file.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { loseUnsyncedCommits } from '#store/testing/power-cut.ts'
+import { DurableHead } from '#gateway/head/durable-head.ts'
+import type { GroupHead } from '#gateway/head/leases/messages.ts'
 
 export interface Fixture {
   /** Writes the files into an empty directory. */
@@ -140,6 +143,24 @@ const gateway: Fixture = {
       () => restored.withdrawn,
       () => (incarnation.endsWith('.1') ? assert.fail() : [restored, incarnation]),
     ]
+  },
+}
+
+const [OLDER_HEAD, NEWER_HEAD] = [1_000, 2_000].map(
+  (number) => ({ feed: 'c/1', head: { number } }) as GroupHead,
+)
+const servedHead: Fixture = {
+  async create(dir) {
+    for (const head of [OLDER_HEAD, NEWER_HEAD]) {
+      await using scope = openScope('create')
+      const durable = await DurableHead.open({ ...depsOf(dir), scope })
+      durable.save(head as GroupHead, () => {})
+    }
+  },
+  async open(dir, scope) {
+    const head = (await DurableHead.open({ ...depsOf(dir), scope })).restored('c/1')
+    // A damaged file is ignored, and the other one has the head before.
+    return [() => (isDeepStrictEqual(head, OLDER_HEAD) ? assert.fail() : head)]
   },
 }
 
@@ -345,6 +366,7 @@ export const KINDS: readonly (readonly [
   ['control snapshot', control, 'snapshot-*'],
   ['control metadata', control, '{member,manifest}'],
   ['gateway hard state', gateway, '{hard-state,withdrawal}'],
+  ['served head', servedHead, 'served-head.*'],
   ['feed checkpoint', smallFiles, CHECKPOINT_FILE],
   ['cache', smallFiles, '{gossip-cache,control-*,CLUSTER_FILE_*}'],
   ['identity', smallFiles, '{id,node.key}'],
