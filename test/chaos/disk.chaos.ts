@@ -152,15 +152,11 @@ const cases: Readonly<Record<string, (context: CaseContext) => Promise<void>>> =
     const at = Math.floor(whole.length / 2)
     corrupted[at] = (corrupted[at] as number) ^ 1
     writeFileSync(file, corrupted)
-    const rejected = await feed.start().then(
-      () => 'it started',
-      (error: unknown) => messageOf(error),
-    )
-    if (!/damaged at byte \d+.*feed\/damaged/s.test(rejected))
-      throw new Error(`no clear error: ${rejected.slice(-300)}`)
+    const starting = feed.start()
+    await feed.waitForLog(/feed\/damaged.*damaged at byte \d+/)
     if (!readFileSync(file).equals(corrupted)) throw new Error('the feed host modified a corrupt segment')
     writeFileSync(file, whole)
-    await feed.start()
+    await starting
   },
   'clock-jumps': async ({ rig }) => {
     const { master, feed, gateway, replicas } = rig.cluster
