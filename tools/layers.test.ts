@@ -51,6 +51,8 @@ const WITHOUT_CHANNEL = {
     'runtime/worker',
     'runtime/worker-entry',
     'service/master/import',
+    'service/repair/open-refillable',
+    'service/repair/workers/probe',
     'service/snapshot/forked-run',
     'service/snapshot/scheduled-run',
   ],

@@ -245,7 +245,7 @@ function createSupervisor({ retriesPorts }: { readonly retriesPorts: boolean }, 
     args: [],
     withheldVariables,
     hooks: (name) => ({
-      restart: () => isUp,
+      restart: (code) => isUp || code === 'store/damaged',
       onExit(reason, code) {
         const message = `the cluster did not start: ${name} exited (${reason}); see its error above`
         // These two have no reserved port, and their callers try the next one.

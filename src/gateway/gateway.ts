@@ -100,6 +100,7 @@ import { SelfCheck } from './self-check/self-check.ts'
 import { EarlierHead } from './forward/earlier-head.ts'
 import { nodeReports } from './forward/node-reports.ts'
 import { NodeLoad } from './status/node-load.ts'
+import type { ResumeDeps } from './routing/resumed-stream.ts'
 
 /** Response buffers of 32 KiB kept for reuse (16 MiB). */
 const POOLED_CHUNKS_MAX = 512
@@ -146,6 +147,8 @@ export interface GatewayDeps {
     | undefined
   /** Without a guard, the gateway never detects memory pressure. */
   readonly memory?: MemoryGuard
+  /** Without it, a streamed response fails with its replica. */
+  readonly checksum?: ResumeDeps['checksum']
   /** Without the lists, there is no self-check. */
   readonly methodLists?: (() => MethodLists) | undefined
   /** Undefined if tracing is off. */
@@ -333,6 +336,7 @@ function createRouting({ options, deps, monitoring }: Context, cluster: Layers['
       silentLoad,
       loop,
       standIns: forwarder.standIns,
+      checksum: deps.checksum,
       clock,
       metrics,
       log,

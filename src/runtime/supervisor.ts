@@ -65,7 +65,7 @@ export function superviseChild(
     /** Receives each line that the child prints. Without it, the child shares this process's output. */
     readonly onLine?: (line: string) => void
     /** Decides whether to restart a child that exited unexpectedly. Without `onExit`, it always is. */
-    readonly restart?: () => boolean
+    readonly restart?: (code: string | undefined) => boolean
     /**
      * Called when the child exited unexpectedly and is not restarted. Returns the Fault with which `ready`
      * rejects.
@@ -120,7 +120,7 @@ export function superviseChild(
     const onEnd = (reason: string, isInvalid = false): void => {
       if (stopping !== undefined || hasEnded || isKilled || started !== child) return
       hasEnded = true
-      if (options.onExit && !options.restart?.()) return ready.reject(options.onExit(reason, failedWith))
+      if (options.onExit && !options.restart?.(failedWith)) return ready.reject(options.onExit(reason, failedWith))
       const { failures, pauseMs: backoffMs } = restarts.failed(performance.now())
       const isStuck = failures >= STUCK_FAILURES || isInvalid
       const pauseMs = isStuck ? STUCK_BACKOFF_MS : backoffMs

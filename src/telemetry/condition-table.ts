@@ -78,6 +78,13 @@ export const CONDITIONS = {
     ready: 'unready',
     level: 'error',
   },
+  'store/damaged': {
+    message: 'a damaged store or chunk is being replaced: other replicas or the node serve its data meanwhile',
+    resolved: 'the damaged store or chunk has been replaced',
+    remedy: 'the repair is automatic, but check the disk and the memory of this machine',
+    ready: 'ready',
+    level: 'warn',
+  },
   'state-sync/stalled': {
     message: 'state sync is stalled: the node serves the missing state',
     resolved: 'state sync has resumed',

@@ -8,7 +8,7 @@ import { checkOptions, checkStore } from '#service/replica/check.ts'
 export const checkCommand = defineCommand({
   name: 'check',
   description:
-    'Flushes the diff layers, then reads every account and storage slot. If the store has a state trie, reports the first key at which the two differ; otherwise compares only the root. The store must hold the full state.',
+    'Verifies the checksums of all tables and chunks, and marks damaged ones, which the next start replaces. Then recomputes the state root. If the store has a state trie, reports the first key at which the two differ; otherwise compares only the root. The store must hold the full state.',
   examples: ['drover check --datadir ./r1'],
   options: checkOptions,
   async run({ values }) {

@@ -15,6 +15,9 @@ import type { Link } from '#link/client.ts'
 import { distanceMs, isFarther, SAME_DISTANCE_MS } from '#net/distance.ts'
 import { type Balancer, type Holder, loadOf, observeResponse } from './balancer.ts'
 import type { Requirements } from './requirements.ts'
+import { type ResumeDeps, ResumedStream } from './resumed-stream.ts'
+import type { ByteStream } from '#lib/byte-stream.ts'
+import type { RpcResponse } from '#rpc/response.ts'
 
 /** Share of light reads that may be hedged, after a burst of 100. */
 const HEDGED_PERCENT_MAX = 5
@@ -59,6 +62,7 @@ export interface AttemptDeps {
   readonly clock: Clock
   readonly metrics: GatewayMetrics
   readonly log?: Logger
+  readonly checksum?: ResumeDeps['checksum'] | undefined
 }
 
 export class Attempts {
@@ -113,6 +117,34 @@ export class Attempts {
     const reason = outcome.kind === 'rejected' ? outcome.reason : outcome.kind
     request.caller.explain?.(`${holder.link.member.name}: ${reason}`)
     if (reason === 'failed' || reason === 'silent') this.#recordFailure(holder)
+  }
+
+  /** Returns an attempt's response. If it is streamed, another replica continues it should this one fail. */
+  resumable(attempt: Attempt, response: RpcResponse): RpcResponse {
+    const item = response.items[0]
+    const { checksum } = this.#deps
+    if (item?.kind !== 'streamed' || checksum === undefined) return response
+    // The body's buffer may be reused once the response has begun.
+    const request = { ...attempt.request, body: new Uint8Array(attempt.request.body) }
+    const reopen = (signal: AbortSignal) => this.#reopen({ ...attempt, request }, signal)
+    return { ...response, items: [{ ...item, stream: new ResumedStream(item.stream, { reopen, checksum }) }] }
+  }
+
+  async #reopen({ request, head, holder: failed, sentMs }: Attempt, signal: AbortSignal): Promise<ByteStream | undefined> {
+    const holder = this.#balancer.pick(request.needs, (link) => isApart(link, failed.link))
+    if (holder === undefined) return undefined
+    const { client, traceparent, isShared } = request.caller
+    const caller = { signal, client, traceparent, isShared }
+    // The deadline applies to the start of a response, so it begins anew.
+    const untilMs = this.#deps.clock.nowMs() + request.untilMs - sentMs
+    const attempt = this.begin({ ...request, caller, untilMs }, { holder, head }, 'unhedged')
+    const outcome = await attempt.outcome
+    this.end(attempt, outcome)
+    if (outcome.kind !== 'response') return undefined
+    const [item] = outcome.response.items
+    if (item?.kind === 'streamed') return item.stream
+    outcome.response.free?.()
+    return undefined
   }
 
   #onSlow(first: Attempt, end: (outcome: Outcome) => void): void {

@@ -16,6 +16,8 @@ export interface ObjectStore {
   put(name: string, bytes: Uint8Array): Promise<void>
   /** Deletes an object. Succeeds if it does not exist. */
   remove(name: string): Promise<void>
+  /** Reports an object that is unreadable or does not match its hash. Present if the owner can replace it. */
+  reportDamage?(name: string): void
 }
 
 export interface ObjectInfo {

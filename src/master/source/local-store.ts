@@ -51,6 +51,8 @@ const UNUSABLE: ReadonlySet<string | undefined> = new Set([
 export interface LocalStoreHost {
   /** Returns whether there is a store. A genesis file counts as one, at block 0. */
   exists(): boolean
+  /** Returns whether one of its files is known to be damaged. The next start replaces that file, and keeps the others. */
+  isMarkedDamaged?(): boolean
   /** Returns whether a replica, snapshot or peer is known from which an empty store can be filled. */
   hasSource(): boolean
   /** True if there is a store or a named source, or if the master has joined others that may have one. */
@@ -179,7 +181,8 @@ export class LocalStore {
         const code = faultCode(error)
         if (hasDiverged(error, deps)) return this.#log.warn(DEV_STATE_CHANGED, { reason: messageOf(error) })
         if (code === undefined || code === 'thread/failed') crashes++
-        if (UNUSABLE.has(code) || (crashes === FAILURES_MAX && !this.#isFromGenesis)) {
+        if (this.#host.isMarkedDamaged?.()) crashes = 0
+        else if (UNUSABLE.has(code) || (crashes === FAILURES_MAX && !this.#isFromGenesis)) {
           crashes = 0
           await this.#remove(messageOf(error))
         }
@@ -273,7 +276,7 @@ export class LocalStore {
       if (!isHalted && Math.min(behindMs, this.#clock.nowMs() - last.atMs) > STALLED_MS_MAX)
         throw new Fault('master/local-store', 'the store has stopped following the feed')
       const lag = behindMs > BEHIND_MS_MAX ? this.#reason : undefined
-      const reason = this.#phase === 'filling' ? problem : lag
+      const reason = this.#phase === 'filling' || problem === 'store/damaged' ? problem : lag
       deps.conditions.set('master/local-store', reason !== undefined, reason ? { reason } : {})
     }
   }

@@ -6,6 +6,7 @@ import type { Meter } from '#io/meter.ts'
 /** The health conditions that a replica can enter. `/ready` reports the first active one. */
 export const REPLICA_CONDITIONS = [
   'store/disk-low',
+  'store/damaged',
   'replica/bad-frame',
   'replica/wrong-state',
   'feed/stale',
@@ -83,11 +84,7 @@ export function createApplierMetrics(meter: Meter) {
       'drover_replica_chain_stalled',
       'Chain stalled: 1 while masters send heartbeats but none has had a new block for five block times.',
     ),
-    condition: meter.gauge(
-      'drover_replica_condition',
-      'Replica health conditions: 1 while the condition is active, otherwise 0.',
-      { code: REPLICA_CONDITIONS },
-    ),
+    condition: conditionGauge(meter),
     feedLag: meter.gauge(
       'drover_replica_feed_lag_records',
       'Feed lag: records that have not been applied yet.',
@@ -100,3 +97,12 @@ export function createApplierMetrics(meter: Meter) {
   }
 }
 export type ApplierMetrics = ReturnType<typeof createApplierMetrics>
+
+/** Declares the gauge of the conditions, to which each thread contributes its own. */
+export function conditionGauge(meter: Meter) {
+  return meter.gauge(
+    'drover_replica_condition',
+    'Replica health conditions: 1 while the condition is active, otherwise 0.',
+    { code: REPLICA_CONDITIONS },
+  )
+}

@@ -35,6 +35,7 @@ import { createProcessMeter } from '#telemetry/node/process-meter.ts'
 import { localStorePath } from './local-store-path.ts'
 import type { localStoreOptions } from '#options/roles/master.ts'
 import type { GenesisSettings } from '#runtime/genesis-file.ts'
+import { damageIn, startRepair } from '#service/repair/repair.ts'
 
 /** A new store must leave this share of its own size free, because the node grows while it is filled. */
 const HEADROOM = 0.25
@@ -71,6 +72,7 @@ export function createLocalStoreHost(
   runtime.scope.spawn('finish deleting a local store', () => removeDirectory(discarded).catch(() => {}))
   return {
     exists,
+    isMarkedDamaged: () => damageIn(options) !== undefined,
     hasSource: () => hasNamedSource || (syncsFromReplicas(options) && member.hasStateSource()),
     mayBeFilled: hasNamedSource || (syncsFromReplicas(options) && member.expectsMembers) || exists(),
     spareBytes: (writer) => freeDiskBytes(path) - floorOf(writer, settings),
@@ -132,6 +134,10 @@ function startStore(
     const options = { ...configured, found: found?.() }
     if (options.snapshots.length > 0 || options.found?.snapshots || usesSnapshots(options))
       lockLocalChunks(options, scope)
+    const onDamage = (reason: string): never => {
+ throw new Fault('store/damaged', reason)
+}
+    await startRepair(options, { clock, log, meter, scope, status, onDamage })
     const data = { options, sharedStatus: buffer, memory: watchMemory(scope) }
     const { applier, stateSyncThread } = spawnWriterThreads(data, { meter, scope })
     await Promise.all([applier.started, stateSyncThread?.started])
@@ -141,7 +147,7 @@ function startStore(
     poll() {
       scope.signal.throwIfAborted()
       const conditions: readonly string[] = status.conditions()
-      // Unlike a wrong value in the copy, this cannot be repaired.
+      // New copies of the state have not helped, so the whole store is replaced.
       if (conditions.includes('replica/wrong-state'))
         throw new Fault('store/damaged', 'a value that a block wrote does not match the state root')
       return {

@@ -1,4 +1,7 @@
-/** Recomputes the state root of a stopped store from its flat state, and compares it with the block header. */
+/**
+ * Checks a stopped data directory: reads every table and chunk, and then recomputes the state root from the flat state.
+ * Damage is marked, so that the next start repairs it.
+ */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Header } from '#chain/header/header.ts'
@@ -6,12 +9,12 @@ import { installCommittedWasm } from '#runtime/wasm.ts'
 import { progressBar, startProgress, timeLeft } from '#runtime/progress.ts'
 import { openLocalChunks } from '#service/snapshot/locations.ts'
 import { createProgressCallback } from '#service/snapshot/progress.ts'
-import { openSyncedStateReader } from './synced-state.ts'
+import { markSyncedStateWrong, openSyncedStateReader } from './synced-state.ts'
 import { toHex } from '#lib/bytes.ts'
 import { floorOf, floorOptions } from '#io/storage/disk-floor.ts'
 import { Fault } from '#lib/fault.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
-import { openLmdb } from '#store/lmdb/key-value.ts'
+import { openWatched } from '#service/repair/open-refillable.ts'
 import { openScratch } from '#store/lmdb/scratch.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { openScope } from '#lib/scope.ts'
@@ -25,6 +28,10 @@ import { inSnapshot, type Store } from '#store/store.ts'
 import { type CheckDeps, checkState, type CheckResult } from '#store/trie/check.ts'
 import { checkSnapshotTrie } from '#store/trie/check-trie.ts'
 import { datadirOption } from '#options/datadir.ts'
+import { storesIn } from '#service/repair/repair.ts'
+import { type Scan, scanChunks, scanStore } from '#service/repair/scrub.ts'
+import { collectFault } from '#snapshot/repository/repository.ts'
+import { dataFile } from '#store/lmdb/data-file.ts'
 
 export const checkOptions = {
   dataPath: datadirOption('Data directory of a stopped master, replica or import'),
@@ -40,15 +47,16 @@ export async function checkStore(values: OptionValues<typeof checkOptions>): Pro
       'check/empty',
       `no store in ${values.dataPath}: set --datadir to a replica's data directory (drover dev uses r1, r2, … inside its own)`,
     )
+  await checkFiles(values)
   await using scope = openScope('check')
-  const kv = openLmdb({ path, mode: 'writer', durable: true, floorBytes: floorOf('blocks', values) })
+  const kv = openWatched({ path, mode: 'writer', durable: true, floorBytes: floorOf('blocks', values) })
   scope.defer(() => kv.close())
   const copy = openSyncedStateReader(values, scope)
   const store = openStore(kv, { compress: createZstd(), copy })
   if (store.identity() === undefined)
     throw new Fault('check/empty', `the store in ${values.dataPath} is still empty`)
   if (store.identity()?.holds === 'index')
-    throw new Fault('store/part', 'nothing to check: a replica with --serve index stores no state')
+    throw new Fault('store/part', 'the files are intact, but there is no state root to check: a replica with --serve index stores no state')
   if (!store.hasPartialState()) store.flushDiffLayers()
   const progress = startProgress(process.stderr)
   const startedMs = performance.now()
@@ -68,11 +76,35 @@ export async function checkStore(values: OptionValues<typeof checkOptions>): Pro
     : store.hasPartialState()
       ? inSnapshot(store, (snapshot) => checkSyncedState(snapshot, copy, deps))
       : reading(kv, (tx) => checkState(tx, deps))
+  if (result.kind === 'differs') markSyncedStateWrong(values, store)
   const hasTrieToCheck = result.kind === 'equal' && store.hasPartialState()
   const difference = hasTrieToCheck
     ? inSnapshot(store, (snapshot) => checkSnapshotTrie(snapshot, result.root, deps))
     : undefined
   return difference ?? result
+}
+
+/** Reads all stores and chunks, even after one has failed. @throws the first Fault */
+async function checkFiles(values: OptionValues<typeof checkOptions>): Promise<void> {
+  const faults: Fault[] = []
+  const progress = startProgress(process.stderr)
+  let total = 0
+  const read = async (steps: ReturnType<Scan>): Promise<void> => {
+    for await (const { bytes } of steps) {
+      total += bytes
+      progress.show(() => `checking the files: ${Math.floor(total / 2 ** 20)} MiB`)
+    }
+  }
+  const readStore = async (path: string): Promise<void> => {
+    const kv = openWatched({ path, mode: 'writer', durable: true, floorBytes: floorOf('blocks', values) })
+    await read(scanStore(kv)).finally(() => kv.close())
+  }
+  for (const path of storesIn(values).filter((one) => existsSync(dataFile(one)))) {
+    await collectFault(faults, readStore(path))
+    if (faults[0]?.code === 'store/locked') throw faults[0]
+  }
+  await read(scanChunks(openLocalChunks(values), '', faults))
+  if (faults[0] !== undefined) throw faults[0]
 }
 
 /** Checks a store whose base layer is a snapshot. @throws Fault snapshot/* */

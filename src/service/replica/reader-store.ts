@@ -5,7 +5,7 @@
 import { join } from 'node:path'
 import { openChunkReader } from '#service/snapshot/locations.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
-import { openLmdb } from '#store/lmdb/key-value.ts'
+import { openWatched } from '#service/repair/open-refillable.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { RepositoryOptions } from '#snapshot/options.ts'
@@ -26,7 +26,7 @@ export function storeOpener(
 ): () => ReturnType<typeof openStore> {
   const [copy, chunks] = [openSyncedStateReader(options, scope), openChunkReader(options, scope)]
   return () => {
-    const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
+    const kv = openWatched({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
     scope.defer(() => kv.close())
     const base = hasBase ? openBaseReader(options, scope.defer) : undefined
     return openStore(kv, { compress: createZstd(), copy, chunks, base })

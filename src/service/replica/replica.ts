@@ -34,6 +34,8 @@ import { createSharedStatus, describeReplica, SHARED_STATUS_BYTES } from '#store
 import { clientVersionOf } from '#rpc/dialect/geth-version.ts'
 import { replicaCommandOptions } from '#options/roles/replica.ts'
 import type { Invocation } from '#cluster-file/machine.ts'
+import { exitOnDamage } from '#service/repair/open-refillable.ts'
+import { startRepair } from '#service/repair/repair.ts'
 
 /** Shutdown timeout. Most of it is for flushing the store to disk, without which a reboot loses the store. */
 const STOP_MS = storeLimits.closeTimeoutMs.value + 6_000
@@ -88,6 +90,7 @@ export async function runReplica({
     }
     if (replica.snapshots.length > 0 || replica.found?.snapshots || usesSnapshots(replica))
       lockLocalChunks(replica, scope)
+    await startRepair(replica, { ...runtime, status, onDamage: exitOnDamage() })
     const memory = new SharedArrayBuffer(SHARED_MEMORY_BYTES)
     const processMemory = createProcessMemory({ maxBytes: values.memoryMaxBytes })
     shareMemory(processMemory, memory)

@@ -41,10 +41,12 @@ import { resetStaging, stageDump } from '#replica/state-sync/import/stage-dump.t
 import { settledNumber } from '#replica/state-sync/source.ts'
 import type { StateRoot } from '#store/trie/compute-root.ts'
 import { fractionBelow } from '#store/base-state/entries.ts'
-import { openLmdb } from '#store/lmdb/key-value.ts'
+import { openRefillable } from '#service/repair/open-refillable.ts'
 import { openStore } from '#store/open-store.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { importPaths, openSyncedStateReader, syncedStatePath } from './synced-state.ts'
+import { dataFile } from '#store/lmdb/data-file.ts'
+import { repairReason } from '#store/lmdb/set-aside.ts'
 
 const POLL_INTERVAL_MS = 250
 /** Longer than loading the largest contract takes, during which the loaded share does not grow. */
@@ -91,7 +93,7 @@ function openReplicaStore({ dataPath }: Values, scope: Scope): Store {
       'state-import/no-replica',
       `no store in ${dataPath}: set --datadir to the data directory of a replica that has followed the feed (drover dev uses r1, r2, … inside its own)`,
     )
-  const kv = openLmdb({ path, mode: 'reader', durable: false })
+  const kv = openRefillable({ path, mode: 'reader', durable: false })
   scope.defer(() => kv.close())
   const store = openStore(kv, { compress: createZstd(), copy: openSyncedStateReader({ dataPath }, scope) })
   if (store.identity() === undefined)
@@ -148,7 +150,8 @@ async function openDump(directory: string, scope: Scope): Promise<{ dump: Dump; 
 
 function originOf(database: string): string | undefined {
   const path = join(database, ORIGIN_FILE)
-  return existsSync(path) ? readFileSync(path, 'utf8') : undefined
+  const isIntact = existsSync(dataFile(database)) && repairReason(database, 'damaged') === undefined
+  return isIntact && existsSync(path) ? readFileSync(path, 'utf8') : undefined
 }
 
 /** Stages and verifies the dump, and leaves it where the replica looks for it. A rejected dump leaves nothing. */
@@ -157,7 +160,7 @@ async function verify(
   { values, store, origin }: { readonly values: Values; readonly store: Store; readonly origin: string },
 ): Promise<void> {
   const paths = importPaths(values)
-  const staging = openLmdb({
+  const staging = openRefillable({
     path: paths.staging,
     mode: 'writer',
     durable: true,

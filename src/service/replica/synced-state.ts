@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { floorOf, type FloorOptions } from '#io/storage/disk-floor.ts'
 import { dataFile } from '#store/lmdb/data-file.ts'
-import { openLmdb } from '#store/lmdb/key-value.ts'
+import { openRefillable } from '#service/repair/open-refillable.ts'
 import type { Scope } from '#lib/scope.ts'
 import { type KeyValue, reading } from '#io/storage/key-value.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
@@ -15,6 +15,9 @@ import type { VerifiedDump } from '#replica/state-sync/import/import-source.ts'
 import { type StateSyncOptions, syncsFromNode } from '#replica/state-sync/options.ts'
 import { parseEnode } from '#devp2p/enode.ts'
 import { readSyncMarker } from '#store/base-state/sync-marker.ts'
+import { FIRST_KEY, isEnd } from '#store/base-state/entries.ts'
+import { markDamaged, repairReason } from '#store/lmdb/set-aside.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
 
 type DataDirOptions = Pick<ReplicaOptions, 'dataPath'>
 
@@ -39,10 +42,10 @@ export function hasImported(options: DataDirOptions): boolean {
 export function verifiedDump(options: DataDirOptions): VerifiedDump {
   const path = importPaths(options).verified
   return {
-    exists: () => existsSync(path),
+    exists: () => existsSync(dataFile(path)),
     open(signal) {
       signal.throwIfAborted()
-      const kv = openLmdb({ path, mode: 'reader', durable: true })
+      const kv = openRefillable({ path, mode: 'reader', durable: true })
       signal.addEventListener('abort', () => void kv.close(), { once: true })
       return kv
     },
@@ -92,7 +95,7 @@ export function openSyncedState(
   scope: Pick<Scope, 'defer'>,
 ): KeyValue {
   const path = syncedStatePath(options)
-  const kv = openLmdb({
+  const kv = openRefillable({
     path,
     mode,
     durable: true,
@@ -117,4 +120,15 @@ export function openSyncedStateReader(
   return existsSync(dataFile(syncedStatePath(options)))
     ? openSyncedState(options, 'reader', scope)
     : undefined
+}
+
+/**
+ * Has the synced state replaced, because a command has found that the state does not match its root. It does so only
+ * once: if a new copy has not helped, the wrong value is elsewhere.
+ */
+export function markSyncedStateWrong(options: DataDirOptions, store: Pick<Store, 'snapshot'>): void {
+  const path = syncedStatePath(options)
+  const reason = 'the synced state does not match the state root'
+  const isComplete = isEnd(inSnapshot(store, (view) => view.stateSyncMarker())?.next ?? FIRST_KEY)
+  if (isComplete && repairReason(path, 'repaired') !== reason) markDamaged(path, reason)
 }

@@ -15,9 +15,9 @@ import { holdReplica } from './hold.ts'
 import { replayAsMaster } from './master.ts'
 import { openLocalChunks, usesSnapshots } from './locations.ts'
 import { printLine, formatSize, formatDuration } from './progress.ts'
-import { openSyncedStateReader } from '#service/replica/synced-state.ts'
+import { markSyncedStateWrong, openSyncedStateReader } from '#service/replica/synced-state.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import { openLmdb } from '#store/lmdb/key-value.ts'
+import { openWatched } from '#service/repair/open-refillable.ts'
 import { openScratch } from '#store/lmdb/scratch.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
@@ -110,7 +110,7 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
     throw notReady(
       `no store in ${values.dataPath}: wait until its replica has started, or set --datadir to a replica's data directory (drover dev uses r1, r2, … inside its own)`,
     )
-  const kv = openLmdb({ path, mode: 'reader', durable: false, access: 'random' })
+  const kv = openWatched({ path, mode: 'reader', durable: false, access: 'random' })
   scope.defer(() => kv.close())
   const copy = openSyncedStateReader(values, scope)
   const store = openStore(kv, { compress: task.compress, copy })
@@ -137,7 +137,10 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
     holdHistory: holdReplica(values.dataPath, scope),
     feed,
     checkpointAt: feed && (await prepareCheckpoint(values, store, { ...task, feed })),
-  })
+  }).catch((error: unknown) => {
+ if (error instanceof Fault && error.code === 'snapshot/unproven' && error.detail['part'] === 'state') markSyncedStateWrong(values, store)
+ throw error
+})
   const { history = [] } = snapshot
   const blobs = allBlobsOf(snapshot)
   const added = [

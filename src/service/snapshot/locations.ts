@@ -2,7 +2,7 @@
  * Opens the storage locations that `--snapshots` names (a directory, S3 or a peer), and a replica's local
  * chunk directory (`snapshot` in its data directory).
  */
-import { existsSync, readdirSync, writeFileSync } from 'node:fs'
+import { existsSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join, resolve } from 'node:path'
 import { BroadcastChannel } from 'node:worker_threads'
@@ -27,9 +27,12 @@ import { type Retry, withChunkRetries } from '#snapshot/repository/retry.ts'
 import { openLookups, type ChunkReader } from '#store/chunks/lookup.ts'
 import { createStateRequester } from '#link/codec/state-sync.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
+import { ifPossible } from '#io/node/disk/if-possible.ts'
 
 /** Marks a directory as owned by a replica, which deletes all other snapshots from it. */
 const OWNER_MARKER = 'owned-by-replica'
+/** The folder in which any thread or process leaves an empty file for each damaged object that it has found. */
+const DAMAGE_REPORTS = 'damaged'
 const MISSING_CHUNKS_CHANNEL = 'missing chunks'
 const REPORT_INTERVAL_MS = 1_000
 
@@ -140,7 +143,23 @@ export function openLocalChunks(
   writer: DiskWriter = 'snapshot',
 ): Repository {
   const storage = openDirectoryStorage(localChunksPath(owner), floorOf(writer, owner))
-  return new Repository([storage], { sha256, checksum })
+  const reports = join(localChunksPath(owner), DAMAGE_REPORTS)
+  const reportDamage = (name: string): void =>
+    ifPossible(() => writeFileSync(join(reports, name.replace('/', '-')), ''))
+  return new Repository([{ ...storage, reportDamage }], { sha256, checksum })
+}
+
+/** Creates a function that passes the reports of damaged objects to the chunk fetcher, and describes them. */
+export function forwardDamagedChunks(owner: Owner, scope: Pick<Scope, 'defer'>): () => string[] {
+  const reports = join(localChunksPath(owner), DAMAGE_REPORTS)
+  const request = createMissingChunkReporter(scope)
+  return () =>
+    (existsSync(reports) ? readdirSync(reports) : []).map((file) => {
+      const name = file.replace('-', '/')
+      rmSync(join(reports, file))
+      request(name)
+      return `${join(localChunksPath(owner), name)} is damaged`
+    })
 }
 
 /**
@@ -156,6 +175,7 @@ export function lockLocalChunks(owner: Owner & Pick<BaseOptions, 'snapshots'>, s
     if (isShared || (readdirSync(path).includes('chunks') && !existsSync(join(path, OWNER_MARKER))))
       throw new Error('it is a snapshot repository; each replica needs its own empty directory')
     writeFileSync(join(path, OWNER_MARKER), '')
+    ifPossible(() => makeDirectory(join(path, DAMAGE_REPORTS)))
   } catch (cause) {
     throw new Fault(
       'options/invalid',

@@ -202,9 +202,11 @@ export class Repository {
     for (let pauses = 0; ; pauses++) {
       const [faults, { locations }] = [[] as Fault[], this]
       for (const location of locations) {
+        const earlier = faults.length
         const bytes = await collectFault(faults, location.get(name))
         const checked = bytes && (await collectFault(faults, check(bytes, location)))
         if (checked !== undefined) return checked
+        if (faults.length > earlier) location.reportDamage?.(name)
       }
       const busy = faults.find(({ code }) => code === 'snapshot/no-slot')
       if (busy && (await this.#locations.pause?.(pauses))) continue

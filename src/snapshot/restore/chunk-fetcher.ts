@@ -121,11 +121,11 @@ async function repairDamaged(
   { base, repository, wanted, log }: ChunkFetcherDeps,
 ): Promise<Fault[]> {
   const faults: Fault[] = []
-  const isStored = await base.inventory()
+  const present = new Set((await base.first.list('chunks')).map(({ file }) => file))
   const blobs = new Map(localBlobsOf(manifest).map((blob) => [chunkName(blob.hash), blob]))
   for (const name of Array.from(wanted)) {
     const blob = blobs.get(name)
-    if (blob !== undefined && !isStored(blob)) continue
+    if (blob !== undefined && !present.has(blob.hash)) continue
     // Do not delete it first: until an intact copy arrives, its other pages can still be read.
     if (blob !== undefined && (await collectFault([], base.get(blob))) === undefined) {
       const good = await collectFault(faults, repository.get(blob))

@@ -9,6 +9,7 @@ import { SMALL_FILE_BYTES_MAX } from '#io/storage/disk-floor.ts'
 import { readFully } from '#io/node/disk/read-fully.ts'
 import type { ObjectInfo, ObjectFiles, ObjectStore } from '#io/storage/object-store.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
+import { ifPossible } from '#io/node/disk/if-possible.ts'
 
 /** Age at which a file is reopened, so that repaired files are seen and deleted ones are freed. */
 const OPEN_FILE_TTL_MS = 2_000
@@ -89,7 +90,7 @@ export function openDirectoryFiles(
   const openFile = (name: string): number | undefined => {
     const path = join(root, name)
     // An exception costs ten times as much, and most chunks are absent during a restore.
-    const file = existsSync(path) ? orAbsent(() => openSync(path, 'r')) : undefined
+    const file = existsSync(path) ? ifPossible(() => openSync(path, 'r')) : undefined
     if (file !== undefined) files.set(name, file)
     if (files.size > OPEN_FILES_MAX) forget(files.keys().next().value as string)
     timer ??= setTimeout(close, OPEN_FILE_TTL_MS).unref()
@@ -98,20 +99,12 @@ export function openDirectoryFiles(
   return {
     read(name, offset, into) {
       const file = files.get(name) ?? openFile(name)
-      const length = file === undefined ? 0 : orAbsent(() => readSync(file, into, 0, into.length, offset))
+      const length = file === undefined ? 0 : ifPossible(() => readSync(file, into, 0, into.length, offset))
       if (keptOpen === 'briefly') close()
       return length ?? 0
     },
-    readAll: (name) => orAbsent(() => new Uint8Array(readFileSync(join(root, name)))),
+    readAll: (name) => ifPossible(() => new Uint8Array(readFileSync(join(root, name)))),
     close,
   }
 }
 
-function orAbsent<T>(call: () => T): T | undefined {
-  try {
-    return call()
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).syscall === undefined) throw error
-    return undefined
-  }
-}

@@ -43,6 +43,7 @@ const FIELDS = {
   trieSeconds: 23,
   syncedStateOpen: 24,
   backfillConditions: 25,
+  repairConditions: 26,
 } as const
 const FIELDS_BYTES = 8 * Object.keys(FIELDS).length
 
@@ -82,7 +83,7 @@ export interface SharedStatus {
   /** The replica has reached the end that the feed had at startup. */
   isReady(): boolean
   setReady(): void
-  /** The replica's active conditions, as reported by its applier, state syncer, trie builder and backfill. */
+  /** The replica's active conditions, as reported by its applier, state syncer, trie builder, backfill and repair. */
   conditions(): readonly ConditionCode[]
   /** The condition that is shown to callers. Cheap enough to read on every request. */
   shownCondition(): ConditionCode | undefined
@@ -93,6 +94,7 @@ export interface SharedStatus {
   setStateSyncConditions(codes: readonly ConditionCode[]): void
   setTrieConditions(codes: readonly ConditionCode[]): void
   setBackfillConditions(codes: readonly ConditionCode[]): void
+  setRepairConditions(codes: readonly ConditionCode[]): void
   /** Whole seconds since the last feed record was received. */
   silentSeconds(): number
   setSilentSeconds(seconds: number): void
@@ -188,7 +190,7 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     void Atomics.store(numbers, FIELDS[field], BigInt(value))
   const conditions = (): readonly ConditionCode[] =>
     conditionsIn(
-      load('conditions') | load('stateSyncConditions') | load('trieConditions') | load('backfillConditions'),
+      load('conditions') | load('stateSyncConditions') | load('trieConditions') | load('backfillConditions') | load('repairConditions'),
     )
   const ahead = (): number => (get('applied') < get('aheadUntil') ? get('aheadNumber') : 0)
   return {
@@ -220,6 +222,7 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     setStateSyncConditions: (codes) => set('stateSyncConditions', conditionBits(codes)),
     setTrieConditions: (codes) => set('trieConditions', conditionBits(codes)),
     setBackfillConditions: (codes) => set('backfillConditions', conditionBits(codes)),
+    setRepairConditions: (codes) => set('repairConditions', conditionBits(codes)),
     silentSeconds: () => get('silentSeconds'),
     setSilentSeconds: (seconds) => set('silentSeconds', Math.floor(seconds)),
     backfillProgress() {

@@ -19,7 +19,7 @@ import { createClock } from '#io/node/clock/clock.ts'
 import { createSpaceClaim } from '#io/node/disk/free-space.ts'
 import { floorOf } from '#io/storage/disk-floor.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
-import { openLmdb } from '#store/lmdb/key-value.ts'
+import { openWatched } from '#service/repair/open-refillable.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import { createPeerDialer } from '#devp2p/rlpx/dialer.ts'
 import { loadOrCreateNodeKey } from '#devp2p/rlpx/node-key.ts'
@@ -56,7 +56,7 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
     random: createRandom(),
     openStore() {
       if (store !== undefined) return store
-      const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
+      const kv = openWatched({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
       scope.defer(() => kv.close())
       if (options.isLocalStore) trieSpace = () => kv.bytes('trie') + (kv.reusableBytes?.() ?? 0)
       return (store = openStore(kv, {

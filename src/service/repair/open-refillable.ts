@@ -1,0 +1,82 @@
+/**
+ * Opens the stores of a data directory, all of which can be filled again, and acts on damage where it is found.
+ *
+ * Any process marks the store (store/lmdb/set-aside.ts). In a replica, the read that has found the damage also never
+ * returns: its thread blocks, and the process ends. No `catch` block or cache can therefore turn damage into a result,
+ * and gateways and peers fail over as after any crash.
+ */
+import { statSync } from 'node:fs'
+import { getEnvironmentData, isMainThread, setEnvironmentData } from 'node:worker_threads'
+import { Fault, faultCode } from '#lib/fault.ts'
+import { raiseSignal } from '#runtime/exit.ts'
+import { reportFatal } from '#runtime/fatal.ts'
+import { dataFile } from '#store/lmdb/data-file.ts'
+import { type LmdbKeyValue, type LmdbOptions, openLmdb } from '#store/lmdb/key-value.ts'
+import { markDamaged, setAsideIfDamaged } from '#store/lmdb/set-aside.ts'
+
+/** Names a shared cell that becomes 1 when a thread has found damage. Threads inherit it from their parent. */
+const SHARED_KEY = 'drover.damage'
+
+/**
+ * Opens a store like `openLmdb`, and marks it if it turns out to be damaged.
+ *
+ * @param isDeferred while it returns true, the caller handles the fault and the process does not end
+ */
+export function openWatched(options: LmdbOptions, isDeferred = (): boolean => false): LmdbKeyValue {
+  const inodeNow = (): number | undefined => statSync(dataFile(options.path), { throwIfNoEntry: false })?.ino
+  let inode: number | undefined
+  const onDamage = ({ message }: Fault): void => {
+    // Another process may still read a file that has been replaced.
+    if (inode === undefined || inode === inodeNow()) markDamaged(options.path, message)
+    if (!isDeferred()) exitIfRequested(message)
+  }
+  const kv = openLmdb({ ...options, onDamage })
+  inode = inodeNow()
+  return kv
+}
+
+/** Opens a store like `openWatched`. A writer gets an empty store in place of one that is marked or cannot be opened. */
+export function openRefillable(options: LmdbOptions): LmdbKeyValue {
+  if (options.mode === 'reader') return openWatched(options)
+  let isOpening = true
+  const open = (): LmdbKeyValue => {
+    setAsideIfDamaged(options.path)
+    return openWatched(options, () => isOpening)
+  }
+  try {
+    return open()
+  } catch (error) {
+    if (faultCode(error) !== 'store/damaged') throw error
+    return open()
+  } finally {
+    isOpening = false
+  }
+}
+
+/**
+ * Makes damage end this process. Call it on the main thread, before it starts others.
+ *
+ * @returns the function that ends it, for damage that another process has found
+ */
+export function exitOnDamage(): (reason: string) => void {
+  const found = new Int32Array(new SharedArrayBuffer(4))
+  setEnvironmentData(SHARED_KEY, found)
+  void Promise.resolve(Atomics.waitAsync(found, 0, 0).value).then(exit)
+  return exitIfRequested
+}
+
+function exitIfRequested(reason: string): void {
+  const found = getEnvironmentData(SHARED_KEY) as Int32Array | undefined
+  if (found === undefined) return
+  reportFatal(new Fault('store/damaged', `${reason}. This replica exits, and does so at its next start`))
+  if (isMainThread) exit()
+  Atomics.store(found, 0, 1)
+  Atomics.notify(found, 0)
+  for (;;) Atomics.wait(found, 0, 1)
+}
+
+/** A graceful stop would wait for the blocked thread. */
+function exit(): void {
+  process.send?.({ kind: 'failed', code: 'store/damaged' }, undefined, undefined, () => {})
+  raiseSignal('SIGKILL')
+}

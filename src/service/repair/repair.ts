@@ -1,0 +1,106 @@
+/**
+ * Repairs the data directory of a replica, or the local store of a master (docs/concepts/failures.md#damaged-files).
+ *
+ * The unit of repair is one store or one chunk, and its ordinary sources fill it again. This module sets damaged stores
+ * aside before any thread opens them. It then runs the scrub, passes on the damage that other threads and processes
+ * have marked, and reports `store/damaged` until the repair is complete.
+ */
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { messageOf } from '#lib/fault.ts'
+import { conditionGauge } from '#replica/sync/metrics.ts'
+import type { Runtime } from '#runtime/runtime.ts'
+import { openThread } from '#runtime/worker.ts'
+import { basePath } from '#service/replica/missing-state.ts'
+import { importPaths, syncedStatePath } from '#service/replica/synced-state.ts'
+import { forwardDamagedChunks } from '#service/snapshot/locations.ts'
+import { dataFile } from '#store/lmdb/data-file.ts'
+import { finishRepair, repairReason, setAsideIfDamaged } from '#store/lmdb/set-aside.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
+import { createConditions } from '#telemetry/conditions.ts'
+import { probeAfterCrashes } from './crash-loop.ts'
+import { ifPossible } from '#io/node/disk/if-possible.ts'
+import type { ScrubThreadData } from './workers/scrub.ts'
+
+const POLL_INTERVAL_MS = 1_000
+/** The condition outlasts a repair by this long, so that monitoring sees even a quick one. */
+const REPORTED_MS = 30_000
+/** The scrub starts this late, so that it does not slow the start. */
+const SCRUB_DELAY_MS = 20_000
+
+type Directory = { readonly dataPath: string }
+
+interface RepairDeps extends Pick<Runtime, 'log' | 'clock' | 'meter' | 'scope'> {
+  readonly status: SharedStatus
+  /** Must stop all users of the directory, so that the next start can set the damaged store aside. */
+  readonly onDamage: (reason: string) => void
+}
+
+/**
+ * Sets damaged stores aside, and watches the directory until the scope closes. Await it before opening a store.
+ *
+ * @throws Fault store/locked
+ */
+export async function startRepair({ dataPath }: Directory, deps: RepairDeps): Promise<void> {
+  const directory = { dataPath, stores: storesIn({ dataPath }) }
+  directory.stores.forEach(setAsideIfDamaged)
+  await probeAfterCrashes(directory, deps)
+  deps.scope.signal.throwIfAborted()
+  directory.stores.forEach(setAsideIfDamaged)
+  deps.scope.spawn('watch for damage', (signal) => watch(directory, deps, signal))
+  deps.scope.spawn('scrub', (signal) => runScrub(directory, deps, signal))
+}
+
+/** Lists the directories of the stores that a replica may have. */
+export function storesIn(directory: Directory): string[] {
+  return [join(directory.dataPath, 'store'), syncedStatePath(directory), basePath(directory), importPaths(directory).verified]
+}
+
+/** Returns the reason for which a store in the directory is marked as damaged, if one is. */
+export function damageIn(directory: Directory): string | undefined {
+  return storesIn(directory).map((path) => repairReason(path, 'damaged')).find(Boolean)
+}
+
+async function watch(directory: ScrubThreadData, deps: RepairDeps, signal: AbortSignal): Promise<never> {
+  const { status, clock, log, meter, scope } = deps
+  const conditions = createConditions(['store/damaged'], { log, gauge: conditionGauge(meter), changed: status.setRepairConditions })
+  const forwardChunks = forwardDamagedChunks(directory, scope)
+  for (let reportedUntilMs = 0; ; await clock.sleep(POLL_INTERVAL_MS, signal)) {
+    // While they open their stores, the writers replace a damaged one themselves.
+    const damage = status.sequence() > 0 ? damageIn(directory) : undefined
+    if (damage !== undefined) deps.onDamage(damage)
+    const reasons = status.isReady() ? (ifPossible(forwardChunks) ?? []) : []
+    for (const path of directory.stores) {
+      const reason = repairReason(path, 'refilling')
+      if (reason === undefined) continue
+      reasons.push(reason)
+      if (status.isReady() && !awaitsState(path, directory, deps)) ifPossible(() => finishRepair(path))
+    }
+    if (reasons.length > 0) reportedUntilMs = clock.nowMs() + REPORTED_MS
+    conditions.set('store/damaged', clock.nowMs() < reportedUntilMs, { reason: reasons.join('; ') || undefined })
+  }
+}
+
+/** Reports whether a store is part of a copy of the state that the replica wants, and does not have yet. */
+function awaitsState(path: string, directory: Directory, { meter, status }: RepairDeps): boolean {
+  const copy = syncedStatePath(directory)
+  if (path !== copy && path !== importPaths(directory).verified) return false
+  const isCopied = meter.threadTotal('drover_replica_state_sync_progress_ratio') === 1
+  return existsSync(dataFile(copy)) && !isCopied && status.baseProgress() === undefined
+}
+
+async function runScrub(data: ScrubThreadData, deps: RepairDeps, signal: AbortSignal): Promise<void> {
+  const { status, clock, log, scope } = deps
+  // The writers must open their stores first.
+  do await clock.sleep(SCRUB_DELAY_MS, signal)
+  while (status.sequence() === 0)
+  const entry = new URL('./workers/scrub.ts', import.meta.url)
+  const thread = openThread({ name: 'scrub', entry, data, resourceLimits: { maxYoungGenerationSizeMb: 1 } })
+  scope.defer(() => {
+    thread.stop()
+    return thread.exited
+  })
+  await thread.stopped.catch((error) =>
+    log.error('the scrub has failed: restart this process to resume it', { reason: messageOf(error) }),
+  )
+}

@@ -1,0 +1,56 @@
+/**
+ * Sets a damaged store aside, so that its sources fill an empty one. A marker file in the store's directory holds the
+ * reason, and its name is the stage of the repair:
+ *
+ * 1. `damaged`: any thread or process has found damage. The store must not be used again.
+ * 2. `refilling`: the data file has been moved away, and the new one is not complete yet.
+ * 3. `repaired`: it remains as a record of the last repair.
+ *
+ * Each step is a rename, so a repair continues after a kill or a power cut.
+ */
+import { existsSync, fsyncSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { lockDirectory } from '#io/node/disk/directory-lock.ts'
+import { freeDiskBytes } from '#io/node/disk/free-space.ts'
+import { bytesOnDisk, dataFile, withFile } from './data-file.ts'
+import { ifPossible } from '#io/node/disk/if-possible.ts'
+
+const SET_ASIDE_FILE = 'damaged.mdb'
+/** The damaged file is kept until the repair ends, unless it takes more than this share of the free space. */
+const KEPT_SHARE_MAX = 0.1
+
+/** Records that the store in the directory `path` is damaged. On a full disk, the empty marker is enough. */
+export function markDamaged(path: string, reason: string): void {
+  ifPossible(() => writeFileSync(join(path, 'damaged'), reason, { flag: 'wx' }))
+}
+
+/** Returns the reason for a store's repair if it is at this stage, or else undefined. */
+export function repairReason(path: string, stage: 'damaged' | 'refilling' | 'repaired'): string | undefined {
+  const marker = join(path, stage)
+  return existsSync(marker) ? ifPossible(() => readFileSync(marker, 'utf8')) || `the store in ${path} is damaged` : undefined
+}
+
+/**
+ * Sets a store aside if it is marked as damaged. No thread of this process may have it open.
+ *
+ * @throws Fault store/locked
+ */
+export function setAsideIfDamaged(path: string): void {
+  if (repairReason(path, 'damaged') === undefined) return
+  const unlock = lockDirectory(path, { code: 'store/locked', what: 'store' })
+  try {
+    const [data, kept] = [dataFile(path), join(path, SET_ASIDE_FILE)]
+    if (existsSync(data) && bytesOnDisk(path) <= KEPT_SHARE_MAX * freeDiskBytes(path)) renameSync(data, kept)
+    for (const file of [data, join(path, 'lock.mdb')]) rmSync(file, { force: true })
+    renameSync(join(path, 'damaged'), join(path, 'refilling'))
+    withFile(path, 'r', fsyncSync) // a marker that came back after a power cut would cost the new store
+  } finally {
+    unlock()
+  }
+}
+
+/** Ends the repair of a store that is complete again, and deletes its damaged file. */
+export function finishRepair(path: string): void {
+  rmSync(join(path, SET_ASIDE_FILE), { force: true })
+  renameSync(join(path, 'refilling'), join(path, 'repaired'))
+}
