@@ -26,6 +26,9 @@ const DIRECT = {
     'dev/anvil.ts',
     'dev/cluster-file.ts',
     'dev/data-directory.ts',
+    'service/repair/crash-loop.ts',
+    'service/repair/scrub.ts',
+    'store/lmdb/set-aside.ts',
     'service/replica/drain-request.ts',
     'service/replica/state-import.ts',
     'service/snapshot/hold.ts',
@@ -51,7 +54,7 @@ const DIRECT = {
 const HARMLESS =
   /^(FileHandle|type|constants|createReadStream|(access|close|exists|glob|l?stat|statfs|mkdir|mkdtemp|read\w*|realpath|rename|rm|rmdir|unlink)(Sync)?)$/
 const OPENERS =
-  /(?<!function )\b(openLmdb|openRefillable|openScratch|createDisk|openDirectoryStorage|createSpools|openLineFile|restoreClient|createSpaceClaim)\(/g
+  /(?<!function )\b(openLmdb|openRefillable|openWatched|openScratch|createDisk|openDirectoryStorage|createSpools|openLineFile|restoreClient|createSpaceClaim)\(/g
 
 test('every file that can write to a disk is classified', () => {
   const writing = sources.filter(({ text }) =>
@@ -64,7 +67,7 @@ test('every file that can write to a disk is classified', () => {
 
 test('every store, log, spool and directory that is opened for writing has a floor', () => {
   const calls = sources
-    .filter(({ path }) => path !== 'store/lmdb/open-refillable.ts') // it passes its options on
+    .filter(({ path }) => path !== 'service/repair/open-refillable.ts') // it passes its options on
     .flatMap(({ path, text }) =>
       [...text.matchAll(OPENERS)].map(({ index }) => `${path}: ${callAt(text, index)}`),
     )

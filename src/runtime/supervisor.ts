@@ -120,7 +120,8 @@ export function superviseChild(
     const onEnd = (reason: string, isInvalid = false): void => {
       if (stopping !== undefined || hasEnded || isKilled || started !== child) return
       hasEnded = true
-      if (options.onExit && !options.restart?.(failedWith)) return ready.reject(options.onExit(reason, failedWith))
+      if (options.onExit && !options.restart?.(failedWith))
+        return ready.reject(options.onExit(reason, failedWith))
       const { failures, pauseMs: backoffMs } = restarts.failed(performance.now())
       const isStuck = failures >= STUCK_FAILURES || isInvalid
       const pauseMs = isStuck ? STUCK_BACKOFF_MS : backoffMs

@@ -79,7 +79,8 @@ export const CONDITIONS = {
     level: 'error',
   },
   'store/damaged': {
-    message: 'a damaged store or chunk is being replaced: other replicas or the node serve its data meanwhile',
+    message:
+      'a damaged store or chunk is being replaced: other replicas or the node serve its data meanwhile',
     resolved: 'the damaged store or chunk has been replaced',
     remedy: 'the repair is automatic, but check the disk and the memory of this machine',
     ready: 'ready',

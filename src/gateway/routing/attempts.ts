@@ -130,7 +130,10 @@ export class Attempts {
     return { ...response, items: [{ ...item, stream: new ResumedStream(item.stream, { reopen, checksum }) }] }
   }
 
-  async #reopen({ request, head, holder: failed, sentMs }: Attempt, signal: AbortSignal): Promise<ByteStream | undefined> {
+  async #reopen(
+    { request, head, holder: failed, sentMs }: Attempt,
+    signal: AbortSignal,
+  ): Promise<ByteStream | undefined> {
     const holder = this.#balancer.pick(request.needs, (link) => isApart(link, failed.link))
     if (holder === undefined) return undefined
     const { client, traceparent, isShared } = request.caller

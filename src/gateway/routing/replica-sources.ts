@@ -121,7 +121,12 @@ export class ReplicaSources {
     if (outcome.kind === 'response')
       return {
         kind: 'answer',
-        value: { kind: 'response', response: this.#deps.attempts.resumable(attempt, outcome.response), head, from: holder.link },
+        value: {
+          kind: 'response',
+          response: this.#deps.attempts.resumable(attempt, outcome.response),
+          head,
+          from: holder.link,
+        },
       }
     if (outcome.kind === 'late' || request.caller.signal.aborted) {
       hedge?.cancel(outcome)

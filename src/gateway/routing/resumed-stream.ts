@@ -3,7 +3,7 @@
  * request and head, so the part that the caller already has is skipped. A checksum confirms that it was the same.
  */
 import type { ByteStream } from '#lib/byte-stream.ts'
-import type { ByteParts } from '#lib/bytes.ts'
+import { type ByteParts, utf8 } from '#lib/bytes.ts'
 
 export interface ResumeDeps {
   /** Requests the response again from another replica. Resolves to undefined if none can serve it. */
@@ -28,7 +28,7 @@ export class ResumedStream implements ByteStream {
     if (this.#hasResumed) return this.#source.next()
     try {
       const parts = await this.#source.next()
-      for (const part of parts ?? []) this.#count(part, this.#sent)
+      for (const part of parts ?? []) this.#count(bytesOf(part), this.#sent)
       return parts
     } catch (error) {
       const rest = await this.#resume()
@@ -54,7 +54,7 @@ export class ResumedStream implements ByteStream {
     while (skipped.bytes < this.#sent.bytes && !signal.aborted) {
       const parts = await source.next()
       if (parts === undefined) return undefined
-      for (const part of parts) {
+      for (const part of parts.map(bytesOf)) {
         const known = part.subarray(0, this.#sent.bytes - skipped.bytes)
         this.#count(known, skipped)
         if (known.length < part.length) rest.push(part.subarray(known.length))
@@ -69,4 +69,8 @@ export class ResumedStream implements ByteStream {
     total.bytes += part.length
     total.sum = this.#deps.checksum(part, total.sum)
   }
+}
+
+function bytesOf(part: ByteParts[number]): Uint8Array {
+  return typeof part === 'string' ? utf8(part) : part
 }

@@ -12,7 +12,7 @@ import { threadAddress } from '#io/net/transport.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createBufferPool } from '#lib/buffer-pool.ts'
-import { utf8 } from '#lib/bytes.ts'
+import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { openScope } from '#lib/scope.ts'
 import type { Link } from '#link/client.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
@@ -25,6 +25,7 @@ import { Router, type RouteResult } from './router.ts'
 import { SilentLoad } from './silent-load.ts'
 import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 import { WITHOUT_NODES } from '#gateway/testing/without-nodes.ts'
+import { checksum } from '#io/node/checksum/crc32c.ts'
 
 const CALL = utf8('{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":[]}')
 const forEver = new AbortController().signal
@@ -97,6 +98,7 @@ async function rig(
     loop,
     silentLoad: new SilentLoad(clock),
     standIns: () => [],
+    checksum,
     clock,
     metrics,
   })
@@ -516,4 +518,37 @@ test('a call is not referred to a replica of another feed, and does not wait for
   assert.equal(links.all('replica').length, 2)
   assert.deepEqual(routed?.response.items[0]?.kind, 'forward')
   await scope.close()
+})
+
+test('another replica continues a streamed response, but only if its own begins with the same bytes', async () => {
+  for (const [again, expected] of [
+    [['a', 'bcde', 'f'], 'abcdef'],
+    [['abcd', 'ef'], 'abcdef'],
+    [['abXd', 'ef'], 'abcd failed'],
+    [['ab'], 'abcd failed'],
+  ] as const) {
+    const { request, replicas, transport, addresses, clock, scope } = await rig([5, 5])
+    for (const [i, replica] of replicas.entries())
+      replica.respond = () => {
+        const isFirst = replicas[1 - i]?.received.length === 0
+        const pages = (isFirst ? ['ab', 'cd'] : again).map((page) => [utf8(page)])
+        const next = async () => {
+          await clock.sleep(5)
+          if (isFirst && pages.length === 0) transport.cut(addresses[i] as string)
+          return pages.shift()
+        }
+        return { ...echoHead(CALL, headAt(5)), items: [{ kind: 'streamed', stream: { next, cancel() {} } }] }
+      }
+    const routed = await request({ ms: 7 })
+    const item = routed.kind === 'response' ? routed.response.items[0] : undefined
+    assert.ok(item?.kind === 'streamed')
+    let text = ''
+    const read = async (): Promise<void> => {
+      for (let parts = await item.stream.next(); parts; parts = await item.stream.next())
+        text += parts.map((part) => fromUtf8(part as Uint8Array)).join('')
+    }
+    await Promise.all([read().catch(() => (text += ' failed')), clock.advance(100)])
+    assert.equal(text, expected)
+    await scope.close()
+  }
 })

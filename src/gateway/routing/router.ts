@@ -104,7 +104,12 @@ export class Router {
     const outcome = await attempt.outcome
     attempts.end(attempt, outcome)
     return outcome.kind === 'response' && !outcome.response.items.some(isRetry)
-      ? { kind: 'response', response: attempts.resumable(attempt, outcome.response), head, from: attempt.holder.link }
+      ? {
+          kind: 'response',
+          response: attempts.resumable(attempt, outcome.response),
+          head,
+          from: attempt.holder.link,
+        }
       : this.#plan(body, options, { arrivedMs, first: [attempt, outcome] })
   }
 

@@ -16,6 +16,7 @@ async function countsFor(behaviour: {
   readonly isProgressing: boolean
   readonly isHalted?: boolean
   readonly isCrashing?: boolean
+  readonly isMarkedDamaged?: boolean
   readonly isBlocked?: boolean
   /** Free disk space, as a share of the floor. */
   readonly free?: number
@@ -27,6 +28,7 @@ async function countsFor(behaviour: {
   const counts = { starts: 0, stops: 0, removals: 0 }
   const host: LocalStoreHost = {
     exists: () => true,
+    isMarkedDamaged: () => behaviour.isMarkedDamaged === true,
     hasSource: () => true,
     mayBeFilled: true,
     spareBytes: (writer) => (behaviour.free ?? 2) - floorOf(writer, { freeDiskBytesMin: 1 }),
@@ -100,4 +102,14 @@ test('LocalStore keeps a store from genesis through faults for which it replaces
       const { removals } = await countsFor({ isBehind: true, isProgressing: true, isFromGenesis, ...fault })
       assert.equal(removals === 0, isFromGenesis, JSON.stringify(fault))
     }
+})
+
+test('LocalStore keeps the other files of a store when one is damaged, however often that happens', async () => {
+  const counts = await countsFor({
+    isBehind: true,
+    isProgressing: true,
+    isCrashing: true,
+    isMarkedDamaged: true,
+  })
+  assert.deepEqual([counts.starts > 3, counts.removals], [true, 0])
 })

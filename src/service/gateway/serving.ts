@@ -19,6 +19,7 @@ import { openExternalEndpoints } from './external-endpoints.ts'
 import type { GatewayValues } from '#options/roles/gateway.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { shareOf } from '#gateway/routing/shared-slots.ts'
+import { checksum } from '#io/node/checksum/crc32c.ts'
 
 /**
  * Nice value of the thread pool, so that compressing large responses does not take CPU time from cheap reads.
@@ -66,7 +67,20 @@ export async function startGatewayIn(
   const requestsQueuedMax = shareOf(gatewayLimits.requestsQueuedMax.value, values.processes)
   return startGateway(
     { ...values, secret, requestsQueuedMax },
-    { transport, peers, clock, outside, random, log, meter, memory: guard, tracer, methodLists, ...deps },
+    {
+      transport,
+      peers,
+      clock,
+      outside,
+      random,
+      log,
+      meter,
+      memory: guard,
+      tracer,
+      methodLists,
+      checksum,
+      ...deps,
+    },
     gatewayScope,
   )
 }

@@ -135,8 +135,8 @@ function startStore(
     if (options.snapshots.length > 0 || options.found?.snapshots || usesSnapshots(options))
       lockLocalChunks(options, scope)
     const onDamage = (reason: string): never => {
- throw new Fault('store/damaged', reason)
-}
+      throw new Fault('store/damaged', reason)
+    }
     await startRepair(options, { clock, log, meter, scope, status, onDamage })
     const data = { options, sharedStatus: buffer, memory: watchMemory(scope) }
     const { applier, stateSyncThread } = spawnWriterThreads(data, { meter, scope })

@@ -48,7 +48,8 @@ export async function probeAfterCrashes(
     let hasStarted = false
     child.on('message', () => (hasStarted = true))
     const [, signal] = await once(child, 'close')
-    if (hasStarted && CRASH_SIGNALS.includes(signal)) markDamaged(path, `reading the store in ${path} ends the process with ${signal}`)
+    if (hasStarted && CRASH_SIGNALS.includes(signal))
+      markDamaged(path, `reading the store in ${path} ends the process with ${signal}`)
   }
   await Promise.all(stores.filter((path) => existsSync(dataFile(path))).map(probe))
 }

@@ -53,17 +53,28 @@ export async function startRepair({ dataPath }: Directory, deps: RepairDeps): Pr
 
 /** Lists the directories of the stores that a replica may have. */
 export function storesIn(directory: Directory): string[] {
-  return [join(directory.dataPath, 'store'), syncedStatePath(directory), basePath(directory), importPaths(directory).verified]
+  return [
+    join(directory.dataPath, 'store'),
+    syncedStatePath(directory),
+    basePath(directory),
+    importPaths(directory).verified,
+  ]
 }
 
 /** Returns the reason for which a store in the directory is marked as damaged, if one is. */
 export function damageIn(directory: Directory): string | undefined {
-  return storesIn(directory).map((path) => repairReason(path, 'damaged')).find(Boolean)
+  return storesIn(directory)
+    .map((path) => repairReason(path, 'damaged'))
+    .find(Boolean)
 }
 
 async function watch(directory: ScrubThreadData, deps: RepairDeps, signal: AbortSignal): Promise<never> {
   const { status, clock, log, meter, scope } = deps
-  const conditions = createConditions(['store/damaged'], { log, gauge: conditionGauge(meter), changed: status.setRepairConditions })
+  const conditions = createConditions(['store/damaged'], {
+    log,
+    gauge: conditionGauge(meter),
+    changed: status.setRepairConditions,
+  })
   const forwardChunks = forwardDamagedChunks(directory, scope)
   for (let reportedUntilMs = 0; ; await clock.sleep(POLL_INTERVAL_MS, signal)) {
     // While they open their stores, the writers replace a damaged one themselves.
@@ -77,7 +88,9 @@ async function watch(directory: ScrubThreadData, deps: RepairDeps, signal: Abort
       if (status.isReady() && !awaitsState(path, directory, deps)) ifPossible(() => finishRepair(path))
     }
     if (reasons.length > 0) reportedUntilMs = clock.nowMs() + REPORTED_MS
-    conditions.set('store/damaged', clock.nowMs() < reportedUntilMs, { reason: reasons.join('; ') || undefined })
+    conditions.set('store/damaged', clock.nowMs() < reportedUntilMs, {
+      reason: reasons.join('; ') || undefined,
+    })
   }
 }
 

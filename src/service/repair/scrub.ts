@@ -27,7 +27,11 @@ interface Step {
 export type Scan = (cursor: string) => Iterable<Step> | AsyncIterable<Step>
 
 /** Runs or continues one pass over `directory`, and awaits `pace` with the bytes of each step. */
-export async function scrub(directory: string, scan: Scan, pace: (bytes: number) => Promise<void>): Promise<void> {
+export async function scrub(
+  directory: string,
+  scan: Scan,
+  pace: (bytes: number) => Promise<void>,
+): Promise<void> {
   const file = join(directory, 'scrub-cursor')
   let savedMs = Number.NEGATIVE_INFINITY
   for await (const { bytes, cursor } of scan(ifPossible(() => readFileSync(file, 'utf8')) ?? '')) {
@@ -52,7 +56,11 @@ export function* scanStore(kv: Pick<KeyValue, 'read'>, cursor = ''): Generator<S
 }
 
 /** Reads every manifest and chunk of a replica's snapshot directory, and collects the faults of the damaged ones. */
-export async function* scanChunks(local: Repository, cursor = '', faults: Fault[] = []): AsyncGenerator<Step> {
+export async function* scanChunks(
+  local: Repository,
+  cursor = '',
+  faults: Fault[] = [],
+): AsyncGenerator<Step> {
   faults.push(...(await local.list('manifests')).faults)
   const chunks = (await local.first.list('chunks')).filter(({ file }) => file > cursor && !file.includes('.'))
   for (const { file: hash, bytes } of chunks.sort((a, b) => (a.file < b.file ? -1 : 1))) {
@@ -62,15 +70,19 @@ export async function* scanChunks(local: Repository, cursor = '', faults: Fault[
   }
 }
 
-function readRows(kv: Pick<KeyValue, 'read'>, table: Table, from: Uint8Array): { bytes: number; next?: Uint8Array } {
+function readRows(
+  kv: Pick<KeyValue, 'read'>,
+  table: Table,
+  from: Uint8Array,
+): { bytes: number; next?: Uint8Array } {
   const untilMs = performance.now() + STEP.msMax
   return reading(kv, (tx) => {
     let bytes = 0
     for (let row = tx.seek(table, from); row !== undefined; row = tx.next(table)) {
-      if (bytes >= STEP.bytesMax || (bytes > 0 && performance.now() > untilMs)) return { bytes, next: row.key.slice() }
+      if (bytes >= STEP.bytesMax || (bytes > 0 && performance.now() > untilMs))
+        return { bytes, next: row.key.slice() }
       bytes += Math.max(ROW_BYTES_MIN, row.key.length + row.value.length)
     }
     return { bytes }
   })
 }
-

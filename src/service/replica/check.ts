@@ -56,7 +56,10 @@ export async function checkStore(values: OptionValues<typeof checkOptions>): Pro
   if (store.identity() === undefined)
     throw new Fault('check/empty', `the store in ${values.dataPath} is still empty`)
   if (store.identity()?.holds === 'index')
-    throw new Fault('store/part', 'the files are intact, but there is no state root to check: a replica with --serve index stores no state')
+    throw new Fault(
+      'store/part',
+      'the files are intact, but there is no state root to check: a replica with --serve index stores no state',
+    )
   if (!store.hasPartialState()) store.flushDiffLayers()
   const progress = startProgress(process.stderr)
   const startedMs = performance.now()

@@ -10,8 +10,7 @@ import { createBufferPool } from '#lib/buffer-pool.ts'
 import { freeDiskBytes } from '#io/node/disk/free-space.ts'
 import { floorOf } from '#io/storage/disk-floor.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import { openLmdb } from '#store/lmdb/key-value.ts'
-import { openRefillable } from '#store/lmdb/open-refillable.ts'
+import { openRefillable } from '#service/repair/open-refillable.ts'
 import type { MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
 import { createStateFetcher } from '#replica/rpc/state-fetch/state-fetcher.ts'
 import { createMasterClient } from '#replica/rpc/state-fetch/master-client.ts'
@@ -94,11 +93,12 @@ export function openBaseReader(
   replica: Pick<ReplicaOptions, 'dataPath'>,
   defer: (close: () => Promise<void>) => void,
 ): ReadonlyBaseStore {
-  const kv = openLmdb({ path: basePath(replica), mode: 'reader', durable: false })
+  const kv = openRefillable({ path: basePath(replica), mode: 'reader', durable: false })
   defer(() => kv.close())
   return openReadonlyBaseStore(kv)
 }
 
-function basePath({ dataPath }: Pick<ReplicaOptions, 'dataPath'>): string {
+/** Returns the directory of the base store. */
+export function basePath({ dataPath }: Pick<ReplicaOptions, 'dataPath'>): string {
   return join(dataPath, 'base')
 }

@@ -138,9 +138,10 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
     feed,
     checkpointAt: feed && (await prepareCheckpoint(values, store, { ...task, feed })),
   }).catch((error: unknown) => {
- if (error instanceof Fault && error.code === 'snapshot/unproven' && error.detail['part'] === 'state') markSyncedStateWrong(values, store)
- throw error
-})
+    if (error instanceof Fault && error.code === 'snapshot/unproven' && error.detail['part'] === 'state')
+      markSyncedStateWrong(values, store)
+    throw error
+  })
   const { history = [] } = snapshot
   const blobs = allBlobsOf(snapshot)
   const added = [

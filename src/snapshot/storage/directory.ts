@@ -107,4 +107,3 @@ export function openDirectoryFiles(
     close,
   }
 }
-

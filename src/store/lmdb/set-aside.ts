@@ -27,7 +27,9 @@ export function markDamaged(path: string, reason: string): void {
 /** Returns the reason for a store's repair if it is at this stage, or else undefined. */
 export function repairReason(path: string, stage: 'damaged' | 'refilling' | 'repaired'): string | undefined {
   const marker = join(path, stage)
-  return existsSync(marker) ? ifPossible(() => readFileSync(marker, 'utf8')) || `the store in ${path} is damaged` : undefined
+  return existsSync(marker)
+    ? ifPossible(() => readFileSync(marker, 'utf8')) || `the store in ${path} is damaged`
+    : undefined
 }
 
 /**

@@ -190,7 +190,11 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     void Atomics.store(numbers, FIELDS[field], BigInt(value))
   const conditions = (): readonly ConditionCode[] =>
     conditionsIn(
-      load('conditions') | load('stateSyncConditions') | load('trieConditions') | load('backfillConditions') | load('repairConditions'),
+      load('conditions') |
+        load('stateSyncConditions') |
+        load('trieConditions') |
+        load('backfillConditions') |
+        load('repairConditions'),
     )
   const ahead = (): number => (get('applied') < get('aheadUntil') ? get('aheadNumber') : 0)
   return {

@@ -13,7 +13,11 @@ await new Promise((resolve) => process.send?.('started', resolve))
 try {
   // Only a writer can take a store back to its checkpoint after a power cut.
   const kv = openWatched({ path, mode: 'writer', durable: true, floorBytes: 0 })
-  await scrub(path, (cursor) => scanStore(kv, cursor), () => setImmediate()).finally(() => kv.close())
+  await scrub(
+    path,
+    (cursor) => scanStore(kv, cursor),
+    () => setImmediate(),
+  ).finally(() => kv.close())
 } catch (error) {
   // Damage has been marked, and the parent meets any other fault itself.
   if (!(error instanceof Fault)) throw error

@@ -16,7 +16,7 @@ import { freeDiskBytes } from '#io/node/disk/free-space.ts'
 import { floorOf } from '#io/storage/disk-floor.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import type { LmdbKeyValue } from '#store/lmdb/key-value.ts'
-import { openRefillable } from '#store/lmdb/open-refillable.ts'
+import { openRefillable } from '#service/repair/open-refillable.ts'
 import { readShared } from '#io/node/memory/shared.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
@@ -195,19 +195,16 @@ await runThread('applier', async ({ scope, onCommand }) => {
   )
 })
 
-/** Opens the store for writing. One that is damaged is discarded, and then refilled from a snapshot or the feed. */
+/** Opens the store for writing. One that is damaged is set aside, and then refilled from a snapshot or the feed. */
 function openWriter(path: string, log: Logger): LmdbKeyValue {
   const onRecovered = (): void =>
     log.info('unclean shutdown: the store resumes from its last checkpoint', { path })
-  return openRefillable(
-    {
-      path,
-      mode: 'writer',
-      durable: false,
-      access: 'random',
-      onRecovered,
-      floorBytes: floorOf('blocks', options),
-    },
-    () => log.warn('rebuilding a damaged store', { code: 'store/damaged', path }),
-  )
+  return openRefillable({
+    path,
+    mode: 'writer',
+    durable: false,
+    access: 'random',
+    onRecovered,
+    floorBytes: floorOf('blocks', options),
+  })
 }

@@ -1,0 +1,167 @@
+import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import { existsSync, mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test, { type TestContext } from 'node:test'
+import { silent } from '#io/logger.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { reading, type Table, TABLES } from '#io/storage/key-value.ts'
+import { utf8 } from '#lib/bytes.ts'
+import { openScope } from '#lib/scope.ts'
+import { checkStore } from '#service/replica/check.ts'
+import { u32 } from '#store/codec/bytes.ts'
+import { dataFile } from '#store/lmdb/data-file.ts'
+import { finishRepair, markDamaged, repairReason, setAsideIfDamaged } from '#store/lmdb/set-aside.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { probeAfterCrashes } from './crash-loop.ts'
+import { openRefillable, openWatched } from './open-refillable.ts'
+import { storesIn } from './repair.ts'
+import { scanStore, scrub } from './scrub.ts'
+
+const WRITER = { mode: 'writer', durable: true } as const
+const KEY = Uint8Array.of(0)
+const isMarked = (path: string): boolean => repairReason(path, 'damaged') !== undefined
+
+function newDirectory(t: TestContext): string {
+  const path = mkdtempSync(join(tmpdir(), 'drover-repair-'))
+  t.after(() => rmSync(path, { recursive: true }))
+  return path
+}
+
+async function fill(path: string): Promise<string> {
+  const kv = openRefillable({ path, ...WRITER })
+  kv.write((tx) => TABLES.forEach((table) => tx.put(table, KEY, utf8(`<${table}>`))))
+  await kv.close()
+  return path
+}
+
+/** A second call restores the bit. */
+function flipBit(path: string, table: Table): void {
+  const bytes = readFileSync(dataFile(path))
+  const at = bytes.indexOf(`<${table}>`) - 1
+  writeFileSync(dataFile(path), bytes.with(at, bytes.readUInt8(at) ^ 1), { flag: 'r+' })
+}
+
+test('scanStore finds and marks damage in every table', async (t) => {
+  const path = await fill(newDirectory(t))
+  for (const table of TABLES) {
+    flipBit(path, table)
+    const scan = async (): Promise<void> => {
+      const kv = openWatched({ path, mode: 'reader', durable: true })
+      await Array.fromAsync(scanStore(kv)).finally(() => kv.close())
+    }
+    await assert.rejects(scan, { code: 'store/damaged' }, table)
+    rmSync(join(path, 'damaged'))
+    flipBit(path, table)
+    await scan()
+  }
+})
+
+test('scrub continues an interrupted pass, and starts over without a valid cursor', async (t) => {
+  const [path, kv] = [newDirectory(t), memoryKeyValue()]
+  kv.write((tx) => {
+    for (let i = 0; i < 1_000; i++) tx.put('accounts', u32(i), new Uint8Array(2_044))
+  })
+  let total = 0
+  const run = (after = (): void => {}) =>
+    scrub(
+      path,
+      (cursor) => scanStore(kv, cursor),
+      async (bytes) => ((total += bytes), after()),
+    )
+  await assert.rejects(run(() => assert.fail('killed')))
+  await run()
+  assert.equal(total, 2_048_000)
+  writeFileSync(join(path, 'scrub-cursor'), 'storage 0x0')
+  await run()
+  assert.equal(total, 2 * 2_048_000)
+})
+
+test('openRefillable replaces a store that is marked or cannot be opened, but not one that is in use', async (t) => {
+  const path = newDirectory(t)
+  for (const length of [undefined, 0, 5_000, 12_288]) {
+    await fill(path)
+    if (length === undefined) markDamaged(path, 'a reason')
+    else truncateSync(dataFile(path), length)
+    const kv = openRefillable({ path, ...WRITER })
+    assert.equal(
+      reading(kv, (tx) => tx.get('meta', KEY)),
+      undefined,
+    )
+    assert.ok(existsSync(join(path, 'damaged.mdb')))
+    finishRepair(path)
+    assert.ok(!existsSync(join(path, 'damaged.mdb')))
+    markDamaged(path, 'a reason')
+    assert.throws(() => setAsideIfDamaged(path), { code: 'store/locked' })
+    await kv.close()
+  }
+})
+
+test('a reader of a file that has been set aside does not mark its successor', async (t) => {
+  const path = await fill(newDirectory(t))
+  flipBit(path, 'logs')
+  const old = openWatched({ path, mode: 'reader', durable: true })
+  markDamaged(path, 'a reason')
+  setAsideIfDamaged(path)
+  assert.throws(() => Array.from(scanStore(old)), { code: 'store/damaged' })
+  await old.close()
+  assert.ok(!isMarked(path))
+})
+
+test('checkStore marks every damaged store of a directory, and no other', async (t) => {
+  const dataPath = newDirectory(t)
+  const stores = await Promise.all(storesIn({ dataPath }).map(fill))
+  for (const path of stores.slice(1)) flipBit(path, 'receipts')
+  await assert.rejects(checkStore({ dataPath, freeDiskBytesMin: 0 }), { code: 'store/damaged' })
+  assert.deepEqual(stores.map(isMarked), [false, true, true, true])
+})
+
+test('after exitOnDamage, no thread can catch damage', async (t) => {
+  for (const start of ['read()', 'new Worker(import.meta.filename)']) {
+    const path = await fill(newDirectory(t))
+    flipBit(path, 'logs')
+    const script = join(path, 'read.mjs')
+    writeFileSync(
+      script,
+      `import { writeSync } from 'node:fs'
+      import { isMainThread, Worker } from 'node:worker_threads'
+      import { exitOnDamage, openWatched } from '${import.meta.resolve('./open-refillable.ts')}'
+      function read() {
+        const kv = openWatched({ path: import.meta.dirname, mode: 'reader', durable: true })
+        try { kv.read().get('logs', Uint8Array.of(0)) } catch { writeSync(1, 'caught') }
+      }
+      if (isMainThread) { exitOnDamage(); ${start} } else read()`,
+    )
+    const { signal, stdout, stderr } = spawnSync(process.execPath, [script], { encoding: 'utf8' })
+    assert.match(stderr, /\[store\/damaged\]/)
+    assert.deepEqual([signal, stdout, isMarked(path)], ['SIGKILL', '', true])
+  }
+})
+
+test('after repeated crashes, only a store whose reader crashes is marked', async (t) => {
+  const dataPath = newDirectory(t)
+  const names = ['healthy', 'SIGKILL', 'early', 'SIGBUS', 'SIGABRT']
+  const stores = await Promise.all(names.map((name) => fill(join(dataPath, name))))
+  // The probe sends itself the signal in its store's name.
+  const preload = join(dataPath, 'crash.cjs')
+  writeFileSync(
+    preload,
+    `const [name, { send }] = [require('node:path').basename(process.argv[2]), process]
+    process.chdir(__dirname)
+    if (name === 'early') process.kill(process.pid, 'SIGABRT')
+    if (name.startsWith('SIG')) process.send = (message) => send.call(process, message, () => process.kill(process.pid, name))`,
+  )
+  process.execArgv.push(`--require=${preload}`)
+  t.after(() => process.execArgv.pop())
+  const [scope, runs] = [openScope('test'), join(dataPath, 'unfinished-runs')]
+  t.after(() => scope.close())
+  const start = () => probeAfterCrashes({ dataPath, stores }, { log: silent, clock: createClock(), scope })
+  for (let i = 0; i < 3; i++) await start()
+  assert.deepEqual([readFileSync(runs, 'utf8'), stores.some(isMarked)], ['3', false])
+  writeFileSync(runs, '100')
+  await start()
+  assert.deepEqual(stores.map(isMarked), [false, false, false, true, true])
+  await scope.close()
+  assert.ok(!existsSync(runs))
+})

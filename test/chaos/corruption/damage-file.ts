@@ -1,0 +1,25 @@
+/** The faults of a bad disk. They change a file in place, so a process that has it open or mapped sees them too. */
+import { closeSync, ftruncateSync, openSync, readFileSync, writeSync } from 'node:fs'
+import type { Prng } from '#lib/prng.ts'
+
+export const FAULTS = ['flipped bit', 'zeroed page', 'truncated file'] as const
+const PAGE_BYTES = 4_096
+
+/** Damages a drawn page that holds data, and returns the offset. A quarter of the draws hit the first two or the last. */
+export function damageFile(path: string, fault: (typeof FAULTS)[number], random: Prng): number {
+  const [bytes, zeros] = [readFileSync(path), Buffer.alloc(PAGE_BYTES)]
+  const pages: number[] = []
+  for (let at = 0; at < bytes.length; at += PAGE_BYTES)
+    if (!zeros.equals(bytes.subarray(at, at + PAGE_BYTES))) pages.push(at)
+  const page = random.pick(random.chance(0.25) ? [...pages.slice(0, 2), ...pages.slice(-1)] : pages)
+  const length = Math.min(PAGE_BYTES, bytes.length - page)
+  // The header of a page is small, but decides how the rest is read.
+  const at = page + random.between(0, Math.min(random.chance(0.25) ? 160 : length, length) - 1)
+  const file = openSync(path, 'r+')
+  if (fault === 'flipped bit')
+    writeSync(file, Uint8Array.of((bytes[at] as number) ^ (1 << random.between(0, 7))), 0, 1, at)
+  else if (fault === 'zeroed page') writeSync(file, zeros, 0, length, page)
+  else ftruncateSync(file, random.pick([at, page]))
+  closeSync(file)
+  return at
+}
