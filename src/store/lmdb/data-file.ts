@@ -2,7 +2,7 @@
  * LMDB's data file, as far as it must be known before it is mapped. lmdb trusts the meta pages and the length of the
  * file, so they are checked here. All other pages are checked as they are read (vendor/lmdb/checksums.h).
  */
-import { closeSync, fstatSync, openSync, readSync, statSync } from 'node:fs'
+import { closeSync, fstatSync, openSync, readSync, rmSync, statSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { checksum } from '#io/node/checksum/crc32c.ts'
@@ -30,6 +30,12 @@ const READ_ATTEMPTS = 50
 /** Returns the path of LMDB's data file in a store directory. */
 export function dataFile(directory: string): string {
   return join(directory, 'data.mdb')
+}
+
+/** Removes the files of a store, except the lock of the process that holds it. */
+export function discardStore(directory: string): void {
+  rmSync(dataFile(directory), { force: true })
+  rmSync(join(directory, 'lock.mdb'), { force: true })
 }
 
 /** Writes the dirty pages of a store to disk, without blocking its writer. */

@@ -12,7 +12,7 @@ import { existsSync, fsyncSync, readFileSync, renameSync, rmSync, writeFileSync 
 import { join } from 'node:path'
 import { lockDirectory } from '#io/node/disk/directory-lock.ts'
 import { freeDiskBytes } from '#io/node/disk/free-space.ts'
-import { bytesOnDisk, dataFile, withFile } from './data-file.ts'
+import { bytesOnDisk, dataFile, discardStore, withFile } from './data-file.ts'
 import { ifPossible } from '#io/node/disk/if-possible.ts'
 
 const SET_ASIDE_FILE = 'damaged.mdb'
@@ -43,7 +43,7 @@ export function setAsideIfDamaged(path: string): void {
   try {
     const [data, kept] = [dataFile(path), join(path, SET_ASIDE_FILE)]
     if (existsSync(data) && bytesOnDisk(path) <= KEPT_SHARE_MAX * freeDiskBytes(path)) renameSync(data, kept)
-    for (const file of [data, join(path, 'lock.mdb')]) rmSync(file, { force: true })
+    discardStore(path)
     renameSync(join(path, 'damaged'), join(path, 'refilling'))
     withFile(path, 'r', fsyncSync) // a marker that came back after a power cut would cost the new store
   } finally {
