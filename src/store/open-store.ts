@@ -261,12 +261,12 @@ function bindSnapshot(
     ))
   let storedTrie: StoredTrie | undefined
   const trie = (): StoredTrie => (storedTrie ??= readTrie(tx, status))
-  const trieFrom = (kind: 'verified' | 'mismatch'): number | undefined => {
+  const trieFrom = (): number | undefined => {
     const found = trie()
-    return found.kind === kind ? Math.max(found.from, historyFrom) : undefined
+    return found.kind === 'verified' ? Math.max(found.from, historyFrom) : undefined
   }
-  const trieRowsIf = (kind: 'verified' | 'mismatch', number: number, pace?: Pace): TrieReader | undefined =>
-    number >= (trieFrom(kind) ?? Number.POSITIVE_INFINITY)
+  const trieRows = (number = head.number, pace?: Pace): TrieReader | undefined =>
+    number >= (trieFrom() ?? Number.POSITIVE_INFINITY)
       ? trieAt(tx, { number, head: head.number, widening: status.widening }, pace)
       : undefined
   const revision = once(() =>
@@ -313,9 +313,8 @@ function bindSnapshot(
       const rows = this.trieRows(number, pace)
       return rows && proofsOf(rows)
     },
-    trieRows: (number = head.number, pace) => trieRowsIf('verified', number, pace),
-    unverifiedTrieRows: (number = head.number) => trieRowsIf('mismatch', number),
-    proofsFrom: () => trieFrom('verified'),
+    trieRows,
+    proofsFrom: trieFrom,
     trieStatus: () => describeTrie(trie()),
     first,
     baseMarker,

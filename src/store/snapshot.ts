@@ -125,8 +125,6 @@ export interface Snapshot {
   /** Returns the oldest block that has proofs and trie rows, or undefined if the store has no verified trie. */
   proofsFrom(): number | undefined
   trieStatus(): TrieStatus
-  /** Like `trieRows`, but only for a trie with the status `mismatch`. Use it to find the wrong leaf, never to serve. */
-  unverifiedTrieRows(number?: number): TrieReader | undefined
   /** Returns the hash of a canonical block, or undefined above the head. Below `chainFrom`, only some are known. */
   hashAt(number: number): BlockHash | undefined
   header(number: number): Header | undefined

@@ -44,7 +44,7 @@ export interface Store {
    */
   buildTrie(leavesMax: number): TrieStep
   /**
-   * Starts a build of the trie, or of one range of its keys after the base state has been corrected there. The trie
+   * Starts a build of the trie, or of one range of its keys. The trie
    * is not used until `buildTrie` has verified it again.
    */
   rebuildTrie(range?: KeyRange): void

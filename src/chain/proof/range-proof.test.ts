@@ -7,7 +7,8 @@ import type { TrieEntry } from '#chain/trie/trie-root.ts'
 import { toHex } from '#lib/bytes.ts'
 import { createPrng, type Prng } from '#lib/prng.ts'
 import { proveRange } from './range-proof.ts'
-import { diffTries, readLeaf } from './trie-diff.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { descend, type LeafDifference, neededHash, rootPair, type SubtreePair } from './trie-diff.ts'
 import { type ServedTrie, serveTrie } from './testing/served-trie.ts'
 
 const prng = createPrng('ranges')
@@ -96,7 +97,20 @@ test('proveRange rejects a proof with an altered node', () => {
   }
 })
 
-test('diffTries finds exactly the leaves that differ, and readLeaf reads them', async () => {
+function* diffTries(
+  both: Record<'ours' | 'theirs', ServedTrie>,
+  pair: SubtreePair | undefined,
+): Generator<LeafDifference> {
+  if (pair === undefined) return
+  const nodeOf = (side: keyof typeof both) =>
+    both[side]
+      .proof(pair.path)
+      .find((node) => toHex(keccak256(node)) === toHex(neededHash(pair[side]) ?? ZERO))
+  for (const next of descend(pair, nodeOf('ours'), nodeOf('theirs')))
+    yield* 'key' in next ? [next] : diffTries(both, next)
+}
+
+test('descend finds exactly the leaves that differ', () => {
   const valuesOf = ({ leaves }: ServedTrie) =>
     new Map(leaves.map(({ key, value }) => [toHex(key), toHex(value)]))
   for (const theirs of tries.slice(0, 30)) {
@@ -114,10 +128,8 @@ test('diffTries finds exactly the leaves that differ, and readLeaf reads them', 
       (key) => left.get(key) !== right.get(key),
     )
     const found: unknown[] = []
-    for await (const leaf of diffTries(ours, theirs)) {
+    for (const leaf of diffTries({ ours, theirs }, rootPair(ours.root, theirs.root)))
       found.push([leaf.key, leaf.ours, leaf.theirs].map((bytes) => bytes && toHex(bytes)))
-      assert.deepEqual(await readLeaf(theirs, leaf.key), leaf.theirs)
-    }
     assert.deepEqual(new Set(found), new Set(expected.map((key) => [key, left.get(key), right.get(key)])))
   }
 })

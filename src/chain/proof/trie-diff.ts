@@ -7,9 +7,7 @@
  */
 import { nibbleAt, setNibble } from '#chain/trie/nibbles.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { equalBytes, type Hex, toHex } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
+import { equalBytes, toHex } from '#lib/bytes.ts'
 import { decodeNode } from './decode-node.ts'
 import { Branch, type Child, Extension, Leaf, type Node, referenceOf } from './trie-node.ts'
 
@@ -86,61 +84,8 @@ export function descend(
   return pairs
 }
 
-export interface ProvableTrie {
-  readonly root: Uint8Array
-  /** Returns at least the nodes on the path to a hashed key, in any order. */
-  proof(key: Uint8Array): Promise<readonly Uint8Array[]> | readonly Uint8Array[]
-}
-
-/**
- * Yields every leaf that is not the same in both tries, depth first, so that it holds only one path at a time.
- *
- * @throws Fault chain/trie-proof if a proof lacks a node; chain/malformed; and whatever `proof` throws
- */
-export async function* diffTries(ours: ProvableTrie, theirs: ProvableTrie): AsyncGenerator<LeafDifference> {
-  const [fetchOurs, fetchTheirs] = [createNodeFetcher(ours), createNodeFetcher(theirs)]
-  const stack: (SubtreePair | LeafDifference | undefined)[] = [rootPair(ours.root, theirs.root)]
-  for (let next = stack.pop(); next !== undefined; next = stack.pop()) {
-    if ('key' in next) yield next
-    else {
-      const ourNode = await fetchOurs(next.ours, next.path)
-      stack.push(...descend(next, ourNode, await fetchTheirs(next.theirs, next.path)).reverse())
-    }
-  }
-}
-
-/**
- * Returns the proven value of a hashed key, or undefined if the trie has no such leaf.
- *
- * @throws the same Faults as {@link diffTries}
- */
-export async function readLeaf(trie: ProvableTrie, key: Uint8Array): Promise<Uint8Array | undefined> {
-  const fetchNode = createNodeFetcher(trie)
-  for (let [child, depth] = [topOf(trie.root), 0]; child !== undefined; depth++) {
-    const node = nodeOf(child, await fetchNode(child, key), { path: key, depth })
-    if (node instanceof Leaf) return equalBytes(node.key, key) ? node.value : undefined
-    child = childOf(node, depth, nibbleAt(key, depth))
-  }
-  return undefined
-}
-
 function topOf(root: Uint8Array): Child | undefined {
   return toHex(root) === EMPTY_TRIE_ROOT ? undefined : root
-}
-
-/** Creates a function that fetches a subtree's top node. It keeps the last proof, which may have the next node too. */
-function createNodeFetcher({ proof }: ProvableTrie) {
-  let nodes = new Map<Hex, Uint8Array>()
-  return async (subtree: Child | undefined, path: Uint8Array): Promise<Uint8Array | undefined> => {
-    const needed = neededHash(subtree)
-    if (needed === undefined) return undefined
-    const hash = toHex(needed)
-    if (!nodes.has(hash)) nodes = new Map((await proof(path)).map((node) => [toHex(keccak256(node)), node]))
-    const rlp = nodes.get(hash)
-    if (rlp === undefined)
-      throw new Fault('chain/trie-proof', `invalid proof: it lacks the trie node ${hash}`)
-    return rlp
-  }
 }
 
 /** Decodes a subtree's top node. A reference that is shorter than a hash is the node itself. */

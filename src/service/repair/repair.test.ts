@@ -49,7 +49,11 @@ test('scanStore finds and marks damage in every table', async (t) => {
     flipBit(path, table)
     const scan = async (): Promise<void> => {
       const kv = openWatched({ path, mode: 'reader', durable: true })
-      await Array.fromAsync(scanStore(kv)).finally(() => kv.close())
+      await scrub(
+        path,
+        () => scanStore(kv),
+        async () => {},
+      ).finally(() => kv.close())
     }
     await assert.rejects(scan, { code: 'store/damaged' }, table)
     rmSync(join(path, 'damaged'))

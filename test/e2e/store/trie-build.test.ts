@@ -5,8 +5,6 @@ import { sized } from '#test/support/size.ts'
 import { refOf } from '#chain/block/frame.ts'
 import { stateRoot } from '#chain/block/roots.ts'
 import { valuesBefore } from '#chain/delta/values-before.ts'
-import { leafValue } from '#chain/trie/leaves.ts'
-import { storageOwner } from '#chain/trie/rows.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { bigintTo, compareBytes, concatBytes, toHex, utf8 } from '#lib/bytes.ts'
 import { type KeyValue, reading } from '#io/storage/key-value.ts'
@@ -32,7 +30,6 @@ import {
   FIRST,
   genesisWorld,
   rootOf,
-  SLOTS,
   worldBuilder,
 } from '#store/testing/trie-world.ts'
 import { stateRootOf } from '#store/trie/block-trie.ts'
@@ -116,9 +113,7 @@ test('the build finds any changed, missing or extra entry, and its range alone r
     const from = keyOf(wrong)
     assert.equal(build(store).kind, 'mismatch', toHex(from))
     assert.equal(build(store).kind, 'mismatch', 'a second look must not accept the trie')
-    assert.ok(
-      inSnapshot(store, (view) => !view.trieRows() && !view.proofsAt(FIRST) && view.unverifiedTrieRows()),
-    )
+    assert.ok(inSnapshot(store, (view) => !view.trieRows() && !view.proofsAt(FIRST)))
     fillSyncedState(copy, refOf(builder.genesis.header), entries)
     store.rebuildTrie({ from, to: entries.map(keyOf).find((key) => compareBytes(key, from) > 0) ?? END_KEY })
     let leaves = 0
@@ -172,13 +167,6 @@ test('a mismatched trie follows blocks, and is verified only while a block hides
   const frame = builder.next({ ...difference(genesisWorld, world), stateRoot: rootOf(world) })
   const before = inSnapshot(flat, (view) => valuesBefore(frame.delta, view.stateAt(FIRST)))
   store.commit((writer) => writer.apply({ ...frame, before: { ...before, slotValues: bigintTo(8n, 32) } }))
-  const [owner, slot] = [
-    storageOwner(keccak256(ADDRESSES[3] as Uint8Array)),
-    keccak256(SLOTS[1] as Uint8Array),
-  ]
-  const valueAt = (number: number) =>
-    inSnapshot(store, (view) => leafValue(view.unverifiedTrieRows(number) ?? assert.fail(), owner, slot)?.[0])
-  assert.deepEqual([valueAt(FIRST), valueAt(FIRST + 1)], [9, 2])
   assert.deepEqual(build(store), { kind: 'verified', from: FIRST + 1 })
   // The frame's previous value was wrong too.
   store.commit((writer) => void writer.undo())

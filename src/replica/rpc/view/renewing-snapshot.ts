@@ -180,7 +180,6 @@ function facade(underlying: Underlying): Omit<Snapshot, keyof ReturnType<typeof 
     },
     proofsFrom: () => underlying.current.proofsFrom(),
     trieStatus: () => underlying.current.trieStatus(),
-    unverifiedTrieRows: () => undefined, // never served
     hashAt: (number) => underlying.current.hashAt(number),
     header: (number) => underlying.current.header(kept(number)),
     numberOf: (hash) => underlying.current.numberOf(hash),
