@@ -28,6 +28,7 @@ import { openLookups, type ChunkReader } from '#store/chunks/lookup.ts'
 import { createStateRequester } from '#link/codec/state-sync.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
 import { ifPossible } from '#io/node/disk/if-possible.ts'
+import { replaceFile } from '#io/node/disk/small-file.ts'
 
 /** Marks a directory as owned by a replica, which deletes all other snapshots from it. */
 const OWNER_MARKER = 'owned-by-replica'
@@ -174,8 +175,8 @@ export function lockLocalChunks(owner: Owner & Pick<BaseOptions, 'snapshots'>, s
     const isShared = owner.snapshots.some((location) => resolve(location) === path)
     if (isShared || (readdirSync(path).includes('chunks') && !existsSync(join(path, OWNER_MARKER))))
       throw new Error('it is a snapshot repository; each replica needs its own empty directory')
-    writeFileSync(join(path, OWNER_MARKER), '')
     ifPossible(() => makeDirectory(join(path, DAMAGE_REPORTS)))
+    if (!existsSync(join(path, OWNER_MARKER))) replaceFile(join(path, OWNER_MARKER), '')
   } catch (cause) {
     throw new Fault(
       'options/invalid',

@@ -32,7 +32,7 @@ import { waitFor } from '#test/support/wait.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { damageFile, FAULTS } from './damage-file.ts'
 
-const FAST = ['--sync-duty-cycle', '100']
+const FAST = ['--sync-duty-cycle', '100', '--compute-threads', '0']
 /** Longer than the scrub's pause between two passes. */
 const HEAL_MS = 150_000
 const LAST_KEY = new Uint8Array(100).fill(0xff)
@@ -52,7 +52,13 @@ function drawn(setup: Setup, folder: string, count: number): Trial[] {
   return Array.from({ length: count }, (_, i) => {
     const [fault, isStopped] = [FAULTS[i % FAULTS.length] ?? assert.fail(), i % 2 === 1]
     const name = `${fault} in ${folder}, ${isStopped ? 'stopped' : 'running'}`
-    return { name, setup, folder, isStopped, damage: (file, random) => damageFile(file, fault, random) }
+    return {
+      name,
+      setup,
+      folder,
+      isStopped,
+      damage: (file, random) => damageFile(file, fault, random, contentOf(file)),
+    }
   })
 }
 
@@ -67,7 +73,7 @@ function aimed(
     const row = reading(kv, (tx) => Buffer.from(find(tx, rig) ?? assert.fail(`${what} is not stored`)))
     await kv.close()
     withFile(path, 'r+', (file) => {
-      const bytes = readAt(file, 0, readLastCommit(path, file).usedBytes)
+      const bytes = contentOf(path)
       const middle = row.length >> 1
       for (let at = bytes.indexOf(row); at >= 0; at = bytes.indexOf(row, at + 1))
         writeSync(file, Uint8Array.of(row.readUInt8(middle) ^ 1), 0, 1, at + middle)
@@ -319,6 +325,12 @@ async function isStoreIntact(path: string): Promise<boolean> {
     if (faultCode(error) === undefined) throw error
     return false
   }
+}
+
+/** Reads the part of a file that is in use. That of a store is sparse, and may be as long as its map. */
+function contentOf(path: string): Buffer {
+  if (!path.endsWith('.mdb')) return readFileSync(path)
+  return withFile(path, 'r', (file) => readAt(file, 0, readLastCommit(path, file).usedBytes))
 }
 
 function identityOf(file: string): string | undefined {

@@ -1,8 +1,10 @@
-/** Entry file of the scrub thread, which reads a data directory over and over, slowly and at a low priority. */
+/**
+ * Entry file of the scrub thread, which reads a data directory over and over. It pauses between steps instead of running
+ * at a low priority, at which a busy machine would stall it inside a read transaction.
+ */
 import { workerData } from 'node:worker_threads'
 import { Fault } from '#lib/fault.ts'
 import { createClock } from '#io/node/clock/clock.ts'
-import { lowerOwnPriority } from '#io/node/thread/priority.ts'
 import { runThread } from '#runtime/worker-entry.ts'
 import { openWatched } from '#service/repair/open-refillable.ts'
 import { scanChunks, scanStore, scrub } from '#service/repair/scrub.ts'
@@ -24,7 +26,6 @@ const EXPECTED = ['store/damaged', 'store/not-found', 'snapshot/storage']
 const data = workerData as ScrubThreadData
 
 await runThread('scrub', async ({ scope }) => {
-  lowerOwnPriority()
   if (usesSnapshots(data)) installCommittedWasm() // manifests are named by keccak-256
   const clock = createClock()
   const pace = (bytes: number): Promise<void> => clock.sleep(bytes / BYTES_PER_MS, scope.signal)
