@@ -5,6 +5,7 @@ export const SLOW_UNIT_FILES: readonly string[] = [
   'src/cluster-file/cluster-file.test.ts',
   'src/service/gateway/ports.test.ts',
   'src/service/gossip/discovery.test.ts',
+  'src/service/repair/repair.test.ts',
   'src/options/check-addresses.test.ts',
   'src/runtime/exit.test.ts',
   'src/runtime/young-generation.test.ts',
@@ -65,6 +66,8 @@ export const LONG_FILES: readonly string[] = [
   'tools/site.e2e.test.ts',
   // It waits for a scrub.
   'test/e2e/control/damage.e2e.test.ts',
+  // It restarts a replica many times.
+  'test/e2e/store/damage.e2e.test.ts',
   // Tests of benchmarks and other development tools.
   'test/bench/scale/scale.e2e.test.ts',
   'test/bench/workload/workload.e2e.test.ts',

@@ -15,7 +15,7 @@ import { basePath } from '#service/replica/missing-state.ts'
 import { importPaths, syncedStatePath } from '#service/replica/synced-state.ts'
 import { forwardDamagedChunks } from '#service/snapshot/locations.ts'
 import { dataFile } from '#store/lmdb/data-file.ts'
-import { finishRepair, repairReason, setAsideIfDamaged } from '#store/lmdb/set-aside.ts'
+import { finishRepair, markIfTruncated, repairReason, setAsideIfDamaged } from '#store/lmdb/set-aside.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { createConditions } from '#telemetry/conditions.ts'
 import { probeAfterCrashes } from './crash-loop.ts'
@@ -43,6 +43,7 @@ interface RepairDeps extends Pick<Runtime, 'log' | 'clock' | 'meter' | 'scope'> 
  */
 export async function startRepair({ dataPath }: Directory, deps: RepairDeps): Promise<void> {
   const directory = { dataPath, stores: storesIn({ dataPath }) }
+  directory.stores.forEach(markIfTruncated)
   directory.stores.forEach(setAsideIfDamaged)
   await probeAfterCrashes(directory, deps)
   deps.scope.signal.throwIfAborted()

@@ -8,11 +8,11 @@
  *
  * Each step is a rename, so a repair continues after a kill or a power cut.
  */
-import { existsSync, fsyncSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, fsyncSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { lockDirectory } from '#io/node/disk/directory-lock.ts'
 import { freeDiskBytes } from '#io/node/disk/free-space.ts'
-import { bytesOnDisk, dataFile, discardStore, withFile } from './data-file.ts'
+import { bytesOnDisk, damaged, dataFile, discardStore, PAGE_BYTES, withFile } from './data-file.ts'
 import { ifPossible } from '#io/node/disk/if-possible.ts'
 
 const SET_ASIDE_FILE = 'damaged.mdb'
@@ -22,6 +22,12 @@ const KEPT_SHARE_MAX = 0.1
 /** Records that the store in the directory `path` is damaged. On a full disk, the empty marker is enough. */
 export function markDamaged(path: string, reason: string): void {
   ifPossible(() => writeFileSync(join(path, 'damaged'), reason, { flag: 'wx' }))
+}
+
+/** Marks a store that lacks its meta pages, which readers take for one that is just being created. */
+export function markIfTruncated(path: string): void {
+  const { size = Number.POSITIVE_INFINITY } = statSync(dataFile(path), { throwIfNoEntry: false }) ?? {}
+  if (size < 2 * PAGE_BYTES) markDamaged(path, damaged(path, 'its file is truncated').message)
 }
 
 /** Returns the reason for a store's repair if it is at this stage, or else undefined. */

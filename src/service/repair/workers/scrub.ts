@@ -10,6 +10,7 @@ import { openWatched } from '#service/repair/open-refillable.ts'
 import { scanChunks, scanStore, scrub } from '#service/repair/scrub.ts'
 import { localChunksPath, openLocalChunks, usesSnapshots } from '#service/snapshot/locations.ts'
 import { installCommittedWasm } from '#runtime/wasm.ts'
+import { markIfTruncated } from '#store/lmdb/set-aside.ts'
 
 export interface ScrubThreadData {
   readonly dataPath: string
@@ -42,6 +43,7 @@ await runThread('scrub', async ({ scope }) => {
     })
   for (const path of data.stores)
     repeat(async () => {
+      markIfTruncated(path)
       const kv = openWatched({ path, mode: 'reader', durable: false, access: 'random' })
       await scrub(path, (cursor) => scanStore(kv, cursor), pace).finally(() => kv.close())
     })

@@ -120,20 +120,17 @@ test('masters prove blocks on a local store', needs('geth'), async (t) => {
     },
   )
 
-  await step(
-    'a damaged store is replaced, here from a peer, while witnesses keep the head moving',
-    async () => {
-      writeFileSync(join(m1.dataPath, 'local-store', 'store', 'data.mdb'), new Uint8Array(16_384).fill(7))
-      const again = await pool.addMaster('m1', '--client', rig.socket, '--state=sync', ...FAST)
-      await grow(1)
-      await again.process.waitForLog(/deleted the local store.*corrupt/)
-      await grow(1)
-      await untilLocal(again)
-      await grow(2)
-      assert.ok((await again.metric(PROVEN)) >= 2)
-      await again.process.kill('SIGKILL')
-    },
-  )
+  await step('a damaged store is replaced while witnesses keep the head moving', async () => {
+    writeFileSync(join(m1.dataPath, 'local-store', 'store', 'data.mdb'), new Uint8Array(16_384).fill(7))
+    const again = await pool.addMaster('m1', '--client', rig.socket, '--state=sync', ...FAST)
+    await grow(1)
+    await again.process.waitForLog(/is being replaced.*corrupt/)
+    await grow(1)
+    await untilLocal(again)
+    await grow(2)
+    assert.ok((await again.metric(PROVEN)) >= 2)
+    await again.process.kill('SIGKILL')
+  })
 
   await step('a store gives its disk space back when too little is free', async () => {
     const again = await pool.addMaster('m1', '--client', rig.socket, '--min-free-disk', '900000GiB')
