@@ -227,6 +227,15 @@ groups:
           summary: "{{ $labels.instance }}: the disk is full: block writes are paused"
           description: Free disk space; writing resumes automatically.
           runbook: docs/operations/runbooks.md#droverstoredisklow
+      - alert: DroverStoreDamaged
+        expr: drover_replica_condition{code="store/damaged"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: a damaged store or chunk is being replaced: other replicas or the node serve its data meanwhile"
+          description: The repair is automatic, but check the disk and the memory of this machine.
+          runbook: docs/operations/runbooks.md#droverstoredamaged
       - alert: DroverStateSyncStalled
         expr: drover_replica_condition{code="state-sync/stalled"} == 1
         for: 5m
@@ -290,6 +299,15 @@ groups:
           summary: "{{ $labels.instance }}: the feed is unreachable or rejects the connection: retrying"
           description: See the log for the reason; check the feed host or the brokers, and the network.
           runbook: docs/operations/runbooks.md#droverfeedunreachable
+      - alert: DroverFeedTruncated
+        expr: drover_replica_condition{code="feed/truncated"} == 1 or drover_master_condition{code="feed/truncated"} == 1 or drover_gateway_condition{code="feed/truncated"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the feed has lost its newest records: waiting for the masters to publish those blocks again"
+          description: Check that a master runs and that its node has caught up; on Kafka, set flush.messages=1 on the topic.
+          runbook: docs/operations/runbooks.md#droverfeedtruncated
       - alert: DroverFeedDamaged
         expr: drover_replica_condition{code="feed/damaged"} == 1 or drover_master_condition{code="feed/damaged"} == 1
         for: 15s

@@ -26,6 +26,7 @@ export const MASTER_CONDITIONS = [
   'feed/unconfirmed',
   'feed/damaged',
   'feed/unreachable',
+  'feed/truncated',
   'feed/silent',
   'maintenance/overdue',
 ] as const satisfies readonly ConditionCode[]

@@ -15,6 +15,7 @@ export const REPLICA_CONDITIONS = [
   'feed/disputed',
   'feed/damaged',
   'feed/unreachable',
+  'feed/truncated',
   'feed/silent',
   'feed/low-retention',
   'fork/stopped',

@@ -141,6 +141,7 @@ export async function runClusterFaults({ quick, flags, log }: ChaosOptions): Pro
     const startedMs = performance.now()
     try {
       await cluster.run(trial, createPrng(seed))
+      assert.deepEqual(violations.splice(0), [])
       log(`seed ${seed}: ${trial.name}: healed, ${Math.round((performance.now() - startedMs) / 1_000)} s`)
     } catch (error) {
       violations.push(
