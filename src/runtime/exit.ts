@@ -35,7 +35,13 @@ export function exitOnBrokenPipe(): void {
 
 /** Terminates the process with the signal immediately, bypassing its handlers. */
 export function raiseSignal(signal: NodeJS.Signals): void {
-  if (process.pid === 1) process.exit(128 + constants.signals[signal]) // see `exitOnSignalAsInit`
+  // See `exitOnSignalAsInit`. `process.exit` would wait for a blocked thread, whereas a new program ends all threads.
+  if (process.pid === 1)
+    process.execve?.(
+      process.execPath,
+      ['node', '--eval', `process.exit(${128 + constants.signals[signal]})`],
+      {},
+    )
   process.removeAllListeners(signal)
   process.kill(process.pid, signal)
 }
