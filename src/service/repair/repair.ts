@@ -77,10 +77,12 @@ async function watch(directory: ScrubThreadData, deps: RepairDeps, signal: Abort
     changed: status.setRepairConditions,
   })
   const forwardChunks = forwardDamagedChunks(directory, scope)
+  let wasMarked = false
   for (let reportedUntilMs = 0; ; await clock.sleep(POLL_INTERVAL_MS, signal)) {
-    // While they open their stores, the writers replace a damaged one themselves.
-    const damage = status.sequence() > 0 ? damageIn(directory) : undefined
-    if (damage !== undefined) deps.onDamage(damage)
+    const damage = damageIn(directory)
+    // A writer that finds damage while it opens its store replaces it at once, so a marker must last to count.
+    if (damage !== undefined && wasMarked) deps.onDamage(damage)
+    wasMarked = damage !== undefined
     const reasons = status.isReady() ? (ifPossible(forwardChunks) ?? []) : []
     for (const path of directory.stores) {
       const reason = repairReason(path, 'refilling')
