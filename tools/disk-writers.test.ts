@@ -19,6 +19,12 @@ const DIRECT = {
     'store/lmdb/reserve.ts',
     'telemetry/node/line-file.ts',
   ],
+  'they write a marker or a hint, which may be lost': [
+    'service/repair/crash-loop.ts',
+    'service/repair/scrub.ts',
+    'service/snapshot/locations.ts',
+    'store/lmdb/set-aside.ts',
+  ],
   'they replace a small file': [
     'cluster-file/create.ts',
     'io/node/disk/small-file.ts',
@@ -43,7 +49,7 @@ const DIRECT = {
 const HARMLESS =
   /^(FileHandle|type|constants|createReadStream|(access|close|exists|glob|l?stat|statfs|mkdir|mkdtemp|read\w*|realpath|rename|rm|rmdir|unlink)(Sync)?)$/
 const OPENERS =
-  /(?<!function )\b(openLmdb|openRefillable|openScratch|createDisk|openDirectoryStorage|createSpools|openLineFile|restoreClient|createSpaceClaim)\(/g
+  /(?<!function )\b(openLmdb|openRefillable|openWatched|openScratch|createDisk|openDirectoryStorage|createSpools|openLineFile|restoreClient|createSpaceClaim)\(/g
 
 test('every file that can write to a disk is classified', () => {
   const writing = sources.filter(({ text }) =>
@@ -70,7 +76,7 @@ test('docs/internals/files.md says how the files of every writer are checked, sy
 
 test('every store, log, spool and directory that is opened for writing has a floor', () => {
   const calls = sources
-    .filter(({ path }) => path !== 'store/lmdb/open-refillable.ts') // it passes its options on
+    .filter(({ path }) => path !== 'service/repair/open-refillable.ts') // it passes its options on
     .flatMap(({ path, text }) =>
       [...text.matchAll(OPENERS)].map(({ index }) => `${path}: ${callAt(text, index)}`),
     )
@@ -78,7 +84,7 @@ test('every store, log, spool and directory that is opened for writing has a flo
   const isCovered = /floorOf\(|floorBytes|freeBytesMin|mode: 'reader'|\.syncDirectory$/
   assert.deepEqual(
     calls.filter((call) => !isCovered.test(call)),
-    ['service/control/gateway-group.ts: createDisk(directory)'], // it only replaces a small file, and a floor limits appends
+    Array(2).fill('service/control/gateway-group.ts: createDisk(directory)'), // it only rewrites small files, and a floor limits appends
   )
 })
 

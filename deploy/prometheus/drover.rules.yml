@@ -227,6 +227,15 @@ groups:
           summary: "{{ $labels.instance }}: the disk is full: block writes are paused"
           description: Free disk space; writing resumes automatically.
           runbook: docs/operations/runbooks.md#droverstoredisklow
+      - alert: DroverStoreDamaged
+        expr: drover_replica_condition{code="store/damaged"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: a damaged store or chunk is being replaced: other replicas or the node serve its data meanwhile"
+          description: The repair is automatic, but check the disk and the memory of this machine.
+          runbook: docs/operations/runbooks.md#droverstoredamaged
       - alert: DroverStateSyncStalled
         expr: drover_replica_condition{code="state-sync/stalled"} == 1
         for: 5m

@@ -46,6 +46,7 @@ const FIELDS = {
   backfillConditions: 25,
   headRollback: 26,
   safeRollback: 27,
+  repairConditions: 28,
 } as const
 const FIELDS_BYTES = 8 * Object.keys(FIELDS).length
 
@@ -88,7 +89,7 @@ export interface SharedStatus {
   /** The replica has reached the end that the feed had at startup. */
   isReady(): boolean
   setReady(): void
-  /** The replica's active conditions, as reported by its applier, state syncer, trie builder and backfill. */
+  /** The replica's active conditions, as reported by its applier, state syncer, trie builder, backfill and repair. */
   conditions(): readonly ConditionCode[]
   /** The condition that is shown to callers. Cheap enough to read on every request. */
   shownCondition(): ConditionCode | undefined
@@ -99,6 +100,7 @@ export interface SharedStatus {
   setStateSyncConditions(codes: readonly ConditionCode[]): void
   setTrieConditions(codes: readonly ConditionCode[]): void
   setBackfillConditions(codes: readonly ConditionCode[]): void
+  setRepairConditions(codes: readonly ConditionCode[]): void
   /** Whole seconds since the last feed record was received. */
   silentSeconds(): number
   setSilentSeconds(seconds: number): void
@@ -194,7 +196,11 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     void Atomics.store(numbers, FIELDS[field], BigInt(value))
   const conditions = (): readonly ConditionCode[] =>
     conditionsIn(
-      load('conditions') | load('stateSyncConditions') | load('trieConditions') | load('backfillConditions'),
+      load('conditions') |
+        load('stateSyncConditions') |
+        load('trieConditions') |
+        load('backfillConditions') |
+        load('repairConditions'),
     )
   const ahead = (): number => (get('applied') < get('aheadUntil') ? get('aheadNumber') : 0)
   return {
@@ -231,6 +237,7 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     setStateSyncConditions: (codes) => set('stateSyncConditions', conditionBits(codes)),
     setTrieConditions: (codes) => set('trieConditions', conditionBits(codes)),
     setBackfillConditions: (codes) => set('backfillConditions', conditionBits(codes)),
+    setRepairConditions: (codes) => set('repairConditions', conditionBits(codes)),
     silentSeconds: () => get('silentSeconds'),
     setSilentSeconds: (seconds) => set('silentSeconds', Math.floor(seconds)),
     backfillProgress() {

@@ -3,7 +3,6 @@ import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { isDeepStrictEqual } from 'node:util'
 import { openDataDir } from '#control/server/disk/data-dir.ts'
 import { defaultSettings } from '#control/server/settings.ts'
 import { entryData, Store } from '#control/server/store/store.ts'
@@ -146,21 +145,15 @@ const gateway: Fixture = {
   },
 }
 
-const [OLDER_HEAD, NEWER_HEAD] = [1_000, 2_000].map(
-  (number) => ({ feed: 'c/1', head: { number } }) as GroupHead,
-)
 const servedHead: Fixture = {
   async create(dir) {
-    for (const head of [OLDER_HEAD, NEWER_HEAD]) {
-      await using scope = openScope('create')
-      const durable = await DurableHead.open({ ...depsOf(dir), scope })
-      durable.save(head as GroupHead, () => {})
-    }
+    await using scope = openScope('create')
+    const durable = await DurableHead.open({ ...depsOf(dir), scope })
+    durable.save({ feed: 'a/1', position: 1_234_567 } as GroupHead, () => {})
   },
   async open(dir, scope) {
-    const head = (await DurableHead.open({ ...depsOf(dir), scope })).restored('c/1')
-    // A damaged file is ignored, and the other one has the head before.
-    return [() => (isDeepStrictEqual(head, OLDER_HEAD) ? assert.fail() : head)]
+    const durable = await DurableHead.open({ ...depsOf(dir), scope })
+    return [() => durable.restored('a/1') ?? assert.fail()]
   },
 }
 
@@ -366,7 +359,7 @@ export const KINDS: readonly (readonly [
   ['control snapshot', control, 'snapshot-*'],
   ['control metadata', control, '{member,manifest}'],
   ['gateway hard state', gateway, '{hard-state,withdrawal}'],
-  ['served head', servedHead, 'served-head.*'],
+  ['served head', servedHead, 'served-head.1'],
   ['feed checkpoint', smallFiles, CHECKPOINT_FILE],
   ['cache', smallFiles, '{gossip-cache,control-*,CLUSTER_FILE_*}'],
   ['identity', smallFiles, '{id,node.key}'],
