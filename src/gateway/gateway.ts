@@ -100,6 +100,7 @@ import { SelfCheck } from './self-check/self-check.ts'
 import { EarlierHead } from './forward/earlier-head.ts'
 import { nodeReports } from './forward/node-reports.ts'
 import { NodeLoad } from './status/node-load.ts'
+import type { ResumeDeps } from './routing/resumed-stream.ts'
 
 /** Response buffers of 32 KiB kept for reuse (16 MiB). */
 const POOLED_CHUNKS_MAX = 512
@@ -130,6 +131,7 @@ export interface WorkerDeps {
 export interface GatewayDeps {
   /** Undefined for a standalone gateway, which belongs to no gateway group. */
   readonly sharing?: GroupConfig | undefined
+  readonly durableHead?: HeadDeps['durableHead']
   readonly worker?: WorkerDeps | undefined
   readonly transport: Transport
   readonly peers?: PeerTable
@@ -146,6 +148,8 @@ export interface GatewayDeps {
     | undefined
   /** Without a guard, the gateway never detects memory pressure. */
   readonly memory?: MemoryGuard
+  /** Without it, a streamed response fails with its replica. */
+  readonly checksum?: ResumeDeps['checksum']
   /** Without the lists, there is no self-check. */
   readonly methodLists?: (() => MethodLists) | undefined
   /** Undefined if tracing is off. */
@@ -285,6 +289,7 @@ function createCluster({ options, deps, monitoring: { metrics, conditions }, sco
     requestFeedEnd: (address, requested) => links.get(address)?.requestFeedEnd(requested),
     giveUp: (address) => silentLoad.abandon(links.get(address)),
     hasStandIn: () => standIn.isAvailable() || (deps.outside?.upstream.length ?? 0) > 0,
+    durableHead: deps.durableHead,
     learn: feedMoves.notify,
     moved: newHeads.notify,
   }
@@ -333,6 +338,7 @@ function createRouting({ options, deps, monitoring }: Context, cluster: Layers['
       silentLoad,
       loop,
       standIns: forwarder.standIns,
+      checksum: deps.checksum,
       clock,
       metrics,
       log,
@@ -491,6 +497,8 @@ function headInputOf({ address, group, member, roundTrip }: Link, status: Status
     head: status.head,
     routable: status.phase === 'ready',
     isStale: status.conditions?.includes('feed/stale'),
+    isAheadOfFeed: status.conditions?.includes('feed/truncated'),
+    rollbacks: status.kind === 'status' ? status.rollbacks : undefined,
     timeoutMs: statusTimeoutMs(roundTrip),
   }
 }

@@ -66,6 +66,7 @@ import { SettingsTracker } from './profile/settings-tracker.ts'
 import { traceFormatField } from '#chain/trace-format.ts'
 import { RecentBlocks } from '#master/session/recent-blocks.ts'
 import { forwardUntilRestart, mayOutlive } from './session/pipeline-failure.ts'
+import type { Backlog } from './source/witness-prefetcher.ts'
 import { Healer } from './publish/healer.ts'
 
 /** How long a stopping master waits for its last records to reach the feed. */
@@ -79,7 +80,7 @@ export interface Follower {
    *
    * @throws Fault master/foreign-client, master/foreign-generation, master/foreign-cluster,
    *   master/duplicate-id, master/foreign-chain, master/fenced, master/quorum-mismatch, master/no-state,
-   *   master/missing-method, store/foreign, feed/replaced
+   *   master/missing-method, store/foreign, feed/replaced, feed/truncated
    */
   run(signal: AbortSignal): Promise<void>
   phase(): Phase
@@ -203,7 +204,7 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   const { readBack, work, onRecord } = createFeedReader(session, given)
   const { folder } = deps
   const blockTime = createBlockTime()
-  const safeReports = new SafeReports(() => readBack.heads()?.safe)
+  const safeReports = new SafeReports(() => readBack.heads())
   forwarding.spawn('poll', (until) => pollClient(session, safeReports, blockTime, until))
   const accept: ChainSource['accept'] = (found) =>
     retryForever(session, () => chain.accept(found), forwarding.signal)
@@ -228,7 +229,7 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
     },
     accept,
   }
-  const identity = await joinFeed(options, { link, readBack, chain: retried, random: deps.random }, signal)
+  const identity = await joinFeed(options, { link, readBack, chain: retried, folder }, signal)
   const publisher = new Publisher({
     ...deps,
     link,
@@ -292,6 +293,9 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
     fromFeed,
   })
   startBackgroundTasks(session, { ...joinedFeed, maintenance, walker }, scope)
+  scope.spawn('prefetch witnesses', async (until) =>
+    chain.prefetcher?.run(() => backlogOf(session, chain), until),
+  )
   const fencedWalker = enforceFences(walker, publisher, feed)
   const gapDeps = { ...feed, client, chain, publisher, onSkip: (after: number) => prover.onSkip(after) }
   const createHealer = () => new Healer(gapDeps, options.healLeavesMax)
@@ -301,6 +305,17 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
     blockTime,
     signal,
   )
+}
+
+function backlogOf(session: Session, chain: ChainSource): Backlog {
+  const { witness } = chain.profile.now()
+  const usesWitnesses = session.source?.() === 'witness' && chain.rules().now().config.noRules === undefined
+  return {
+    proven: session.provenHead?.().number ?? 0,
+    published: session.clusterHead() ?? 0,
+    head: session.polledChain?.blocks[0].number ?? 0,
+    method: usesWitnesses && 'method' in witness ? witness.method : undefined,
+  }
 }
 
 async function identifyClient(

@@ -45,7 +45,7 @@ export interface Store {
    */
   buildTrie(leavesMax: number): TrieStep
   /**
-   * Starts a build of the trie, or of one range of its keys after the base state has been corrected there. The trie
+   * Starts a build of the trie, or of one range of its keys. The trie
    * is not used until `buildTrie` has verified it again.
    */
   rebuildTrie(range?: KeyRange): void
@@ -160,6 +160,8 @@ export interface StoreWriter {
   repair(change: Partial<RepairMarker>): void
   /** Sets the safe, finalized and verified blocks. Only apply and undo move the head. */
   setFinality(finality: Omit<Heads, 'head'>): void
+  /** The next feed position to read, within this transaction. */
+  position(): number
   /** Stores the fork-choice state, which may have any size, and the next feed position to read. */
   setMachine(position: number, state: Uint8Array): void
   /**

@@ -78,6 +78,14 @@ export const CONDITIONS = {
     ready: 'unready',
     level: 'error',
   },
+  'store/damaged': {
+    message:
+      'a damaged store or chunk is being replaced: other replicas or the node serve its data meanwhile',
+    resolved: 'the damaged store or chunk has been replaced',
+    remedy: 'the repair is automatic, but check the disk and the memory of this machine',
+    ready: 'ready',
+    level: 'warn',
+  },
   'state-sync/stalled': {
     message: 'state sync is stalled: the node serves the missing state',
     resolved: 'state sync has resumed',
@@ -148,6 +156,21 @@ export const CONDITIONS = {
     remedy: 'see the log for the reason; check the feed host or the brokers, and the network',
     ready: 'ready',
     level: 'warn',
+  },
+  'feed/truncated': {
+    message: 'the feed has lost its newest records: waiting for the masters to publish those blocks again',
+    resolved: 'continuing on the feed after the loss of its newest records',
+    remedy:
+      'check that a master runs and that its node has caught up; on Kafka, set flush.messages=1 on the topic',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'feed/damaged': {
+    message: 'the next record on the feed is damaged',
+    resolved: 'the feed is readable again',
+    remedy: 'see the log for its place; repair the feed, or start a new generation',
+    ready: 'ready',
+    level: 'error',
   },
   'feed/silent': {
     message: 'the feed is connected, but delivers no records',

@@ -38,7 +38,7 @@ const INITIAL_SYNC_BLOCKS_MIN = 100_000
 /** Some archive nodes build the witness of an old block by reverting every newer one. */
 const OLD_BLOCK_DEPTH = 1_024
 
-export interface ChainSource extends Pick<ProverDeps, 'isFarBehind'> {
+export interface ChainSource extends Pick<ProverDeps, 'isFarBehind' | 'prefetcher'> {
   readonly chainId: bigint
   readonly profile: ProfileTracker
   readonly store: LocalStore | undefined
@@ -121,6 +121,7 @@ export async function identifyChain(
     profile,
     store,
     isFarBehind,
+    prefetcher: given.prefetcher,
     peer: sharedPeer,
     readReplicaTrie: given.readReplicaTrie,
     storeWaitMs: maySkip && local ? local.waitMs : Number.POSITIVE_INFINITY,

@@ -15,6 +15,7 @@ import {
 } from '#telemetry/condition-table.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { SHARED_SETTINGS_BYTES, SharedSettings } from './shared-settings.ts'
+import type { Rollbacks } from '#chain/block/decided-head.ts'
 
 const FIELDS = {
   sequence: 0,
@@ -43,6 +44,9 @@ const FIELDS = {
   trieSeconds: 23,
   syncedStateOpen: 24,
   backfillConditions: 25,
+  headRollback: 26,
+  safeRollback: 27,
+  repairConditions: 28,
 } as const
 const FIELDS_BYTES = 8 * Object.keys(FIELDS).length
 
@@ -76,13 +80,16 @@ export interface SharedStatus {
    */
   headAtMs(): number
   setHeadAtMs(wallMs: number): void
+  /** They are set before the commit that lowers a block. */
+  rollbacks(): Rollbacks
+  setRollbacks(rollbacks: Rollbacks): void
   /** The end of the feed at startup, which is the target of catch-up. */
   feedEnd(): number
   setFeedEnd(position: number): void
   /** The replica has reached the end that the feed had at startup. */
   isReady(): boolean
   setReady(): void
-  /** The replica's active conditions, as reported by its applier, state syncer, trie builder and backfill. */
+  /** The replica's active conditions, as reported by its applier, state syncer, trie builder, backfill and repair. */
   conditions(): readonly ConditionCode[]
   /** The condition that is shown to callers. Cheap enough to read on every request. */
   shownCondition(): ConditionCode | undefined
@@ -93,6 +100,7 @@ export interface SharedStatus {
   setStateSyncConditions(codes: readonly ConditionCode[]): void
   setTrieConditions(codes: readonly ConditionCode[]): void
   setBackfillConditions(codes: readonly ConditionCode[]): void
+  setRepairConditions(codes: readonly ConditionCode[]): void
   /** Whole seconds since the last feed record was received. */
   silentSeconds(): number
   setSilentSeconds(seconds: number): void
@@ -188,7 +196,11 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     void Atomics.store(numbers, FIELDS[field], BigInt(value))
   const conditions = (): readonly ConditionCode[] =>
     conditionsIn(
-      load('conditions') | load('stateSyncConditions') | load('trieConditions') | load('backfillConditions'),
+      load('conditions') |
+        load('stateSyncConditions') |
+        load('trieConditions') |
+        load('backfillConditions') |
+        load('repairConditions'),
     )
   const ahead = (): number => (get('applied') < get('aheadUntil') ? get('aheadNumber') : 0)
   return {
@@ -203,6 +215,11 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     },
     applied: () => get('applied'),
     setApplied: (position) => set('applied', position),
+    rollbacks: () => ({ head: get('headRollback'), safe: get('safeRollback') }),
+    setRollbacks({ head, safe }) {
+      set('headRollback', head)
+      set('safeRollback', safe)
+    },
     headAtMs: () => get('headAt'),
     setHeadAtMs: (wallMs) => set('headAt', Math.floor(wallMs)),
     feedEnd: () => get('feedEnd'),
@@ -220,6 +237,7 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     setStateSyncConditions: (codes) => set('stateSyncConditions', conditionBits(codes)),
     setTrieConditions: (codes) => set('trieConditions', conditionBits(codes)),
     setBackfillConditions: (codes) => set('backfillConditions', conditionBits(codes)),
+    setRepairConditions: (codes) => set('repairConditions', conditionBits(codes)),
     silentSeconds: () => get('silentSeconds'),
     setSilentSeconds: (seconds) => set('silentSeconds', Math.floor(seconds)),
     backfillProgress() {
