@@ -258,7 +258,7 @@ function bindSnapshot(
   const baseLayers = (): BaseLayers =>
     (below ??= new BaseLayers(
       layers,
-      { first, hashAt, prunedBelow: prunedBelow(status) },
+      { first, hashAt, isInGap: (number) => isInGap(tx, status, number), prunedBelow: prunedBelow(status) },
       { tx, snapshot: baseMarker() },
     ))
   let storedTrie: StoredTrie | undefined

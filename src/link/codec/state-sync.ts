@@ -67,7 +67,10 @@ const MESSAGES = {
   /** Served by a replica: the requested contract codes that it has. */
   codes: { request: { hashes: list }, response: { codes: list } },
   /** Served by a replica: see store/trie/read-nodes.ts. `root` is empty if the replica has no trie. */
-  trieNodes: { request: { block, revision: number, wanted: rows }, response: { root: bytes, nodes: list } },
+  trieNodes: {
+    request: { block, revision: number, wanted: rows },
+    response: { root: bytes, nodes: list, head: number },
+  },
   /** Served by a replica: the approximate number of storage slots of the contract with this address hash. */
   slotCount: { request: { account: bytes }, response: { slots: number } },
   /**

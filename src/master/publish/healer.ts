@@ -11,12 +11,13 @@
  * take the next step.
  */
 import { type BlockRef, describeBlock, sameBlock } from '#chain/block/block-ref.ts'
+import { refOf } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
 import { type AccountDiff, deltaFromDiffs } from '#chain/delta/state-diff.ts'
 import type { SnapRequester } from '#devp2p/peer.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
-import { concatBytes } from '#lib/bytes.ts'
+import { concatBytes, equalBytes } from '#lib/bytes.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchHeaderAt, fetchRef } from '#master/client/fetch.ts'
@@ -66,6 +67,8 @@ interface Position {
   readonly nodeHead: number
 }
 
+type StoredState = Omit<TrieNodesRequest, 'wanted'> & Pick<TrieNodes, 'root'>
+
 /** Heals one gap. */
 export class Healer {
   readonly #deps: HealerDeps
@@ -90,9 +93,12 @@ export class Healer {
   async step(signal: AbortSignal): Promise<void> {
     const { readBack, publisher, onSkip, log } = this.#deps
     const at = { block: readBack.heads()?.head as BlockRef, revision: readBack.trust().revision() }
-    const { root } = await this.#readTrie({ ...at, wanted: [] })
+    const { root, head } = await this.#readTrie({ ...at, wanted: [] })
     const position = await this.#locate(at.block)
     const { parent, feedHead, nodeHead } = position
+    const isAhead = head > feedHead.number
+    if (isAhead && sameBlock(parent, feedHead) && (await this.#republish({ ...at, root }, head, signal)))
+      return
     const child = await this.#fetchHeader(parent.number + 1)
     // If masters must agree, the first frame of a block decides whether it ends the gap.
     const proposed = readBack.trust().levelOf(child.hash)
@@ -103,9 +109,10 @@ export class Healer {
     const { accounts, isComplete } = await this.#diff({ ...at, root }, { pivot, leavesMax }, signal)
     onSkip(parent.number)
     let last = parent
-    // After a reorg the difference does not apply, and the stores must first move to the node's branch.
-    let emptyTo = Math.min(nodeHead, feedHead.number + 1)
-    if (sameBlock(parent, feedHead)) {
+    // After a reorg the difference does not apply, and the stores must first move to the node's branch. One that is
+    // ahead of the feed returns to it once that is as high.
+    let emptyTo = Math.min(nodeHead, Math.max(head, feedHead.number + 1))
+    if (sameBlock(parent, feedHead) && !isAhead) {
       last = await this.#publishChild(
         parent,
         accounts,
@@ -116,6 +123,32 @@ export class Healer {
     while (last.number < emptyTo && !signal.aborted) last = await this.#publishChild(last, [])
     await publisher.flushed()
     log.info('healing a gap in the feed', { block: last.number, pivot: pivot.number })
+  }
+
+  /**
+   * Publishes blocks that the feed has lost (decision 94) with their own changes, as far as the store has their
+   * states. Returns whether there were any.
+   */
+  async #republish(from: StoredState, storeHead: number, signal: AbortSignal): Promise<boolean> {
+    const { readBack, publisher } = this.#deps
+    const { number } = from.block
+    if (number <= readBack.trust().healingTo()) return false
+    if (!equalBytes(from.root, (await this.#fetchHeader(number)).stateRoot)) return false
+    let at = from
+    while (at.block.number < storeHead) {
+      const pivot = await this.#fetchHeader(at.block.number + 1)
+      const next = { ...at, block: refOf(pivot), root: pivot.stateRoot }
+      const stored = await this.#readTrie({ ...next, wanted: [] }).catch((error: unknown) => {
+        if (error instanceof Fault) return undefined
+        throw error
+      })
+      if (stored === undefined || !equalBytes(stored.root, next.root)) break
+      const { accounts } = await this.#diff(at, { pivot, leavesMax: Infinity, isStored: true }, signal)
+      await this.#publishChild(at.block, accounts, pivot)
+      at = next
+    }
+    await publisher.flushed()
+    return at !== from
   }
 
   async #locate(feedHead: BlockRef): Promise<Position> {
@@ -146,8 +179,12 @@ export class Healer {
 
   /** Compares the tries. After a failure, the next step is smaller or has a newer pivot. */
   async #diff(
-    { root, ...at }: Omit<TrieNodesRequest, 'wanted'> & Pick<TrieNodes, 'root'>,
-    { pivot, leavesMax }: { readonly pivot: Header; readonly leavesMax: number },
+    { root, ...at }: StoredState,
+    {
+      pivot,
+      leavesMax,
+      isStored,
+    }: { readonly pivot: Header; readonly leavesMax: number; readonly isStored?: true },
     signal: AbortSignal,
   ): ReturnType<typeof diffStatesUpTo> {
     const { chain, clock } = this.#deps
@@ -157,13 +194,18 @@ export class Healer {
     const node = snapNodes(request, roots, signal)
     const nodes: NodeSource['nodes'] = async (missing, received) => {
       const { before = [], after = [] } = Object.groupBy(missing, ({ side }) => side)
-      const rows = before.map(({ owner, path, hash }) => ({
-        key: owner ? concatBytes(owner, path) : path,
-        value: hash,
-      }))
-      while (rows.length > 0)
-        await received.add((await this.#readTrie({ ...at, wanted: rows.splice(0, TRIE_NODES_MAX) })).nodes)
-      await node.nodes(after, received)
+      const read = async (block: BlockRef, wanted: typeof missing): Promise<void> => {
+        const rows = wanted.map(({ owner, path, hash }) => ({
+          key: owner ? concatBytes(owner, path) : path,
+          value: hash,
+        }))
+        while (rows.length > 0)
+          await received.add(
+            (await this.#readTrie({ ...at, block, wanted: rows.splice(0, TRIE_NODES_MAX) })).nodes,
+          )
+      }
+      await read(at.block, before)
+      await (isStored ? read(refOf(pivot), after) : node.nodes(after, received))
     }
     const deps = { source: { ...node, nodes }, cache: this.#cache, slices: new TimeSlices(clock, signal) }
     try {

@@ -46,12 +46,12 @@ export function requireTrusted(snapshot: Snapshot): void {
  */
 export function requireApplied(store: Pick<Store, 'snapshot'>, block: BlockRef): void {
   withSyncedState(store, (snapshot, { since }) => {
-    if (block.number < since.number || !hasApplied(snapshot, block))
-      throw notReady(`state was read at block ${describeBlock(block)}, which this replica has not applied`)
     if (snapshot.isInGap(block.number))
       throw notReady(
         `state was read at block ${block.number}, which is in a gap of the feed: use a later block`,
       )
+    if (block.number < since.number || !hasApplied(snapshot, block))
+      throw notReady(`state was read at block ${describeBlock(block)}, which this replica has not applied`)
   })
 }
 

@@ -35,6 +35,7 @@ export interface StateSyncMarker {
 export interface StoreChain {
   readonly prunedBelow: number
   first(): BlockRef
+  isInGap(number: number): boolean
   hashAt(number: number): BlockHash | undefined
 }
 
@@ -50,12 +51,13 @@ export function isValidFor({ since, readAt }: StateSyncMarker, chain: StoreChain
 }
 
 /**
- * Reports whether a block at which state was read is on the chain. Pruning keeps the hash at the store's own marker, so a
+ * Reports whether a block at which state was read is on the chain, and not in a gap.
+ * Pruning keeps the hash at the store's own marker, so a
  * block without one comes from a peer, which has checked it against the same finalized chain.
  */
 export function hasApplied(chain: StoreChain, { number, hash }: BlockRef): boolean {
   const stored = chain.hashAt(number)
-  return stored === undefined ? number < chain.prunedBelow : stored === hash
+  return stored === undefined ? number < chain.prunedBelow : stored === hash && !chain.isInGap(number)
 }
 
 /**

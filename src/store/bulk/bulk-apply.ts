@@ -42,7 +42,6 @@ import { changesOfRows } from '#store/trie/state-changes.ts'
 import { followsBlocks, readTrie, type StoredTrie } from '#store/trie/trie-status.ts'
 import { flushDiffLayers } from '#store/diff-layers/merge.ts'
 import { storeWriter, type WriteContext } from '#store/writer.ts'
-import { isInGap } from '#store/rows/body-rows.ts'
 
 /** Maximum rows per transaction, because LMDB's list of dirty pages is bounded. */
 const ROWS_MAX = 30_000
@@ -78,6 +77,7 @@ export class BulkRun implements BulkApply {
   #pending: Uint8Array[] = []
   #pendingRows = 0
   #deletedSlots = 0
+  #healingTo = 0
   #last: BlockRef
   /** Undefined if the last block is in a gap, where no root is known. */
   #lastRoot: Uint8Array | undefined
@@ -120,6 +120,7 @@ export class BulkRun implements BulkApply {
     this.#slots.add(values.slots)
     for (const rows of [values.accounts, values.slots]) release(rows)
     this.#last = block
+    if (level === 'healing') this.#healingTo = block.number
     this.#lastRoot = level === 'healing' ? undefined : stateRoot
     this.#pending.push(chain)
     this.#pendingRows += chainCount
@@ -184,6 +185,7 @@ export class BulkRun implements BulkApply {
     this.#kv.write((tx) => {
       const status = readStatus(tx)
       status.catchingUpTo = Math.max(this.#last.number, status.catchingUpTo ?? 0)
+      status.healingTo = Math.max(status.healingTo, this.#healingTo)
       status.sequence += 1
       // No block before the last one of the run will be read, so the exact block does not matter.
       if (this.#context.hasPartialState)
@@ -259,7 +261,6 @@ function moveHead(
   status.sequence += 1
   status.heads = { ...status.heads, head: last }
   status.historyFrom = last.number
-  if (isInGap(tx, { healingTo: last.number }, last.number)) status.healingTo = last.number
   status.catchingUpTo = undefined
   change(storeWriter(tx, status, context))
   putStatus(tx, status)

@@ -328,7 +328,12 @@ function openBase(tx: WriteTx, status: Status, sources: BaseSources): BaseLayers
     assert(hash !== undefined, 'the header of the start block must be stored')
     return { number: chainFrom - 1, hash }
   }
-  const chain = { first, hashAt, prunedBelow: prunedBelow(status) }
+  const chain = {
+    first,
+    hashAt,
+    isInGap: (number: number) => isInGap(tx, status, number),
+    prunedBelow: prunedBelow(status),
+  }
   return new BaseLayers(sources, chain, { tx, snapshot: readBaseMarker(tx) })
 }
 

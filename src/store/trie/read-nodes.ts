@@ -1,5 +1,5 @@
 /** Reads nodes of a store's trie for a master that heals a gap (master/publish/healer.ts). */
-import { type BlockRef, describeBlock, sameBlock } from '#chain/block/block-ref.ts'
+import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'
 import { prove } from '#chain/trie/proof.ts'
 import { ACCOUNTS, storageOwner } from '#chain/trie/rows.ts'
@@ -15,7 +15,7 @@ import { keccak256 } from '#wasm/keccak.ts'
 export const TRIE_NODES_MAX = 256
 
 export interface TrieNodesRequest {
-  /** The feed's head and revision, which together identify the frames that the store must have applied. */
+  /** A block and the feed's revision, which together identify the frames that the store must have applied. */
   readonly block: BlockRef
   readonly revision: number
   /** For each node, a hashed key whose path passes through it, and its hash. */
@@ -26,19 +26,21 @@ export interface TrieNodes {
   /** Within a gap, this is not the state root of any block. */
   readonly root: Uint8Array
   readonly nodes: readonly Uint8Array[]
+  /** The store's head. If it is higher, the store may have applied frames that the feed has lost. */
+  readonly head: number
 }
 
-/** Returns the root and the requested nodes of the trie at the store's head, or the reason why it cannot. */
+/** Returns the root and the requested nodes of the trie after a block, or the reason why it cannot. */
 export function readTrieNodes(
   snapshot: Snapshot,
   { block, revision, wanted }: TrieNodesRequest,
   storedRevision: number,
 ): TrieNodes | { readonly reason: string } {
-  const rows = snapshot.trieRows()
-  if (rows === undefined) return { reason: "the store's trie is not complete" }
-  const isAtBlock = sameBlock(snapshot.heads.head, block) && storedRevision === revision
+  const isAtBlock = snapshot.hashAt(block.number) === block.hash && storedRevision === revision
   if (!isAtBlock || snapshot.catchingUpTo !== undefined)
-    return { reason: `the store is not at block ${describeBlock(block)}` }
+    return { reason: `the store has not applied block ${describeBlock(block)}` }
+  const rows = snapshot.trieRows(block.number)
+  if (rows === undefined) return { reason: `the store has no trie for block ${block.number}` }
   const root = trieRootOf(rows, ACCOUNTS)
   const isPlausible = snapshot.isInGap(block.number)
     ? toHex(root) !== EMPTY_TRIE_ROOT
@@ -49,5 +51,5 @@ export function readTrieNodes(
     const path = slot.length > 0 ? prove(rows, storageOwner(account), slot) : prove(rows, ACCOUNTS, account)
     return path.findLast((node) => equalBytes(keccak256(node), hash)) ?? []
   })
-  return { root, nodes }
+  return { root, nodes, head: snapshot.heads.head.number }
 }

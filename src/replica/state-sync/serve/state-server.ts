@@ -83,7 +83,7 @@ export function createStateServer(
         const trie = snapshot.trieStatus()
         // A build that has not begun waits for state, which cannot be synced during a gap.
         if (trie.kind === 'building' ? trie.leaves === 0 : trie.kind !== 'verified')
-          return { root: NOTHING, nodes: [] }
+          return { root: NOTHING, nodes: [], head: 0 }
         const found = readTrieNodes(snapshot, request, readDisputeState(snapshot).revision)
         if ('reason' in found) throw notReady(found.reason)
         return found

@@ -7,7 +7,7 @@ import type { RecordLog } from '#io/record-log/record-log.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { Feed, headAt, heartbeatAt, partsOf, stored } from '#replica/sync/testing/feed.ts'
-import { feedWithGap } from '#replica/sync/testing/gap.ts'
+import { feedWithGap, slotBlocks } from '#replica/sync/testing/gap.ts'
 import { openStore } from '#store/open-store.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import { inSnapshot } from '#store/store.ts'
@@ -149,4 +149,27 @@ test('a store keeps what it has since a gap, if a trimmed feed loses that gap an
   await rest.log.trim(100)
   assert.ok(await replica.rejoin(rest.log))
   assert.deepEqual(replica.tables(), before)
+})
+
+test('a store never mixes its own frames of a gap with those that replace them on the feed', async () => {
+  const { feed, last, young } = await feedWithGap()
+  const { next: length } = await feed.log.bounds()
+  const [exact = [], some = [], other = []] = [2, 3, 4].map((value) => slotBlocks(young, 4, value))
+  const healedWith = (changes: readonly Frame[]): Frame[] =>
+    exact.map(({ block }, i) => ({ ...(changes[i] as Frame), block, level: i < 3 ? 'healing' : 'healed' }))
+  for (const [lost, again, finalized] of [
+    [healedWith(some), healedWith(other), last],
+    [healedWith(some), exact, last],
+    [exact, healedWith(other), last],
+    [exact, healedWith(other), exact[0]], // it cannot undo its frames, and is reset
+  ] as const) {
+    const [before, rest] = [await truncated(feed, length), await truncated(feed, length)]
+    await publish(before, 'm2', lost.slice(0, 2), finalized)
+    await publish(rest, 'm3', again, finalized)
+    const [replica, fresh] = [await replicaOf(before), await replicaOf(rest)]
+    assert.ok(await replica.rejoin(rest.log))
+    await replica.follow(rest.log)
+    assert.deepEqual(replica.heads(), fresh.heads())
+    assert.deepEqual(replica.tables().storage, finalized === last ? fresh.tables().storage : [])
+  }
 })

@@ -17,10 +17,10 @@ import {
   restoreFeedMachine,
 } from '#feed/fork-choice/machine.ts'
 import { RETAINED_BLOCKS, sideBlocksRetainedAbove } from '#feed/fork-choice/tree.ts'
-import type { FramePart, Generation, Rebase, RecordBody } from '#feed/records/records.ts'
+import type { FramePart, Generation, RecordBody } from '#feed/records/records.ts'
 import { lastCommon } from '#feed/codec/truncation.ts'
 import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
-import { utf8 } from '#lib/bytes.ts'
+import { concatBytes, fromHex, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { type FeedCheckpoint, readFeedCheckpoints } from '#replica/sync/commit/feed-checkpoints.ts'
 import { planReset, resetStore } from '#replica/sync/commit/reset-store.ts'
@@ -72,7 +72,7 @@ class Replay {
   readonly #options: Options
   readonly #deps: Deps
   readonly #stored: StartingPoint
-  readonly #storedChain: ReadonlySet<BlockHash>
+  readonly #storedChain: Set<BlockHash>
   /** The store cannot undo this block. */
   readonly #floor: number
   readonly #machine: FeedMachine
@@ -80,8 +80,10 @@ class Replay {
   /** Blocks that have a frame in the side-chain store, which the feed may not know. */
   readonly #side: BlockRef[]
   #decidedAt: number
-  /** A fence has voided the store's frames from this number on. */
+  /** A fence, or the healing of a gap, has voided the store's frames from this number on. */
   #voidFrom: number | undefined
+  /** True if the feed has another state at the store's floor, because either has that block in a gap. */
+  #hasOtherFloor = false
 
   constructor(options: Options, deps: Deps, from: FeedCheckpoint | undefined) {
     const { machine, sideChain, heads } = (this.#stored = readStartingPoint(deps.store))
@@ -112,6 +114,7 @@ class Replay {
       this.#collect(effect, decoded.body)
     }
     const { head, finalized } = this.#machine.heads() as FeedHeads
+    if (this.#hasOtherFloor) return this.#resetAfterGap(head, record)
     const lead = head.number - this.#stored.heads.head.number
     // A master may need its store to publish the blocks that finalize.
     const awaitsFinality =
@@ -128,12 +131,30 @@ class Replay {
   }
 
   /** Resets the store if the feed now starts at a block that no frames connect with it, as after any gap. */
-  #resetTo({ base, baseHeader, startBlock }: Generation | Rebase, record: LogRecord): boolean {
+  #resetTo(
+    { base, baseHeader, startBlock }: Pick<Generation, 'base' | 'baseHeader' | 'startBlock'>,
+    record: LogRecord,
+  ): boolean {
     if (startBlock === undefined || base.number < this.#floor || this.#has(base)) return false
     const rebase = { kind: 'rebase', after: this.#stored.heads.head, base, baseHeader, startBlock } as const
     resetStore(this.#deps, planReset(record, rebase, this.#machine))
     this.#deps.moved([], [{ position: record.position, change: 'cut' }])
     return true
+  }
+
+  /** Resets the store at the feed's head, once that is past the gap and past the store's. */
+  #resetAfterGap(base: BlockRef, record: LogRecord): boolean {
+    const [machine, frame] = [this.#machine, this.#frames.decoded(base)]
+    const isAtRest =
+      machine.unfinished().size === 0 && machine.side().every(({ block }) => block.number <= base.number)
+    if (!frame || !isAtRest || base.number <= Math.max(machine.healingTo(), this.#stored.heads.head.number))
+      return false
+    const below = machine.canonical().slice(-RETAINED_BLOCKS, -1)
+    const startBlock = {
+      chainConfig: '',
+      hashesBelow: concatBytes(...below.map(({ hash }) => fromHex(hash))),
+    }
+    return this.#resetTo({ base, baseHeader: frame.block.header.rlp, startBlock }, record)
   }
 
   #has({ number, hash }: BlockRef): boolean {
@@ -159,7 +180,17 @@ class Replay {
 
   #addFrame(frame: CompleteFrame): void {
     const { sideChain } = this.#stored
-    const { block, producer } = frame
+    const { block, producer, level } = frame
+    // Within a gap, two frames of one block may lead to different states.
+    if (
+      this.#has(block) &&
+      (level === 'healing' || inSnapshot(this.#deps.store, (view) => view.isInGap(block.number)))
+    ) {
+      this.#storedChain.delete(block.hash)
+      if (block.number > this.#floor) this.#voidFrom = block.number
+      this.#hasOtherFloor ||= block.number === this.#floor
+    }
+    if (this.#hasOtherFloor && level === 'healing') return sideChain.dropParts(producer)
     if (block.number <= this.#floor || this.#has(block)) return sideChain.dropParts(producer)
     if (sideChain.rejectionReason(block.hash) !== undefined) sideChain.discard([block], block.number)
     this.#frames.add(frame)

@@ -13,7 +13,7 @@ function baseOf({ genesis: { header } }: ChainBuilder) {
 }
 
 /** Builds blocks that each change one slot and carry its previous value. */
-function blocks(chain: ChainBuilder, count: number): Frame[] {
+export function slotBlocks(chain: ChainBuilder, count: number, value = 1): Frame[] {
   const before: ValuesBefore = {
     exists: new Uint8Array(),
     nonces: new Uint8Array(),
@@ -22,7 +22,7 @@ function blocks(chain: ChainBuilder, count: number): Frame[] {
     slotValues: word(0),
   }
   return Array.from({ length: count }, (_, i) => ({
-    ...chain.next({ slots: [{ address: address(i), key: word(1), value: word(1) }] }),
+    ...chain.next({ slots: [{ address: address(i), key: word(1), value: word(value) }] }),
     before,
   }))
 }
@@ -33,7 +33,7 @@ function blocks(chain: ChainBuilder, count: number): Frame[] {
  */
 export async function feedWithGap(
   beforeGap?: (head: Frame) => readonly RecordBody[],
-): Promise<{ readonly feed: Feed; readonly last: Frame }> {
+): Promise<{ readonly feed: Feed; readonly last: Frame; readonly young: ChainBuilder }> {
   const [old, young] = [createChainBuilder({ number: 300 }), createChainBuilder({ number: 500 })]
   const feed = new Feed(old)
   const { header, config } = old.genesis
@@ -46,14 +46,14 @@ export async function feedWithGap(
     baseStateRoot: toHex(header.stateRoot),
     ...baseOf(old),
   })
-  const before = blocks(old, 6)
+  const before = slotBlocks(old, 6)
   for (const frame of before.slice(0, 4))
     await feed.publish('m1', ...partsOf(frame), headAt(frame, before[0]))
   if (beforeGap !== undefined) await feed.publish('m1', ...beforeGap(before[3] as Frame))
   await feed.publish('m1', ...partsOf(before[4] as Frame), ...partsOf(before[5] as Frame, 2).slice(0, 1))
   const after = refOf((before[3] as Frame).block.header)
   await feed.publish('m1', { kind: 'rebase', after, ...baseOf(young) })
-  const since = blocks(young, 3)
+  const since = slotBlocks(young, 3)
   for (const frame of since) await feed.publish('m1', ...partsOf(frame), headAt(frame))
-  return { feed, last: since[2] as Frame }
+  return { feed, young, last: since[2] as Frame }
 }
