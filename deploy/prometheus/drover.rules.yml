@@ -155,6 +155,15 @@ groups:
           summary: Master {{ $labels.instance }} is down
           description: Another master is publishing new blocks. Restart it before the other one fails.
           runbook: docs/operations/runbooks.md#drovermasterdown
+      - alert: DroverJobFailing
+        expr: drover_job_failing == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: A job keeps failing
+          description: It runs in the background, so requests are still served. Read the warnings and errors in that machine’s log, and run drover doctor there.
+          runbook: docs/operations/runbooks.md#droverjobfailing
       - alert: DroverFollowingWithoutRules
         expr: max by (cluster) (drover_master_condition{code="fork/no-rules"} or drover_replica_condition{code="fork/no-rules"}) == 1
         for: 1m

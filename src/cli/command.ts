@@ -18,6 +18,7 @@ import type { OptionTable } from '#lib/options.ts'
 import { checkAddresses } from '#options/check-addresses.ts'
 import { loggerFor } from '#runtime/logging.ts'
 import type { ProcessPort } from '#runtime/port.ts'
+import { otherOwnerOf } from '#io/node/disk/permissions.ts'
 
 export const DEFAULT_CLUSTER_FILE = '/etc/drover/drover.yaml'
 
@@ -45,6 +46,15 @@ export interface CommandEntry {
 
 export type Registry = readonly CommandEntry[]
 
+const WRITES_FOR_A_ROLE = [
+  'check',
+  'import',
+  'state import',
+  'snapshot create',
+  'snapshot restore',
+  'snapshot retain',
+]
+
 /** Defines a command whose `run` receives typed values for its option table. */
 export function defineCommand<const T extends OptionTable>(
   definition: CommandHelp & {
@@ -57,6 +67,7 @@ export function defineCommand<const T extends OptionTable>(
   const start: DefinedCommand['start'] = async (parsed, port) => {
     const settings = { logLevel: 'warn', logFormat: 'auto', ...parsed.values }
     await checkAddresses(definition.options, parsed, loggerFor(definition.name, settings))
+    if (WRITES_FOR_A_ROLE.includes(definition.name)) requireOwner(String(parsed.values['dataPath']))
     return definition.run(parsed as ParsedOptions<T>, port)
   }
   return {
@@ -67,6 +78,16 @@ export function defineCommand<const T extends OptionTable>(
       await start({ ...parseOptions<OptionTable>(definition.options, sources), cluster: sources.cluster })
     },
   }
+}
+
+/** Keeps root from leaving files in a data directory that its owner cannot change. @throws Fault options/invalid */
+function requireOwner(dataPath: string): void {
+  const owner = otherOwnerOf(dataPath)
+  if (owner !== undefined)
+    throw new Fault(
+      'options/invalid',
+      `the owner of ${dataPath} could not change the files that root leaves there: run this command with sudo -u '#${owner.uid}'`,
+    )
 }
 
 /** Finds the command whose name begins `args`, and returns it with the remaining arguments. */

@@ -1,10 +1,10 @@
 /**
  * The last accepted version of a cluster file, so that a rejected edit cannot keep a process from restarting.
  * `drover run` passes it to its children in a variable. A copy on disk serves the processes that systemd starts, and
- * `drover status`.
+ * other commands. Under systemd, the accepted secrets and certificates have a copy too, but only in memory.
  */
 import { createHash } from 'node:crypto'
-import { globSync, mkdirSync, renameSync, writeFileSync } from 'node:fs'
+import { globSync, mkdirSync, renameSync, statSync, writeFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { loggerFor } from '#runtime/logging.ts'
@@ -12,13 +12,18 @@ import { type Environment, environmentName } from '#options/parse.ts'
 import type { Logger } from '#io/logger.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { ClusterFile } from './cluster-file.ts'
-import { checkInputs, checkMachine, contentsOf } from './inputs.ts'
-import { PROCESS_OPTIONS } from './layout.ts'
+import { checkInputs, checkMachine, checkReplacement, contentsOf } from './inputs.ts'
 import { type ClusterContext, openCluster, optionsFor } from './machine.ts'
 import { withoutOverridden } from './overrides.ts'
+import { type Member, STOP_ORDER } from './processes.ts'
+import { ACCEPTED_CREDENTIALS, loadedCredentials } from '#runtime/accepted-credentials.ts'
 
 /** Where the systemd units keep their copies. */
-const UNIT_CACHES = '/var/cache/drover*'
+const [UNIT_CACHES, UNIT_RUNTIME_DIRECTORIES] = ['/var/cache/drover*', '/run/drover*']
+/** The commands with which an operator checks an edit. */
+const CHECKS_THE_FILE = ['doctor', 'config show', 'run']
+/** These run programs or write to paths that the file names, so they must not trust a copy that another user could have changed. */
+const NEEDS_OWN_COPY = /^(snapshot (?!list)|check|import|state import)/
 
 /** Returns the name of the variable, and of the copy, that hold the accepted text of the file at `path`. */
 export function acceptedName(path: string): string {
@@ -32,6 +37,8 @@ export function saveAccepted({ path, text }: ClusterFile, environment: Environme
     mkdirSync(cacheOf(environment), { recursive: true })
     writeFileSync(`${copy}.${process.pid}`, text, { mode: 0o600, flush: true })
     renameSync(`${copy}.${process.pid}`, copy)
+    const [inMemory, credentials] = [environment['RUNTIME_DIRECTORY']?.split(':')[0], loadedCredentials()]
+    if (inMemory) writeFileSync(join(inMemory, acceptedName(path)), credentials ?? '{}', { mode: 0o600 })
   } catch (error) {
     log.warn('cannot keep a copy of the cluster file: set CACHE_DIRECTORY to a writable directory', {
       error: messageOf(error),
@@ -40,7 +47,7 @@ export function saveAccepted({ path, text }: ClusterFile, environment: Environme
 }
 
 /**
- * Opens the cluster file of a command. If it has mistakes, a service or `drover status` gets the last accepted version.
+ * Opens the cluster file of a command. If it has mistakes, the command gets the last accepted version, unless it checks the file.
  *
  * @throws Fault options/config-file, options/machine
  */
@@ -51,26 +58,57 @@ export async function openClusterFor(
 ): Promise<ClusterContext> {
   const given = (flag: string) => flags[flag] ?? environment[environmentName(flag)]
   const source = { path, machine: given('machine'), text: environment[acceptedName(path)] }
-  const isUnit =
-    Object.hasOwn(PROCESS_OPTIONS, command.replace(' serve', '')) && 'CACHE_DIRECTORY' in environment
-  const isService = isUnit || (command === 'run' && given('dry-run') === undefined)
-  if (source.text !== undefined || !(isService || command === 'status'))
+  const role = roleOf(command)
+  const isService = role
+    ? 'CACHE_DIRECTORY' in environment
+    : command === 'run' && given('dry-run') === undefined
+  if (source.text !== undefined || (!isService && (role || CHECKS_THE_FILE.includes(command))))
     return openCluster(source, environment)
   const log = loggerFor(command, { logLevel: 'warn', logFormat: 'auto' })
-  const caches = [cacheOf(environment), ...(isService ? [] : globSync(UNIT_CACHES).sort())]
-  const [text] = caches.flatMap((cache) => contentsOf(join(cache, acceptedName(path))) ?? [])
+  const isTrusted = (dir: string): boolean =>
+    !isService && (!NEEDS_OWN_COPY.test(command) || statSync(dir).uid === process.geteuid?.())
+  const readCopy = (own: string | undefined, ofUnits: string): string | undefined =>
+    [...(own ? [own] : []), ...globSync(ofUnits).filter(isTrusted).sort()]
+      .flatMap((dir) => contentsOf(join(dir, acceptedName(path))) ?? [])
+      .at(0)
+  const text = readCopy(cacheOf(environment), UNIT_CACHES)
+  const credentials = readCopy(environment['RUNTIME_DIRECTORY']?.split(':')[0], UNIT_RUNTIME_DIRECTORIES)
   try {
     const cluster = await openCluster(source, environment)
-    if (cluster.file.text === text) return cluster
-    if (command === 'run') checkMachine(cluster, given('roles'))
-    else if (text !== undefined) checkInputs([withoutOverridden(optionsFor(command, cluster), given)])
+    const isEdited = text !== undefined && cluster.file.text !== text
+    if (isService || isEdited || credentials) checkFor(command, cluster, { given, isEdited })
     if (isService) saveAccepted(cluster.file, environment, log)
     return cluster
   } catch (error) {
     if (faultCode(error) !== 'options/config-file' || text === undefined) throw error
     log.error('the cluster file is rejected; using its last accepted version', { error: messageOf(error) })
+    if (credentials) process.env[ACCEPTED_CREDENTIALS] = credentials
     return openCluster({ ...source, text }, environment)
   }
+}
+
+/** Checks what the file refers to, as far as the command needs it. @throws Fault options/config-file, options/machine */
+function checkFor(
+  command: string,
+  cluster: ClusterContext,
+  { given, isEdited }: { readonly given: (flag: string) => string | undefined; readonly isEdited: boolean },
+): void {
+  if (command === 'run') {
+    const { processes } = checkMachine(cluster, given('roles'))
+    if (isEdited) checkReplacement(processes)
+    return
+  }
+  const [role, options] = [roleOf(command), withoutOverridden(optionsFor(command, cluster), given)]
+  // A shell lacks the variables of the units, which says nothing about the file.
+  const needsVariables = isEdited && (role !== undefined || command === 'status')
+  checkInputs([
+    Object.fromEntries(Object.entries(options).filter(([, { unset }]) => needsVariables || !unset)),
+  ])
+  if (role && isEdited) checkReplacement([{ role, options }])
+}
+
+function roleOf(command: string): Member | undefined {
+  return STOP_ORDER.find((role) => role === command.replace(' serve', ''))
 }
 
 function cacheOf(environment: Environment): string {

@@ -26,6 +26,7 @@ import { checkInputs } from './inputs.ts'
 import { keyOf, ROLES, SECTIONS, TOP_KEYS } from './layout.ts'
 import { findMachine, optionsFor } from './machine.ts'
 import { renderSchema } from './schema.ts'
+import { readsDefaultFile } from '#options/flags.ts'
 
 const FILE = `cluster: eu
 chain: mainnet
@@ -539,7 +540,7 @@ test('each generation has its own feed and stores, and keeps the data of the gat
   }
 })
 
-test('after any rejected edit, services and the status use the last accepted file, and other commands fail', async (t) => {
+test('after any rejected edit, services and commands use the last accepted file, unless they check it', async (t) => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-accepted-'))
   t.after(() => rmSync(dir, { recursive: true }))
   const path = join(dir, 'drover.yaml')
@@ -567,6 +568,28 @@ test('after any rejected edit, services and the status use the last accepted fil
   const ofChild = { args: ['--config', path], environment: { [acceptedName(path)]: good } }
   assert.equal((await readSources(maintainCommand, ofChild, registry)).cluster?.file.text, good)
   await assert.rejects(textFor('doctor'), /replcia/)
+  for (const { name } of commands)
+    if (readsDefaultFile(name) && name !== 'doctor') assert.equal(await textFor(name), good, name)
+  for (const mistake of [
+    'datadir: short',
+    'datadir: .\ngateway: { auditLog: short/log }',
+    'datadir: .\nreplica: { genesis: short }',
+  ]) {
+    writeFileSync(path, `${good}${mistake}\n`)
+    assert.equal(await textFor('run'), good, mistake)
+  }
+  writeFileSync(path, `${good}datadir: .\n`)
+  assert.notEqual(await textFor('run'), good)
+})
+
+test('replicas that serve nobody take over the snapshot jobs, and some replica must serve', () => {
+  const { machines } = read(FILE.replace('{ advertise:', '{ serve: none, advertise:'))
+  const takers = machines.filter(({ processes }) => processes.some(({ role }) => role === 'snapshot'))
+  assert.deepEqual(
+    takers.map(({ name }) => name),
+    ['c'],
+  )
+  assert.throws(() => read(FILE.replace('stateHistory: 256', 'serve: none')), /every replica has serve: none/)
 })
 
 test('a reload rejects a file for etcd or Kafka that is not PEM', () => {

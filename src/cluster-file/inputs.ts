@@ -1,16 +1,26 @@
 /** Checks the variables and files that the cluster file refers to, which differ between machines. */
 import { createPrivateKey, X509Certificate } from 'node:crypto'
 import { accessSync, constants, readFileSync } from 'node:fs'
-import { loadCredentials } from '#runtime/accepted-credentials.ts'
+import { dirname } from 'node:path'
+import { hasAcceptedVersion, loadCredentials } from '#runtime/accepted-credentials.ts'
 import { environmentName, type FileOptions } from '#options/parse.ts'
 import { loadJwtSecret, loadSecretFile } from '#runtime/secret.ts'
 import { loadCertificate, loadIdentity } from '#runtime/tls.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { type Machine, mistakesFault } from './cluster-file.ts'
 import { type ClusterContext, requireMachine } from './machine.ts'
+import type { Process } from './processes.ts'
+import { whyUnwritable } from '#io/node/disk/permissions.ts'
+import { readChainConfig } from '#runtime/genesis-file.ts'
 
 /** The files that a process reads at its start. */
 const INPUT_FILES = /^(.*-(file|cert|key|ca)|genesis|engine-jwt|keys)$/
+/** The options that name what a role writes, where that is not just its `datadir`. */
+const OUTPUTS: Partial<Record<Process['role'], readonly string[]>> = {
+  gateway: ['control-datadir', 'control-cache-dir', 'audit-log'],
+  control: ['control-datadir'],
+  dashboard: [],
+}
 
 /**
  * Returns this machine with the processes that `--roles` selects, after checking their variables and files.
@@ -44,8 +54,45 @@ export function checkInputs(processes: readonly FileOptions[]): void {
   if (mistakes.size > 0) throw mistakesFault([...mistakes])
 }
 
-/** Checks the file of API keys. Only a reload does, because a gateway can start with the last accepted keys. @throws Fault options/keys */
-export async function checkKeys({ processes }: Machine): Promise<void> {
+/** Lists the directories that a process writes to. `isOwn` is false if other programs may have files there. */
+export function outputsOf({ role, options }: Pick<Process, 'role' | 'options'>) {
+  return (OUTPUTS[role] ?? ['datadir']).flatMap((flag) => {
+    const text = process.env[environmentName(flag)] ?? options[flag]?.text
+    const isOwn = flag !== 'audit-log'
+    if (text?.startsWith('/dev/') && !isOwn) return []
+    return text ? { path: isOwn ? text : dirname(text), isOwn, source: options[flag]?.source ?? flag } : []
+  })
+}
+
+/**
+ * Checks the directories and the genesis of a file that would replace an accepted one. At a first start, only the role
+ * that needs them fails.
+ *
+ * @throws Fault options/config-file
+ */
+export function checkReplacement(processes: readonly Pick<Process, 'role' | 'options'>[]): void {
+  const mistakes = new Set<string>()
+  for (const { path, source } of processes.flatMap(outputsOf)) {
+    const error = whyUnwritable(path, { contents: 'none' })
+    if (error !== undefined) mistakes.add(`${source}: cannot write to ${path}: ${error}`)
+  }
+  for (const { text, source } of new Set(processes.flatMap(({ options }) => options['genesis'] ?? [])))
+    try {
+      readChainConfig({ genesisPath: process.env[environmentName('genesis')] ?? text })
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+      mistakes.add(`${source}: ${error.message}`)
+    }
+  if (mistakes.size > 0) throw mistakesFault([...mistakes])
+}
+
+/**
+ * Checks a reload. Only that checks the file of API keys, because a gateway can start with the last accepted keys.
+ *
+ * @throws Fault options/config-file, options/keys
+ */
+export async function checkReload({ processes }: Machine): Promise<void> {
+  checkReplacement(processes)
   const path = processes.find(({ role }) => role === 'gateway')?.options['keys']?.text ?? 'control'
   if (path === 'control' || process.env[environmentName('keys')] !== undefined) return
   const [{ installCommittedWasm }, { readKeys }] = await Promise.all([
@@ -74,7 +121,7 @@ function checkFile(flag: string, options: FileOptions): void {
     process.env[environmentName(flag.replace(/-file$/, ''))]
   )
     return
-  accessSync(path, constants.R_OK)
+  if (!hasAcceptedVersion(path)) accessSync(path, constants.R_OK)
   if (/(secret|token)-file$/.test(flag)) loadSecretFile(flag, path)
   if (flag === 'tls-key')
     loadIdentity({ tlsCertPath: pathOf('tls-cert'), tlsKeyPath: path, tlsCaPath: pathOf('tls-ca') })

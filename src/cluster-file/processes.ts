@@ -12,7 +12,7 @@ import { generationPath } from '#options/datadir.ts'
 import { USUAL_PORTS } from '#net/options.ts'
 import { DEFAULT_DATADIR, PROCESS_OPTIONS, type Role, SECTIONS } from './layout.ts'
 import { parseDuration } from '#lib/units.ts'
-import { type Host, isLoopback, optionsIn, splitAddress, type Topology } from './topology.ts'
+import { type Host, isLoopback, optionsIn, servedBy, splitAddress, type Topology } from './topology.ts'
 
 /** A process with an internal port. */
 export type Member = Role | 'feed' | 'control'
@@ -273,10 +273,9 @@ export function snapshotJobsOn(
   host: Host,
 ): { readonly role: 'snapshot' | 'retain'; readonly host: string; readonly port: number }[] {
   const written = topology.document.sections['snapshots']?.options
-  const hasAllData = (one: Host): boolean =>
-    one.roles.includes('replica') &&
-    !/state|index/.test(writtenOptions(topology, one, 'replica')['serve']?.text ?? '')
-  const takers = topology.hosts.filter(hasAllData).slice(0, SNAPSHOT_MACHINES)
+  const serving = (data: string): Host[] =>
+    topology.hosts.filter((one) => servedBy(one, topology.document) === data)
+  const takers = serving(serving('none').length > 0 ? 'none' : 'all').slice(0, SNAPSHOT_MACHINES)
   if (written === undefined || !takers.some(({ name }) => name === host.name)) return []
   const replica = memberOptions(topology, host, 'replica')
   const port = Number(replica['port']?.text || PROCESS_OPTIONS.replica.port.default)

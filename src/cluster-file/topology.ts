@@ -83,6 +83,12 @@ export function optionsIn(document: Section, name: SectionName): FileOptions {
   return document.sections[name]?.options ?? {}
 }
 
+/** Returns what the replica of a host serves, or undefined if it has none. */
+export function servedBy({ roles, entry }: Host, document: Section): string | undefined {
+  const { serve } = { ...optionsIn(document, 'replica'), ...entry.sections['replica']?.options }
+  return roles.includes('replica') ? serve?.text || 'all' : undefined
+}
+
 /** Returns true if the host's address is reachable only from the host itself. */
 export function isLoopback({ address }: Host): boolean {
   return address !== undefined && isLocal(`${address}:0`)
@@ -115,7 +121,10 @@ export function warningsOf({ hosts, feed, control, document }: Topology): string
       'Without a control store, each gateway allows an API key its whole rate. If you run several gateways, set control.etcd or control.members.',
     ]
   if (hosts.length < 2 || isOneHost(hosts)) return []
-  const [masters, replicas, gateways] = ROLES.map((role) => hosts.filter(({ roles }) => roles.includes(role)))
+  const [masters, allReplicas, gateways] = ROLES.map((role) =>
+    hosts.filter(({ roles }) => roles.includes(role)),
+  )
+  const replicas = allReplicas?.filter((host) => servedBy(host, document) !== 'none')
   const only = (all: readonly Host[] = []) => (all.length === 1 ? all[0]?.name : undefined)
   const node = sharedNodeOf(masters ?? [], document)
   const hasSnapshots = document.sections['snapshots'] !== undefined
@@ -197,6 +206,9 @@ function readHosts(document: Section, report: Report): Host[] {
   for (const role of ['master', 'replica', 'gateway'] as const)
     if (!hosts.some(({ roles }) => roles.includes(role)))
       report(machines.source, `no machine has the role ${role}`)
+  const served = hosts.flatMap((host) => servedBy(host, document) ?? [])
+  if (served.length > 0 && served.every((data) => data === 'none'))
+    report(machines.source, 'every replica has serve: none; set it only for those that take snapshots')
   return hosts
 }
 

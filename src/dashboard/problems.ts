@@ -304,6 +304,12 @@ export const PROBLEMS = {
     effect: 'Copies, caches and backfill are paused. Block writes stop at half of --min-free-disk.',
     advice: FREE_SPACE,
   }),
+  jobFailing: () => ({
+    level: 'warning',
+    title: 'A job keeps failing',
+    effect: 'It runs in the background, so requests are still served.',
+    advice: 'Read the warnings and errors in that machine’s log, and run drover doctor there.',
+  }),
   differsFromNode: ({ difference }) => ({
     level: 'warning',
     title: `${difference?.name} differs from the node`,

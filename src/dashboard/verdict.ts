@@ -52,6 +52,7 @@ export interface NetworkFacts extends Pick<Network, 'lostHosts' | 'feed' | 'cont
   readonly hosts: readonly string[]
   readonly idleHosts?: readonly string[]
   readonly isolatedHost?: string | undefined
+  readonly failingJobs?: readonly string[]
   /** Paths that are cut although both ends are up. */
   readonly cuts: readonly string[]
   /** Those of `cuts` that are between a master and its node. */
@@ -217,6 +218,7 @@ const RULES = {
       members.filter(({ state, notReadyReason }) => state === 'stalled' || notReadyReason !== undefined),
     ),
   diskLow: ({ network }) => (network.lowDisks.length > 0 ? [] : undefined),
+  jobFailing: ({ network }) => (network.failingJobs?.length ? [] : undefined),
   // These can last for months, so they must not hide another problem.
   differsFromNode: ({ selfCheck }) => (selfCheck?.differences.length ? [] : undefined),
   noRules: ({ members }) => notDown(members.filter(({ conditions }) => conditions.includes('fork/no-rules'))),
@@ -356,6 +358,7 @@ function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Fac
     ...(text.level === 'critical' && problem !== 'clientDown' ? [cause] : []),
     ...(DESCRIBES_HARM.includes(problem) ? [] : harm),
     ...describeLowDisks(facts.network),
+    ...(facts.network.failingJobs ?? []).slice(0, CAUSES_MAX).map((jobs) => `Failing on ${jobs}.`),
   ]
   return {
     ...text,

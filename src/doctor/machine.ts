@@ -1,10 +1,10 @@
 /** Checks what the roles of this machine need from it: an address, their files, disk space, memory and descriptors. */
-import { accessSync, constants, existsSync, statSync } from 'node:fs'
+import { constants, existsSync, statSync } from 'node:fs'
 import { totalmem } from 'node:os'
 import { dirname } from 'node:path'
 import type { ClusterFile, Machine } from '#cluster-file/cluster-file.ts'
 import type { Process } from '#cluster-file/processes.ts'
-import { checkMachine } from '#cluster-file/inputs.ts'
+import { checkMachine, outputsOf } from '#cluster-file/inputs.ts'
 import { isLoopback } from '#cluster-file/topology.ts'
 import { environmentName } from '#options/parse.ts'
 import { parseBytes } from '#lib/units.ts'
@@ -14,7 +14,7 @@ import { floorOptions } from '#io/storage/disk-floor.ts'
 import { estimateStore } from '#store/size-estimate.ts'
 import { resolvesToLoopback } from '#io/node/net/own-address.ts'
 import { openFilesMax } from '#io/node/process/usage.ts'
-import { messageOf } from '#lib/fault.ts'
+import { otherOwnerOf, whyUnwritable } from '#io/node/disk/permissions.ts'
 import type { Finding } from '#master/profile/findings.ts'
 import { checkDiskSpace, inGb } from './disk-space.ts'
 import { attempt } from './report.ts'
@@ -47,17 +47,6 @@ export function textOf({ options }: Process, flag: string): string | undefined {
   return process.env[environmentName(flag)] ?? options[flag]?.text
 }
 
-/** Checks that this user could create files in a directory. Returns its nearest existing ancestor, or the reason why not. */
-export function findWritable(path: string): { readonly existing: string } | { readonly error: string } {
-  const existing = nearestExisting(path)
-  try {
-    accessSync(existing, constants.W_OK | constants.X_OK)
-  } catch (error) {
-    return { error: messageOf(error) }
-  }
-  return statSync(existing).isDirectory() ? { existing } : { error: `${existing} is not a directory` }
-}
-
 async function describeMachine(machine: Machine): Promise<Finding> {
   const { name, address, processes } = machine
   const roles = processes.map(({ command }) => command).toReversed()
@@ -85,19 +74,19 @@ function checkFiles({ processes }: Machine): Finding[] {
 async function checkDisks({ processes }: Machine, { chain }: ClusterFile): Promise<Finding[]> {
   const topic = 'disk'
   const directories = processes.flatMap((owner) =>
-    (owner.role === 'gateway' ? ['control-datadir', 'control-cache-dir'] : ['datadir']).flatMap((flag) => {
-      const path = owner.role === 'dashboard' ? undefined : textOf(owner, flag)
-      return path === undefined ? [] : { owner, path, ...findWritable(path) }
+    outputsOf(owner).map(({ path, isOwn }) => {
+      const error = whyUnwritable(path, isOwn ? { user: otherOwnerOf(path) } : { contents: 'none' })
+      return { owner, path, error, existing: nearestExisting(path) }
     }),
   )
-  const groups = Map.groupBy(directories, (one) => ('error' in one ? one.error : statSync(one.existing).dev))
+  const groups = Map.groupBy(directories, (one) => one.error ?? statSync(one.existing).dev)
   const findings = [...groups.values()].map(async (group): Promise<Finding | []> => {
     const [first] = group
     if (first === undefined) return []
     const where = [...new Set(group.map(({ path }) => (group.length > 1 ? dirname(path) : path)))].join(', ')
-    if ('error' in first) {
+    if (first.error !== undefined) {
       const remedy =
-        'create it for the user that runs Drover, and run drover doctor as that user; or change datadir'
+        'give it and its files to the user that runs Drover, and run drover doctor as that user; or change datadir'
       return { topic, status: 'failed', text: `cannot write to ${where}: ${first.error}`, remedy }
     }
     const free = freeDiskBytes(first.existing)

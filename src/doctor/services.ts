@@ -1,5 +1,4 @@
 /** Checks the services that a cluster file names: each Kafka broker and the topic, each etcd member, and the snapshot storage. */
-import { randomUUID } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import type { ClusterFile, Machine } from '#cluster-file/cluster-file.ts'
 import { parseControl, readEtcdTls } from '#service/control/open.ts'
@@ -15,8 +14,11 @@ import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { openScope } from '#lib/scope.ts'
 import type { Finding } from '#master/profile/findings.ts'
 import { repositoryOptions } from '#snapshot/options.ts'
-import { findWritable } from './machine.ts'
+import { textOf } from './machine.ts'
 import { formatMs, inTime } from './report.ts'
+import { otherOwnerOf, whyUnwritable } from '#io/node/disk/permissions.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import { probeWrites } from '#snapshot/repository/probe.ts'
 
 /** The fewest brokers or etcd members that survive the loss of one. */
 const REDUNDANT = 3
@@ -134,45 +136,42 @@ export function judgeEtcd(members: readonly EtcdMemberCheck[]): Finding[] {
   )
 }
 
-/** Returns the findings about the snapshot storage. A machine that takes snapshots writes and removes a small object. */
+/** Returns the findings about the snapshot storage. A machine that takes snapshots writes where its jobs do. */
 export async function checkSnapshots(machine: Machine | undefined, valuesOf: ValuesOf): Promise<Finding[]> {
   const values = valuesOf(repositoryOptions)
   const [location] = values.snapshots
   if (location === undefined) return []
   const topic = 'snapshots'
-  const writes = machine?.processes.some(({ role }) => role === 'snapshot') === true
+  const job = machine?.processes.find(({ role }) => role === 'snapshot')
   const isFolder = locationKind(location) === 'folder'
   await using scope = openScope('check snapshots')
   const store = await openLocation(location, values, scope.signal)
   const count = (await inTime(store.address, store.list('manifests'))).length
-  const folder = isFolder && writes ? findWritable(location) : undefined
-  if (folder !== undefined && 'error' in folder) {
-    const remedy = 'let the user that runs Drover write there'
-    return [{ topic, status: 'failed', text: `cannot write to ${location}: ${folder.error}`, remedy }]
-  }
+  const remedy =
+    'give the directory and its folders the group drover, with one ID on all machines, and mode 2770'
+  const error = isFolder && job && whyUnwritable(location, { contents: 'folders' })
+  if (error) return [{ topic, status: 'failed', text: `cannot write to ${location}: ${error}`, remedy }]
+  const user = job && otherOwnerOf(textOf(job, 'datadir') ?? '')
+  const doubt = isFolder && user && whyUnwritable(location, { user, contents: 'folders' })
+  if (doubt) return [{ topic, status: 'limited', text: doubt, remedy }]
   if (isFolder && !existsSync(location)) {
-    const remedy = 'mount a directory that all machines share'
     return [
       {
         topic,
         status: 'limited',
         text: `${location} does not exist, so it would be created on this machine`,
-        remedy,
+        remedy: 'mount a directory that all machines share',
       },
     ]
   }
-  if (writes && !isFolder) {
-    const name = `doctor/${randomUUID()}`
-    await inTime(
-      store.address,
-      store.put(name, Uint8Array.of(0)).then(() => store.remove(name)),
-    )
-  }
+  // The folders that root would create in an empty directory could keep a later owner out.
+  if (job && !(isFolder && process.geteuid?.() === 0))
+    await inTime(store.address, probeWrites(store, createRandom()))
   return [
     {
       topic,
       status: 'ok',
-      text: `${store.address} is ${writes ? 'writable' : 'readable'}; snapshots: ${count}`,
+      text: `${store.address} is ${job ? 'writable' : 'readable'}; snapshots: ${count}`,
     },
   ]
 }

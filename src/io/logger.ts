@@ -11,7 +11,28 @@ export interface Logger {
   debug(message: string, fields?: Fields): void
   /** Returns a child logger that adds these fields to every line. */
   with(fields: Fields): Logger
+  /** Records an attempt of a background job, so that `drover status` reports one that keeps failing. */
+  readonly recordJob?: ((job: BackgroundJob, outcome: JobOutcome) => void) | undefined
 }
+
+/** Work whose failure no caller notices at once, and which has no health condition. */
+export const BACKGROUND_JOBS = [
+  'snapshot',
+  'retain',
+  'rebase',
+  'feed-checkpoint',
+  'api-keys',
+  'https-certificate',
+  'audit-log',
+  'self-check',
+  'group-state',
+  'control-join',
+  'control-cache',
+  'gossip-cache',
+  'trace-export',
+] as const
+export type BackgroundJob = (typeof BACKGROUND_JOBS)[number]
+export type JobOutcome = 'succeeded' | 'failed'
 
 export type Fields = Readonly<
   Record<string, string | number | boolean | bigint | undefined | readonly string[]>
@@ -31,17 +52,19 @@ export interface ProblemLog {
  */
 export function createProblemLog(
   log: Logger,
-  lines: { readonly message: string; readonly resolved: string },
+  lines: { readonly message: string; readonly resolved: string; readonly job?: BackgroundJob },
 ): ProblemLog {
   let isActive = false
   return {
     report(fields) {
       log[isActive ? 'debug' : 'warn'](lines.message, fields)
       isActive = true
+      if (lines.job) log.recordJob?.(lines.job, 'failed')
     },
     resolved() {
       if (isActive) log.info(lines.resolved)
       isActive = false
+      if (lines.job) log.recordJob?.(lines.job, 'succeeded')
     },
   }
 }

@@ -50,6 +50,22 @@ export function credentialVariables(log: Logger, isRead: (path: string) => boole
       log.error('a file is rejected; using the last accepted credentials', { error: messageOf(error) })
       Object.assign(accepted, texts)
     }
+  return asVariables(accepted)
+}
+
+/** Returns a value for the variable with all credentials that this process has loaded, if there are any. */
+export function loadedCredentials(): string | undefined {
+  return asVariables(Object.assign({}, ...[...loaded.values()].map(({ texts }) => texts)))[
+    ACCEPTED_CREDENTIALS
+  ]
+}
+
+/** Returns true if the variable has a version of this file. */
+export function hasAcceptedVersion(path: string): boolean {
+  return path in JSON.parse(process.env[ACCEPTED_CREDENTIALS] ?? '{}')
+}
+
+function asVariables(accepted: Texts): Texts {
   const json = JSON.stringify(accepted)
   return json === '{}' || Buffer.byteLength(json) > VARIABLE_BYTES_MAX ? {} : { [ACCEPTED_CREDENTIALS]: json }
 }

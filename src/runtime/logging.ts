@@ -6,6 +6,7 @@ import type { OptionTable } from '#lib/options.ts'
 import { createLogger, type LogFormat, type LogLevel } from '#telemetry/node/logger.ts'
 import { reportFatalAsJson, writeLogLine } from './fatal.ts'
 import { isStyled } from './terminal.ts'
+import { recordJob } from './failing-jobs.ts'
 
 export const logOptions = {
   logLevel: {
@@ -45,6 +46,7 @@ export function loggerFor(name: string, { logLevel, logFormat }: LogSettings): L
     styled: isStyled({ isTTY }),
     fields: { process: name },
     write: writeLogLine,
+    recordJob,
   })
   logFallbacksTo(log)
   return log

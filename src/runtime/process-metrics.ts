@@ -1,8 +1,10 @@
-/** Process metrics that the standard `process_*` series lack: version, anonymous memory and disk usage. */
+/** Process metrics that the standard `process_*` series lack: version, anonymous memory, disk usage and failing jobs. */
 import { directoryBytes, ownUsage } from '#io/node/process/usage.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Meter } from '#io/meter.ts'
 import { ownRelease } from './release.ts'
+import { BACKGROUND_JOBS } from '#io/logger.ts'
+import { keepsFailing } from './failing-jobs.ts'
 
 const READ_EVERY_MS = 1_000
 /** The data directory is measured less often, because it may hold thousands of files. */
@@ -19,6 +21,9 @@ export async function measureProcess(
     'Anonymous resident memory: RSS without file-backed pages, such as the memory-mapped store.',
   )
   const disk = meter.gauge('drover_datadir_size_bytes', 'Data directory size on disk.')
+  const failing = meter.gauge('drover_job_failing', 'Background jobs: 1 while the job keeps failing.', {
+    task: BACKGROUND_JOBS,
+  })
   const release = ownRelease()
   meter
     .gauge('drover_build_info', 'Drover version: always 1, with the version as a label.', {
@@ -28,6 +33,7 @@ export async function measureProcess(
   let diskMeasuredMs = Number.NEGATIVE_INFINITY
   while (!signal.aborted) {
     memory.set(ownUsage().memoryBytes)
+    for (const task of BACKGROUND_JOBS) failing.set(Number(keepsFailing(task, clock.wallMs())), { task })
     if (dataPath !== undefined && clock.nowMs() - diskMeasuredMs >= DISK_USAGE_EVERY_MS) {
       diskMeasuredMs = clock.nowMs()
       disk.set(await directoryBytes(dataPath))

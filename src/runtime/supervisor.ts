@@ -63,7 +63,7 @@ export function superviseChild(
     /** Overrides the time that a ready child has to stop. */
     readonly stopMs?: number
     /** Receives each line that the child prints. Without it, the child shares this process's output. */
-    readonly onLine?: (line: string) => void
+    readonly onLine?: (line: string, stream: 'stdout' | 'stderr') => void
     /** Decides whether to restart a child that exited unexpectedly. Without `onExit`, it always is. */
     readonly restart?: () => boolean
     /**
@@ -100,11 +100,11 @@ export function superviseChild(
       detached: true,
       env: { ...process.env, ...options.variables?.() },
     })
-    for (const input of [child.stdout, child.stderr])
-      if (input)
-        createInterface({ input }).on('line', (line) => {
+    for (const stream of ['stdout', 'stderr'] as const)
+      if (child[stream])
+        createInterface({ input: child[stream] }).on('line', (line) => {
           lastError = fatalErrorIn(line) ?? lastError
-          options.onLine?.(line)
+          options.onLine?.(line, stream)
         })
     child.on('message', (message) => {
       const { kind, code } = message as { kind?: unknown; code?: string }

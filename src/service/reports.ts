@@ -23,6 +23,7 @@ import type { PeerStatus } from '#net/peers.ts'
 import { STATUS_VERSIONS } from '#net/versions.ts'
 import { countersOf } from '#dashboard/model/traffic.ts'
 import { standardSnapshot } from '#telemetry/node/prometheus.ts'
+import { type MetricsSnapshot, samplesOf } from '#telemetry/metrics/meter-registry.ts'
 
 const MEASURE_EVERY_MS = 2_000
 /** A peer that has not been dialled for this long is no longer needed, so its last failure says nothing. */
@@ -72,6 +73,7 @@ export async function serveReports(
   const fullReport = (): MemberReport => ({
     counters: countersOf([...standardSnapshot(), ...meter.snapshotAll()]),
     wallMs: clock.wallMs(),
+    failingJobs: failingJobsIn(meter.snapshotAll()),
     ...report(),
   })
   const listener = await listenForServices(
@@ -122,6 +124,12 @@ export async function serveReports(
     return JSON.stringify(reports)
   }
   return () => (collecting ??= collect())
+}
+
+/** Reads the gauge, because that also covers a gateway's worker processes. */
+function failingJobsIn(metrics: MetricsSnapshot): string[] {
+  const samples = metrics.filter(({ name }) => name === 'drover_job_failing').flatMap(samplesOf)
+  return [...new Set(samples.flatMap(({ labels, value }) => (value > 0 ? String(labels['task']) : [])))]
 }
 
 function findLowDisk(disk: DataDirectory): MemberReport['lowDisk'] {

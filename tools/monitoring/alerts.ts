@@ -141,6 +141,12 @@ const RULES = {
     expression: `${up('master')} == 0 and on (cluster) ${byCluster('max', up('master'))} == 1`,
     for: '30s',
   },
+  jobFailing: {
+    name: 'DroverJobFailing',
+    expression: 'drover_job_failing == 1',
+    // A scheduled job is retried after ten minutes.
+    for: '15m',
+  },
   noRules: {
     name: 'DroverFollowingWithoutRules',
     // One alert for the cluster. A single block may lack rules because its witness was incomplete.

@@ -2,7 +2,7 @@
 import { defineCommand } from '#cli/command.ts'
 import { logOptions } from '#runtime/logging.ts'
 import { Fault } from '#lib/fault.ts'
-import { checkKeys, checkMachine } from '#cluster-file/inputs.ts'
+import { checkMachine, checkReload } from '#cluster-file/inputs.ts'
 import { runMachine } from '#service/run/run.ts'
 
 export const runCommand = defineCommand({
@@ -31,7 +31,7 @@ export const runCommand = defineCommand({
         'options/config-file',
         'drover run needs a cluster file: write one with drover init, or name it with --config',
       )
-    if (values.isDryRun) return checkKeys(checkMachine(cluster, values.roles))
+    if (values.isDryRun) return checkReload(checkMachine(cluster, values.roles))
     await runMachine(cluster, { ...values, overridesLogLevel: origins.logLevel === 'flag' })
   },
 })

@@ -142,6 +142,7 @@ export async function watchApiKeys(
   signal: AbortSignal,
 ): Promise<void> {
   const failureLog = createProblemLog(log, {
+    job: 'api-keys',
     message: 'cannot read API keys from control store, using last known keys',
     resolved: 'API keys are readable again',
   })

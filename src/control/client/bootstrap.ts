@@ -97,6 +97,7 @@ export async function maintainMembership(
 ): Promise<never> {
   const { ask, clock, log, onSettled } = deps
   const failing = createProblemLog(log, {
+    job: 'control-join',
     message: 'cannot join the control store yet',
     resolved: 'joined the control store',
   })

@@ -57,6 +57,9 @@ export function summarizeNetwork(reachability: Reachability): NetworkFacts & { r
     feed,
     control,
     hosts,
+    failingJobs: peers.flatMap(({ id, report }) =>
+      report?.failingJobs?.length ? `${id}: ${report.failingJobs.join(', ')}` : [],
+    ),
     cuts: [...cuts, ...clients],
     clients,
     services,

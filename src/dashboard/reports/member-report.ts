@@ -39,6 +39,8 @@ export interface MemberReport extends Omit<MemberAddress, 'role'> {
   readonly aliases?: readonly string[] | undefined
   /** Codes of its active conditions (telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
+  /** Its background jobs that keep failing. A replica also reports the scheduled jobs of its machine. */
+  readonly failingJobs?: readonly string[] | undefined
   /** Present while the `/ready` of a master or replica fails. */
   readonly notReadyReason?: string | undefined
   /** True if a master knows that its feed has never had a block to serve. */
@@ -153,6 +155,7 @@ const memberReport: Schema<MemberReport> = v.object({
   role: v.picklist([...REPORTING_ROLES, 'dashboard']),
   aliases: v.optional(list(text)),
   conditions: list(text),
+  failingJobs: v.optional(list(text)),
   notReadyReason: v.optional(text),
   isFeedNew: v.optional(v.boolean()),
   lowDisk: v.optional(v.object({ path: text, freeBytes: v.number(), isFull: v.boolean() })),

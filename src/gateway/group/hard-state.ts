@@ -81,6 +81,7 @@ export async function openHardState(
   const initial = { term: 0, peers: [], withdrawn: first || undefined }
   const restored = { ...initial, ...own?.state } as HardState
   const problem = createProblemLog(log, {
+    job: 'group-state',
     message: 'cannot save the state of the gateway group; a restart will need the control store',
     resolved: 'saved the state of the gateway group',
   })

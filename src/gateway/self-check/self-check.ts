@@ -133,9 +133,11 @@ export class SelfCheck {
     const check = new Check(master, this.#deps.clock, signal)
     try {
       await this.#checkNext(master, await this.#roundOf(master, check), check)
+      this.#deps.log.recordJob?.('self-check', 'succeeded')
     } catch (error) {
       // A faulty replica may return anything, and that must not stop the gateway.
       signal.throwIfAborted()
+      this.#deps.log.recordJob?.('self-check', 'failed')
       this.#deps.log.warn('a self-check failed', { error: messageOf(error) })
       check.cost.calls++
     }

@@ -60,6 +60,8 @@ export const memberRecordSchema = v.object({
   snapshots: v.optional(boundedArray(snapshotOffer, OFFERS_MAX)),
   /** Set by a replica that has not caught up yet. */
   isStarting: v.optional(v.literal(true)),
+  /** Set by a replica that gateways must not use (`--serve none`). */
+  isUnlisted: v.optional(v.literal(true)),
   hasLeft: v.optional(v.literal(true)),
 })
 

@@ -22,7 +22,7 @@ const STATE_SERVERS_MAX = 4
  */
 export function directoryOf(membership: MembershipView): Members {
   const withRole = (role: string): KnownMember[] =>
-    membership.members().filter(({ record }) => record.role === role)
+    membership.members().filter(({ record }) => record.role === role && !record.isUnlisted)
   const present = (role: string): string[] =>
     linksOf(
       withRole(role).filter(({ health }) => health !== 'left'),

@@ -128,7 +128,9 @@ export async function saveCheckpoints(
       await folder.replace(CHECKPOINT_FILE, encodeCheckpoint(checkpoint))
       savedPosition = position
       metrics.checkpoint.set(position)
+      log.recordJob?.('feed-checkpoint', 'succeeded')
     } catch (error) {
+      log.recordJob?.('feed-checkpoint', 'failed')
       log.warn('cannot save feed checkpoint; retrying', {
         reason: messageOf(error),
       })

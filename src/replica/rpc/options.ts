@@ -137,11 +137,11 @@ export const replicaOptions = {
   serve: {
     flag: 'serve',
     type: 'choice',
-    choices: PARTS,
+    choices: [...PARTS, 'none'],
     default: 'all',
     value: 'data',
     group: 'Storage',
-    help: 'Data to store and serve: all, state (accounts and calls) or index (blocks, receipts and logs)',
+    help: 'Data to store and serve: all, state (accounts and calls) or index (blocks, receipts and logs). With none, it stores all, but gateways do not discover it',
   },
   ...rpcSettingsOptions,
   cacheBytes: {

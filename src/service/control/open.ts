@@ -141,8 +141,10 @@ export function openControlCache<T>(
         makeDirectory(directory)
         writeFileSync(`${path}.${process.pid}`, JSON.stringify(content), { flush: true })
         renameSync(`${path}.${process.pid}`, path)
+        log.recordJob?.('control-cache', 'succeeded')
       } catch (error) {
         if (isStaleUnsafe) unlink(path, () => {}) // the warning covers a directory that is read-only
+        log.recordJob?.('control-cache', 'failed')
         log.warn('cannot write control store cache: set --control-cache-dir to a writable directory', {
           error: messageOf(error),
         })

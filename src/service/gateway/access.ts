@@ -61,7 +61,7 @@ export async function openAccess(
     watchCertificate(onLoad) {
       const paths = [httpsCertPath, httpsKeyPath].filter((path) => path !== undefined)
       const load = (): void => onLoad(loadCertificate(httpsCertPath, httpsKeyPath))
-      if (paths.length > 0) watchFiles(paths, load, runtime)
+      if (paths.length > 0) watchFiles({ paths, job: 'https-certificate' }, load, runtime)
     },
   }
 }
@@ -73,6 +73,7 @@ async function openAuditLog(
 ): Promise<Access['appendAudit']> {
   if (auditPath === undefined) return undefined
   const problemLog = createProblemLog(log, {
+    job: 'audit-log',
     message: 'cannot write to the audit log; dropping lines',
     resolved: 'audit log writes resumed',
   })

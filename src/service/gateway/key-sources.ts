@@ -66,7 +66,7 @@ async function followFile(
     cache?.write([...keys])
   }
   try {
-    watchFiles([values.keys], load, runtime)
+    watchFiles({ paths: [values.keys], job: 'api-keys' }, load, runtime)
   } catch (error) {
     const cached = error instanceof Fault ? cache?.read() : undefined
     if (cached === undefined) throw error

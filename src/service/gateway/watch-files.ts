@@ -5,6 +5,7 @@
 import { statSync } from 'node:fs'
 import type { Runtime } from '#runtime/runtime.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
+import type { BackgroundJob } from '#io/logger.ts'
 
 const POLL_INTERVAL_MS = 1_000
 
@@ -13,9 +14,18 @@ const POLL_INTERVAL_MS = 1_000
  *
  * @throws whatever the first call of `load` throws
  */
-export function watchFiles(paths: readonly string[], load: () => void, runtime: Runtime): void {
-  watchChanges(paths, load, runtime)
-  load()
+export function watchFiles(
+  { paths, job }: { readonly paths: readonly string[]; readonly job: BackgroundJob },
+  load: () => void,
+  runtime: Runtime,
+): void {
+  const attempt = (): void => {
+    runtime.log.recordJob?.(job, 'failed') // unless `load` returns
+    load()
+    runtime.log.recordJob?.(job, 'succeeded')
+  }
+  watchChanges(paths, attempt, runtime)
+  attempt()
 }
 
 /** Calls `load` whenever one of the files changes. */

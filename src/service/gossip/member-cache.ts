@@ -66,7 +66,9 @@ export function openMemberCache(directory: string | undefined, { log, scope }: R
     try {
       await createDisk(directory, floorOf('metadata')).replace(FILE, utf8(JSON.stringify(contents)))
       hasFailed = false
+      log.recordJob?.('gossip-cache', 'succeeded')
     } catch (error) {
+      log.recordJob?.('gossip-cache', 'failed')
       if (!hasFailed) warn(error)
       hasFailed = true
     }

@@ -64,7 +64,7 @@ export interface JoinedReplica {
  * @throws Fault handshake/* if all contacts reject this replica, and the Faults of `Join`
  */
 export async function joinAsReplica(
-  configured: ConfiguredOptions,
+  configured: ConfiguredOptions & { readonly isUnlisted: boolean },
   {
     join,
     port,
@@ -74,7 +74,13 @@ export async function joinAsReplica(
 ): Promise<JoinedReplica> {
   const member = await join(
     port,
-    { name: configured.id, role: 'replica', link: port.address, isStarting: true },
+    {
+      name: configured.id,
+      role: 'replica',
+      link: port.address,
+      isStarting: true,
+      ...(configured.isUnlisted && { isUnlisted: true }),
+    },
     createHealthReporter(runtime),
   )
   const { membership } = member

@@ -34,6 +34,9 @@ import { createSharedStatus, describeReplica, SHARED_STATUS_BYTES } from '#store
 import { clientVersionOf } from '#rpc/dialect/geth-version.ts'
 import { replicaCommandOptions } from '#options/roles/replica.ts'
 import type { Invocation } from '#cluster-file/machine.ts'
+import { Channel } from '#io/channel.ts'
+import { createProcessMailbox } from '#io/node/process/mailbox.ts'
+import { type JobReporterMethods, recordJob } from '#runtime/failing-jobs.ts'
 
 /** Shutdown timeout. Most of it is for flushing the store to disk, without which a reboot loses the store. */
 const STOP_MS = storeLimits.closeTimeoutMs.value + 6_000
@@ -48,11 +51,16 @@ export async function runReplica({
   values: given,
   cluster,
 }: Invocation<typeof replicaCommandOptions>): Promise<void> {
-  const values = { ...given, id: await resolveId('replica', given) }
+  const isUnlisted = given.serve === 'none'
+  const values = { ...given, serve: isUnlisted ? 'all' : given.serve, id: await resolveId('replica', given) }
   checkServeMode(values)
   const sharedStatus = new SharedArrayBuffer(SHARED_STATUS_BYTES)
   const runtime = createRuntime(values.id, values)
   const { log, scope } = runtime
+  if (process.connected)
+    new Channel<JobReporterMethods>(createProcessMailbox(process)).serve({
+      recordJob: (result) => recordJob(...result),
+    })
   const join = prepareJoin(values, runtime)
   const validated = values.join.length === 0 ? validateOptions(values) : undefined
   if (validated === undefined) readChainConfig(values)
@@ -81,7 +89,11 @@ export async function runReplica({
       log.warn('this platform cannot share a port between threads: using a single RPC thread', {
         port: claim.port,
       })
-    const { options, found } = await joinAsReplica(values, { join, port, sharedStatus }, runtime)
+    const { options, found } = await joinAsReplica(
+      { ...values, isUnlisted },
+      { join, port, sharedStatus },
+      runtime,
+    )
     const replica = {
       ...(validated ?? validateOptions({ ...values, ...options })),
       found: found?.(),

@@ -12,21 +12,18 @@ import type { Logger } from '#io/logger.ts'
 import { parseDuration } from '#lib/units.ts'
 import { acceptedName } from '#cluster-file/accepted.ts'
 import type { ClusterFile } from '#cluster-file/cluster-file.ts'
-import { contentsOf } from '#cluster-file/inputs.ts'
 import type { Process } from '#cluster-file/processes.ts'
 import { isOneHost } from '#cluster-file/topology.ts'
-import { methodListOptions } from '#gateway/forward/options.ts'
 import { credentialVariables } from '#runtime/accepted-credentials.ts'
+import type { JobReporterMethods, JobState, JobSupervisorMethods } from '#runtime/failing-jobs.ts'
+import { Channel, type NoMethods } from '#io/channel.ts'
+import { fingerprintOf, mayFinishRun } from './changes.ts'
 
 const MAIN = fileURLToPath(new URL('../../cli/main.ts', import.meta.url))
 /** Time for a process to stop after it has drained. A role kills itself sooner if its own shutdown hangs. */
 const STOP_MS = 45_000
-/** The files with credentials. A restart applies a change, and closes the connections that the old ones have opened. */
-const CREDENTIAL_FILES = /^(.*(secret|token)-file|(tls|etcd|kafka)-(cert|key|ca)|engine-jwt)$/
-/** A gateway does not open the feed, so it keeps serving while that is replaced. */
-const FEED_FLAGS = /^(feed|chain|kafka-.*|accept-history-loss)$/
-/** The seeds matter only at the start, and a gateway follows its lists of methods by itself. */
-const WITHOUT_RESTART = ['join', ...Object.values(methodListOptions).map(({ flag }) => flag)]
+const JOBS = ['snapshot', 'retain'] as const
+const WATCH_JOBS_EVERY_MS = 1_000
 
 interface Settings {
   readonly log: Logger
@@ -42,6 +39,10 @@ export interface Running {
   readonly process: Process
   readonly fingerprint: string
   readonly child: Child
+  /** What a scheduled job has last reported. */
+  job?: JobState
+  /** Set while a change waits for the job's run to end. Starts what replaces the job, if anything does. */
+  startSuccessor?: (() => Running[]) | undefined
 }
 
 /** The running processes. Changes take effect one at a time. */
@@ -53,6 +54,7 @@ export class Processes {
   #isClosed = false
   /** Read at each start of a child. */
   readonly #variables: Record<string, string> = {}
+  readonly #timer = setInterval(() => this.#watchJobs(), WATCH_JOBS_EVERY_MS).unref()
 
   constructor(settings: Settings) {
     this.#settings = settings
@@ -62,20 +64,29 @@ export class Processes {
     return this.#running
   }
 
-  /** Stops the processes that differ from `wanted`, and starts those that are missing. Returns the names of those that it started. */
+  /**
+   * Stops the processes that differ from `wanted`, and starts those that are missing. Returns the names of those that it
+   * started. A scheduled job finishes its run first, if the change allows that.
+   */
   change(wanted: readonly Process[], file: ClusterFile): Promise<string[]> {
     return this.#inTurn(async () => {
       this.#variables[acceptedName(file.path)] = file.text
       const isCurrent = ({ fingerprint, child }: Running): boolean =>
         child.isRunning() && wanted.some((one) => fingerprintOf(one) === fingerprint)
-      const kept = this.#running.filter(isCurrent)
+      for (const running of this.#running) {
+        const waits = !isCurrent(running) && running.job?.isRunning && mayFinishRun(running.process, file)
+        const successors = wanted.filter((one) => isSame(one, running.process))
+        running.startSuccessor = waits ? () => successors.map((one) => this.#start(one, file)) : undefined
+        if (waits)
+          this.#settings.log.info('the change applies after the current run', { job: running.child.name })
+      }
+      const kept = this.#running.filter((running) => running.startSuccessor ?? isCurrent(running))
       for (const running of this.#running) if (!kept.includes(running)) await stop(running, 'SIGTERM')
       if (this.#isClosed) return []
-      this.#running = wanted.map(
-        (one) =>
-          kept.find(({ process }) => process.role === one.role && process.machine === one.machine) ??
-          this.#start(one, file),
-      )
+      this.#running = [
+        ...kept.filter(({ process }) => !wanted.some((one) => isSame(one, process))),
+        ...wanted.map((one) => kept.find(({ process }) => isSame(one, process)) ?? this.#start(one, file)),
+      ]
       return this.#running.flatMap((running) => (kept.includes(running) ? [] : running.child.name))
     })
   }
@@ -83,8 +94,37 @@ export class Processes {
   /** Stops all processes with a signal or, without one, by closing their IPC channels. */
   close(signal?: NodeJS.Signals): Promise<void> {
     this.#isClosed = true
+    clearInterval(this.#timer)
     return this.#inTurn(async () => {
       for (const running of this.#running) await (signal ? stop(running, signal) : running.child.stop())
+    })
+  }
+
+  /** Passes the state of each scheduled job on to its machine's replica. */
+  #watchJobs(): void {
+    for (const running of this.#running) {
+      const { role, machine } = running.process
+      if (isJob(role) && !running.child.isRunning())
+        this.#setJobState(running, { isRunning: false, failingFromMs: 0 })
+      if (role !== 'replica') continue
+      const replica = new Channel<NoMethods, JobReporterMethods>(running.child.mailbox)
+      for (const name of JOBS) {
+        const { job } = this.#running.find(({ process }) => isSame(process, { role: name, machine })) ?? {}
+        replica.notify('recordJob', [name, job && job.failingFromMs <= Date.now() ? 'failed' : 'succeeded'])
+      }
+    }
+  }
+
+  /** Stores a job's state, and applies a change that has waited for the end of its run. */
+  #setJobState(running: Running, state: JobState): void {
+    running.job = state
+    if (state.isRunning || running.startSuccessor === undefined) return
+    void this.#inTurn(async () => {
+      const { startSuccessor } = running
+      if (startSuccessor === undefined) return
+      await stop(running, 'SIGTERM')
+      if (!this.#isClosed)
+        this.#running = this.#running.flatMap((one) => (one === running ? startSuccessor() : one))
     })
   }
 
@@ -115,8 +155,21 @@ export class Processes {
       stopMs: stopMsOf(process),
       ...hooks(name),
     })
-    return { process, fingerprint: fingerprintOf(process), child }
+    const running = { process, fingerprint: fingerprintOf(process), child }
+    if (isJob(process.role))
+      new Channel<JobSupervisorMethods>(child.mailbox).serve({
+        setState: (state) => this.#setJobState(running, state),
+      })
+    return running
   }
+}
+
+function isJob(role: Process['role']): boolean {
+  return JOBS.some((job) => job === role)
+}
+
+function isSame(a: Process, b: Pick<Process, 'role' | 'machine'>): boolean {
+  return a.role === b.role && a.machine === b.machine
 }
 
 /** Names a process by its role, or by its id where one supervisor may run the role several times. */
@@ -142,13 +195,4 @@ export function stopMsOf({ options }: Process): number {
     (sum, flag) => sum + (parseDuration(options[flag]?.text ?? '') ?? 0),
     STOP_MS,
   )
-}
-
-function fingerprintOf({ role, machine, args, options }: Process): string {
-  const values = Object.entries(options).flatMap(([flag, { text }]) =>
-    WITHOUT_RESTART.includes(flag) || (role === 'gateway' && FEED_FLAGS.test(flag))
-      ? []
-      : `${flag}=${text} ${CREDENTIAL_FILES.test(flag) ? contentsOf(text) : ''}`,
-  )
-  return JSON.stringify([role, machine, args, values.sort()])
 }

@@ -9,7 +9,7 @@ import { runService, STOP_ALL_MS } from '#runtime/service.ts'
 import { Fault } from '#lib/fault.ts'
 import { openScope } from '#lib/scope.ts'
 import { saveAccepted } from '#cluster-file/accepted.ts'
-import { checkKeys, checkMachine } from '#cluster-file/inputs.ts'
+import { checkMachine, checkReload } from '#cluster-file/inputs.ts'
 import { type ClusterContext, openCluster } from '#cluster-file/machine.ts'
 import { Processes, stopMsOf } from './processes.ts'
 
@@ -27,11 +27,11 @@ export async function runMachine(
     log,
     args: ['--log-format', format, ...(values.overridesLogLevel ? ['--log-level', values.logLevel] : [])],
     hooks: (child) => ({
-      onLine(line) {
+      onLine(line, stream) {
         // A JSON record names its process already, and must stay valid JSON.
         if (format === 'text') writeLogLine(`${child.padEnd(9)} | ${line}\n`)
         else if (line.startsWith('{')) writeLogLine(`${line}\n`)
-        else log.info(line, { process: child })
+        else log[stream === 'stderr' ? 'warn' : 'info'](line, { process: child })
       },
     }),
   })
@@ -51,7 +51,7 @@ export async function runMachine(
     try {
       const next = await openCluster({ path: cluster.file.path, machine: name }, process.env)
       const wanted = checkMachine(next, values.roles)
-      await checkKeys(wanted)
+      await checkReload(wanted)
       saveAccepted(next.file, process.env, log)
       log.info('reloaded the cluster file', {
         restarted: await processes.change(wanted.processes, next.file),

@@ -19,7 +19,7 @@ import { createZstd } from '#io/node/compress/zstd.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Compressor } from '#io/compress.ts'
-import type { Logger } from '#io/logger.ts'
+import type { JobOutcome, Logger } from '#io/logger.ts'
 import { createProcessMeter } from '#telemetry/node/process-meter.ts'
 import type { OptionTable } from '#lib/options.ts'
 import type { Random } from '#io/random.ts'
@@ -35,8 +35,14 @@ import type { Manifest } from '#store/chunks/manifest.ts'
 import { scheduleOptions } from '#options/roles/snapshot.ts'
 import { lockRepository } from '#snapshot/repository/lock.ts'
 import { prune, type PruneOptions } from '#snapshot/repository/prune.ts'
+import { probeWrites } from '#snapshot/repository/probe.ts'
+import { Channel, type NoMethods } from '#io/channel.ts'
+import { createProcessMailbox } from '#io/node/process/mailbox.ts'
+import type { JobState, JobSupervisorMethods } from '#runtime/failing-jobs.ts'
 
 const RETRY_MS = 600_000
+/** On mainnet. After two intervals and this time without a success, a job that hangs or is postponed counts as failing. */
+const TWO_RUNS_MS = 36 * 3_600_000
 /** A new cluster has neither the state nor a snapshot for hours. */
 const NOT_YET = /^(snapshot\/(not-ready|none)|store\/not-found)$/
 /** Faults that every later run of this scheduler would repeat. */
@@ -112,30 +118,44 @@ export function runScheduled<Values extends Settings>(
   if (everyMs === undefined) return runOnce(values, (task) => scheduled.run(values, task))
   return runTask('snapshot', async (scope, stop) => {
     const { repository, metrics, ...deps } = await setUp(values, scope, stop)
+    const supervisor = new Channel<NoMethods, JobSupervisorMethods>(createProcessMailbox(process))
     const ageMs = () => scheduled.lastAtMs(repository).then((atMs) => atMs && Date.now() - atMs)
-    let lastAtMs = Date.now() // a new cluster has no snapshot for hours
+    const startedAtMs = Date.now()
+    let lastAtMs = startedAtMs // a new cluster has no snapshot for hours
+    let health: 'unknown' | 'failing' | 'working' = 'unknown'
+    const report = ({ isRunning }: Pick<JobState, 'isRunning'>): void => {
+      const overdueAtMs = Math.max(lastAtMs, startedAtMs) + 2 * everyMs + TWO_RUNS_MS
+      supervisor.notify('setState', { isRunning, failingFromMs: health === 'failing' ? 0 : overdueAtMs })
+    }
     const measureSchedule = async (): Promise<void> => {
-      if (metrics === undefined) return
       lastAtMs = (await scheduled.lastAtMs(repository)) ?? lastAtMs // the repository may be unreachable
-      metrics.setSchedule(job, { everyMs, lastAtMs })
+      metrics?.setSchedule(job, { everyMs, lastAtMs })
+      report({ isRunning: false })
     }
     await measureSchedule()
     while (!stop.aborted) {
       let nextMs = performance.now() + everyMs
-      let outcome: 'succeeded' | 'failed' | undefined
+      let outcome: JobOutcome | undefined
       try {
+        // While the other machines do all runs, nothing else would show that this one cannot.
+        if (health !== 'working') await probeWrites(repository.first, deps.random)
         const claim = await claimRun(repository.first, { job, everyMs, ageMs }, deps)
         if ('waitMs' in claim) nextMs = performance.now() + claim.waitMs
         else {
           await using _lock = claim
+          report({ isRunning: true })
           await forkRun(job, values, stop)
           outcome = 'succeeded'
         }
+        // Machines whose runs all fail take turns, so another one's attempt is no recovery.
+        if (health !== 'failing' || outcome || ((await ageMs()) ?? Infinity) < everyMs) health = 'working'
       } catch (error) {
         if (!(error instanceof Fault) || FATAL.test(error.code)) throw error
-        const [level, message] = NOT_YET.test(error.code)
-          ? (['warn', 'scheduled run postponed'] as const)
-          : (['error', 'scheduled run failed'] as const)
+        health = NOT_YET.test(error.code) ? 'working' : 'failing'
+        const [level, message] =
+          health === 'working'
+            ? (['warn', 'scheduled run postponed'] as const)
+            : (['error', 'scheduled run failed'] as const)
         const pauseMs = Math.min(everyMs, RETRY_MS)
         if (!stop.aborted) deps.log[level](message, { code: error.code, error: error.message, pauseMs })
         nextMs = performance.now() + pauseMs

@@ -80,6 +80,7 @@ export function canRebaseOnto(
  */
 export async function runRebaseLoop(deps: RebaseDeps, signal: AbortSignal): Promise<never> {
   const problem = createProblemLog(deps.log, {
+    job: 'rebase',
     message: 'cannot rebase onto snapshot or store its blocks: retrying',
     resolved: 'snapshot rebase resumed',
   })

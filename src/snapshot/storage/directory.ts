@@ -1,4 +1,4 @@
-/** Object storage in a local directory, with one file per object. */
+/** Object storage in a local directory, with one file per object. Every user who may write to it can change all of it. */
 import { randomUUID } from 'node:crypto'
 import { closeSync, existsSync, openSync, readFileSync, readSync } from 'node:fs'
 import { open, readdir, rename, rm, stat, writeFile } from 'node:fs/promises'
@@ -9,6 +9,7 @@ import { SMALL_FILE_BYTES_MAX } from '#io/storage/disk-floor.ts'
 import { readFully } from '#io/node/disk/read-fully.ts'
 import type { ObjectInfo, ObjectFiles, ObjectStore } from '#io/storage/object-store.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
+import { inheritPermissions } from '#io/node/disk/permissions.ts'
 
 /** Age at which a file is reopened, so that repaired files are seen and deleted ones are freed. */
 const OPEN_FILE_TTL_MS = 2_000
@@ -50,10 +51,12 @@ async function readWhole(path: string): Promise<Uint8Array> {
 
 async function replace(path: string, bytes: Uint8Array, freeBytesMin: number): Promise<void> {
   const made = makeDirectory(dirname(path))
+  if (made !== undefined) await inheritPermissions(dirname(path))
   if (bytes.length > SMALL_FILE_BYTES_MAX) requireFreeSpace(dirname(path), freeBytesMin, bytes.length)
   const unfinished = `${path}.${randomUUID()}`
   try {
     await writeFile(unfinished, bytes, { flush: true })
+    await inheritPermissions(unfinished)
     await rename(unfinished, path)
   } catch (error) {
     await rm(unfinished, { force: true })

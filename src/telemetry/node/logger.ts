@@ -2,7 +2,7 @@
  * The Logger implementation on standard error: readable text for a terminal, or one JSON object per line.
  * Writes are synchronous, so that a crash loses no line.
  */
-import { writeSync } from 'node:fs'
+import { fstatSync, writeSync } from 'node:fs'
 import type { Fields, Logger } from '#io/logger.ts'
 
 const LEVELS = ['debug', 'info', 'warn', 'error'] as const
@@ -15,6 +15,11 @@ const COLOURS: Record<LogLevel, string> = {
   warn: '\u001b[33m',
   error: '\u001b[31m',
 }
+/** The priorities of syslog. */
+const PRIORITIES: Record<LogLevel, number> = { debug: 7, info: 6, warn: 4, error: 3 }
+/** Finds the level in both formats. A supervisor puts the name of its child before a line of text. */
+const LEVEL_IN_LINE = /^(?:\{"time":"[^"]*","level":"|(?:\S+ +\| )?[\d:.]{12} )(debug|info|warn|error)/
+const FATAL_LINE = /^(\S+ +\| )?drover: /
 const PLAIN = '\u001b[0m'
 /** Removes what is left of the status line of `drover dev`, which log lines overwrite. */
 const CLEAR_REST = '\u001b[K'
@@ -31,6 +36,7 @@ export function createLogger(options: {
   readonly styled?: boolean
   readonly fields?: Fields
   readonly write?: (line: string) => void
+  readonly recordJob?: Logger['recordJob']
 }): Logger {
   const write = options.write ?? writeToStandardError
   const own = options.fields ?? {}
@@ -48,6 +54,7 @@ export function createLogger(options: {
     info: log('info'),
     warn: log('warn'),
     error: log('error'),
+    recordJob: options.recordJob,
     with: (fields) => createLogger({ ...options, fields: { ...own, ...fields } }),
   }
 }
@@ -88,9 +95,23 @@ export function escapeControls(text: string): string {
 /** Writes synchronously, and drops the line if it cannot be written. */
 export function writeToStandardError(line: string): void {
   try {
-    writeSync(2, line)
+    writeSync(2, isJournal() ? withPriority(line) : line)
   } catch (error) {
     // The pipe or terminal is closed, or the pipe or disk is full. A lost log line must not end the process.
     if ((error as NodeJS.ErrnoException).syscall !== 'write') throw error
   }
+}
+
+/** Returns true if standard error leads to systemd's journal. A child that writes to a pipe inherits the variable too. */
+function isJournal(): boolean {
+  const stream = process.env['JOURNAL_STREAM']
+  if (stream === undefined) return false
+  const { dev, ino } = fstatSync(2)
+  return stream === `${dev}:${ino}`
+}
+
+/** Begins each line with its priority, which the journal removes (sd-daemon(3)). */
+function withPriority(text: string): string {
+  const level = LEVEL_IN_LINE.exec(text)?.[1] ?? (FATAL_LINE.test(text) ? 'error' : 'info')
+  return text.replaceAll(/[^\n]+/g, `<${PRIORITIES[level as LogLevel]}>$&`)
 }

@@ -126,6 +126,7 @@ function createBoundedExporter(url: string | undefined, { log, meter }: OtlpTrac
             error: messageOf(error),
           })
         isFailing = error !== undefined
+        log.recordJob?.('trace-export', isFailing ? 'failed' : 'succeeded')
         done(result)
       })
     },
