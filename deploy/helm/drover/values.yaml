@@ -78,6 +78,8 @@ gateway:
 # Used only with config.snapshots. Snapshots are taken by a second container of each replica, and one more pod trims the
 # feed after a test restore, which needs a volume as large as a replica's.
 snapshots:
+  # Takes them in one further replica instead, which serves nobody. It has the resources and the volume size of the others.
+  dedicated: false
   resources:
     requests: { cpu: 100m, memory: 512Mi }
 

@@ -70,12 +70,25 @@ test('the Helm chart', needs('kubernetes', 'etcd', 'kafka', 'anvil'), async (t) 
     await render('--set', 'config.feed.kafka={k:9092},gateway.count=1')
   })
 
+  await t.test('restarts only the pods that read a changed section', async () => {
+    const render = (change: string) =>
+      helm('template', 'drover', CHART, ...required, '--set', `config.snapshots.url=s3://bucket,${change}`)
+    const before = await render('gateway.count=3')
+    assert.match(before, /args: \[snapshot, create/)
+    const changes = { 'gateway.drainTimeout=9s': 1, 'master.client=ws://other': 1, 'logLevel=debug': 4 }
+    for (const [change, count] of Object.entries(changes)) {
+      const checksums = (await render(`config.${change}`)).match(/checksum\/config: \w+/g) ?? []
+      assert.equal(checksums.filter((one) => !before.includes(one)).length, count, change)
+    }
+  })
+
   await t.test('is valid with every feature, and so are its cluster file and its commands', async () => {
     await kubectl('apply', '--server-side', '-f', join(KUBERNETES, 'servicemonitors.yaml'))
     await kubectl('wait', '--for=condition=established', 'crd/servicemonitors.monitoring.coreos.com')
     const peers = [{ podSelector: { matchLabels: { app: 'indexer' } } }]
     const values = valuesFile({
       config: { snapshots: { url: 's3://bucket/prefix', every: '1h' }, gateway: { port: 9545 } },
+      snapshots: { dedicated: true },
       existingTlsSecret: 'tls',
       env: [{ name: 'AWS_REGION', value: 'eu-west-1' }],
       envFrom: [{ secretRef: { name: 's3' } }],
@@ -96,7 +109,12 @@ test('the Helm chart', needs('kubernetes', 'etcd', 'kafka', 'anvil'), async (t) 
     writeFileSync(manifests, await helm('template', 'all', CHART, ...required, ...values))
     await kubectl('apply', '--validate=strict', '--warnings-as-errors', '-f', manifests)
     // Until an autoscaler acts, a StatefulSet without a number has one pod.
-    const pods = await podsOf('all', 2 + 1 + 3 + 1)
+    const pods = await podsOf('all', 2 + 1 + 3 + 1 + 1)
+    for (const { metadata, spec } of pods) {
+      const args = spec.containers.flatMap((container) => container.args)
+      for (const arg of ['create', '--serve=none'])
+        assert.equal(args.includes(arg), metadata.labels[ROLE] === 'snapshot', arg)
+    }
     const path = join(dir, 'all-drover.yaml')
     writeFileSync(path, (await get('configmap', 'all-drover')).data['drover.yaml'])
     assert.equal(parseClusterFile(readFileSync(path, 'utf8'), { path, environment: {} }).cluster, 'all')

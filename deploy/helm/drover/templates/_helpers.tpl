@@ -129,7 +129,15 @@ spec:
     metadata:
       labels: {{- include "drover.selector" . | nindent 8 }}
       annotations:
-        checksum/config: {{ include "drover.config" .root | sha256sum }}
+        {{- /* A pod restarts only for the sections that it reads, so that no other change interrupts a snapshot. */}}
+        {{- $config := include "drover.config" .root | fromYaml }}
+        {{- if ne .role "gateway" }}
+          {{- $config = omit $config "gateway" "control" }}
+        {{- end }}
+        {{- if ne .role "master" }}
+          {{- $_ := set $config "master" (pick ($config.master | default dict) "genesis") }}
+        {{- end }}
+        checksum/config: {{ toYaml $config | sha256sum }}
         {{- with .values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -195,10 +203,10 @@ spec:
   {{- end }}
 {{- end }}
 
-{{/* The containers of a master, replica or gateway. Takes the root context, the role, its values and its ports. */}}
+{{/* The containers of a master, replica or gateway. Takes the root context, the role, its values, its ports and `servesNobody`. */}}
 {{- define "drover.memberContainers" -}}
 - name: {{ .role }}
-  args: [{{ .role }}, "--id=$(POD_NAME)", "--advertise=$(POD_IP)"]
+  args: [{{ .role }}, "--id=$(POD_NAME)", "--advertise=$(POD_IP)"{{ if .servesNobody }}, --serve=none{{ end }}]
   {{- include "drover.container" .root | nindent 2 }}
     {{- with .values.extraVolumeMounts }}
     {{- toYaml . | nindent 4 }}
@@ -219,10 +227,11 @@ spec:
     preStop: { exec: { command: [drover, drain] } }
   {{- end }}
   resources: {{- toYaml .values.resources | nindent 4 }}
-{{- if and (eq .role "replica") .root.Values.config.snapshots }}
+{{- if and (eq .role "replica") .root.Values.config.snapshots (or .servesNobody (not .root.Values.snapshots.dedicated)) }}
 # Whichever replica finds that a snapshot is due takes it.
 - name: snapshot
-  args: [snapshot, create, "--interval={{ .root.Values.config.snapshots.every | default "24h" }}"]
+  args: [snapshot, create, "--interval={{ .root.Values.config.snapshots.every | default "24h" }}", --metrics-host=0.0.0.0, --metrics-port=8557]
+  ports: [{ name: job-metrics, containerPort: 8557 }]
   {{- include "drover.container" .root | nindent 2 }}
   resources: {{- toYaml .root.Values.snapshots.resources | nindent 4 }}
 {{- end }}
@@ -231,7 +240,8 @@ spec:
 {{/* The container that trims the feed. Takes the root context. */}}
 {{- define "drover.retainContainer" -}}
 - name: retain
-  args: [snapshot, retain, "--interval={{ .Values.config.snapshots.retentionTime | default "1d" }}", --datadir=/var/lib/drover/snapshots]
+  args: [snapshot, retain, "--interval={{ .Values.config.snapshots.retentionTime | default "1d" }}", --datadir=/var/lib/drover/snapshots, --metrics-host=0.0.0.0, --metrics-port=8557]
+  ports: [{ name: job-metrics, containerPort: 8557 }]
   {{- include "drover.container" . | nindent 2 }}
   resources: {{- toYaml .Values.snapshots.resources | nindent 4 }}
 {{- end }}

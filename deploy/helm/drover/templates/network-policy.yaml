@@ -16,7 +16,7 @@ spec:
       from: {{- toYaml . | nindent 8 }}
       {{- end }}
     {{- with .Values.networkPolicy.monitoring }}
-    - ports: [{ port: metrics }]
+    - ports: [{ port: metrics }, { port: job-metrics }]
       from: {{- toYaml . | nindent 8 }}
     {{- end }}
 {{- end }}

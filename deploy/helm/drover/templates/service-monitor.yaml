@@ -10,14 +10,16 @@ spec:
   selector:
     matchLabels: {{- include "drover.selector" (dict "root" .) | nindent 6 }}
   endpoints:
-    - port: metrics
-      interval: {{ .Values.serviceMonitor.interval }}
+    {{- range $port, $job := dict "metrics" "drover-$1" "job-metrics" "drover-snapshot" }}
+    - port: {{ $port }}
+      interval: {{ $.Values.serviceMonitor.interval }}
       # The alert rules and the Grafana dashboard expect these labels.
       relabelings:
         - action: replace
-          sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_component]
+          sourceLabels: [__meta_kubernetes_pod_container_name]
           targetLabel: job
-          replacement: drover-$1
+          replacement: {{ $job }}
         - { action: replace, sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance }
-        - { action: replace, targetLabel: cluster, replacement: {{ include "drover.cluster" . | quote }} }
+        - { action: replace, targetLabel: cluster, replacement: {{ include "drover.cluster" $ | quote }} }
+    {{- end }}
 {{- end }}
