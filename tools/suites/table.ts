@@ -8,7 +8,12 @@ import type { Suite } from './run.ts'
 const FULL_SIZE_FACTOR = 2
 /** For a file without a recorded cost, such as one that runs only with `--full`. */
 const UNRECORDED_SECONDS = 120
-const CHAOS_MINUTES: Readonly<Record<string, number>> = { availability: 75, hosts: 35, soak: 125 }
+const CHAOS_MINUTES: Readonly<Record<string, number>> = {
+  availability: 75,
+  hosts: 35,
+  soak: 125,
+  systemd: 15,
+}
 
 /** Lists all suites, in the order of their first run. Each test file of the long tier is one, named by its path. */
 export function allSuites(): Suite[] {
