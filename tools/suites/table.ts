@@ -11,6 +11,7 @@ const UNRECORDED_SECONDS = 120
 const CHAOS_MINUTES: Readonly<Record<string, number>> = {
   availability: 75,
   hosts: 35,
+  power: 20,
   soak: 125,
   systemd: 15,
 }
