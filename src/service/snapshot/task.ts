@@ -41,6 +41,8 @@ import { createProcessMailbox } from '#io/node/process/mailbox.ts'
 import type { JobState, JobSupervisorMethods } from '#runtime/failing-jobs.ts'
 
 const RETRY_MS = 600_000
+/** A probe costs little, unlike a run. */
+const PROBE_RETRY_MS = 60_000
 /** On mainnet. After two intervals and this time without a success, a job that hangs or is postponed counts as failing. */
 const TWO_RUNS_MS = 36 * 3_600_000
 /** A new cluster has neither the state nor a snapshot for hours. */
@@ -135,10 +137,12 @@ export function runScheduled<Values extends Settings>(
     await measureSchedule()
     while (!stop.aborted) {
       let nextMs = performance.now() + everyMs
+      let retryMs = PROBE_RETRY_MS
       let outcome: JobOutcome | undefined
       try {
         // While the other machines do all runs, nothing else would show that this one cannot.
         if (health !== 'working') await probeWrites(repository.first, deps.random)
+        retryMs = RETRY_MS
         const claim = await claimRun(repository.first, { job, everyMs, ageMs }, deps)
         if ('waitMs' in claim) nextMs = performance.now() + claim.waitMs
         else {
@@ -156,7 +160,7 @@ export function runScheduled<Values extends Settings>(
           health === 'working'
             ? (['warn', 'scheduled run postponed'] as const)
             : (['error', 'scheduled run failed'] as const)
-        const pauseMs = Math.min(everyMs, RETRY_MS)
+        const pauseMs = Math.min(everyMs, retryMs)
         if (!stop.aborted) deps.log[level](message, { code: error.code, error: error.message, pauseMs })
         nextMs = performance.now() + pauseMs
         outcome = 'failed'

@@ -51,7 +51,6 @@ async function checkFailingJob({ machines: [node1, , node3] }: Site): Promise<vo
   await kill(node3, 'snapshot create')
   await untilPrints(node1, 'drover status', /^A job keeps failing.*node3-\w+: snapshot/s)
   await node1.shell('chmod g+w /mnt/snapshots/locks')
-  await node3.shell('systemctl restart drover')
   await untilHealthy(node1)
 }
 
