@@ -75,7 +75,7 @@ async function checkRejectedFiles({ machines: [, node2] }: Site): Promise<void> 
   await untilHealthy(node2)
   await node2.shell('systemctl restart drover')
   await untilHealthy(node2)
-  await node2.shell(`drover key list; sudo -u drover drover snapshot list; ${restore}`)
+  await node2.shell(`drover key; sudo -u drover drover snapshot list; ${restore}`)
   await reload(node2)
   await untilHealthy(node2)
 }
