@@ -4,7 +4,7 @@
  * other commands. Under systemd, the accepted secrets and certificates have a copy too, but only in memory.
  */
 import { createHash } from 'node:crypto'
-import { globSync, mkdirSync, renameSync, statSync, writeFileSync } from 'node:fs'
+import { globSync, statSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { loggerFor } from '#runtime/logging.ts'
@@ -12,11 +12,13 @@ import { type Environment, environmentName } from '#options/parse.ts'
 import type { Logger } from '#io/logger.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { ClusterFile } from './cluster-file.ts'
-import { checkInputs, checkMachine, checkReplacement, contentsOf } from './inputs.ts'
+import { checkInputs, checkMachine, checkReplacement } from './inputs.ts'
 import { type ClusterContext, openCluster, optionsFor } from './machine.ts'
 import { withoutOverridden } from './overrides.ts'
 import { type Member, STOP_ORDER } from './processes.ts'
 import { ACCEPTED_CREDENTIALS, loadedCredentials } from '#runtime/accepted-credentials.ts'
+import { makeDirectory } from '#io/node/disk/make-directory.ts'
+import { readCheckedFile, writeCheckedFile } from '#io/node/disk/small-file.ts'
 
 /** Where the systemd units keep their copies. */
 const [UNIT_CACHES, UNIT_RUNTIME_DIRECTORIES] = ['/var/cache/drover*', '/run/drover*']
@@ -34,11 +36,10 @@ export function acceptedName(path: string): string {
 export function saveAccepted({ path, text }: ClusterFile, environment: Environment, log: Logger): void {
   const copy = join(cacheOf(environment), acceptedName(path))
   try {
-    mkdirSync(cacheOf(environment), { recursive: true })
-    writeFileSync(`${copy}.${process.pid}`, text, { mode: 0o600, flush: true })
-    renameSync(`${copy}.${process.pid}`, copy)
-    const [inMemory, credentials] = [environment['RUNTIME_DIRECTORY']?.split(':')[0], loadedCredentials()]
-    if (inMemory) writeFileSync(join(inMemory, acceptedName(path)), credentials ?? '{}', { mode: 0o600 })
+    const inMemory = environment['RUNTIME_DIRECTORY']?.split(':')[0]
+    if (inMemory) writeCheckedFile(join(inMemory, acceptedName(path)), loadedCredentials() ?? '{}', 0o600)
+    makeDirectory(cacheOf(environment))
+    writeCheckedFile(copy, text, 0o600)
   } catch (error) {
     log.warn('cannot keep a copy of the cluster file: set CACHE_DIRECTORY to a writable directory', {
       error: messageOf(error),
@@ -69,7 +70,7 @@ export async function openClusterFor(
     !isService && (!NEEDS_OWN_COPY.test(command) || statSync(dir).uid === process.geteuid?.())
   const readCopy = (own: string | undefined, ofUnits: string): string | undefined =>
     [...(own ? [own] : []), ...globSync(ofUnits).filter(isTrusted).sort()]
-      .flatMap((dir) => contentsOf(join(dir, acceptedName(path))) ?? [])
+      .flatMap((dir) => readCheckedFile(join(dir, acceptedName(path)), log) ?? [])
       .at(0)
   const text = readCopy(cacheOf(environment), UNIT_CACHES)
   const credentials = readCopy(environment['RUNTIME_DIRECTORY']?.split(':')[0], UNIT_RUNTIME_DIRECTORIES)

@@ -24,7 +24,9 @@ export const MASTER_CONDITIONS = [
   'store/disk-low',
   'feed/disputed',
   'feed/unconfirmed',
+  'feed/damaged',
   'feed/unreachable',
+  'feed/truncated',
   'feed/silent',
   'maintenance/overdue',
 ] as const satisfies readonly ConditionCode[]

@@ -27,6 +27,8 @@ export interface Store {
    * @throws Fault store/foreign where the store belongs to another cluster, chain, generation, feed or schema
    */
   initialise(identity: StoreIdentity, start: Genesis | StoreStartBlock): void
+  /** Blocks until all commits so far survive a power cut. Otherwise they do after a few seconds. */
+  sync(): void
   /**
    * Reports whether the store has a verified state trie. If so, it verifies the state root of each applied block
    * and can generate Merkle proofs. This changes when a build begins or ends.
@@ -157,6 +159,8 @@ export interface StoreWriter {
   repair(change: Partial<RepairMarker>): void
   /** Sets the safe, finalized and verified blocks. Only apply and undo move the head. */
   setFinality(finality: Omit<Heads, 'head'>): void
+  /** The next feed position to read, within this transaction. */
+  position(): number
   /** Stores the fork-choice state, which may have any size, and the next feed position to read. */
   setMachine(position: number, state: Uint8Array): void
   /**

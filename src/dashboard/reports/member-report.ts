@@ -49,6 +49,8 @@ export interface MemberReport extends Omit<MemberAddress, 'role'> {
   readonly lowDisk?:
     | { readonly path: string; readonly freeBytes: number; readonly isFull: boolean }
     | undefined
+  /** Present while its feed or control store is damaged: the directory, the file and the remedy. */
+  readonly damage?: string | undefined
   readonly head?: number | undefined
   /** A master's view of the feed's head, and its latest blocks, oldest first. */
   readonly feedHead?: number | undefined
@@ -78,6 +80,7 @@ export type ReportPart = () => Partial<
     | 'conditions'
     | 'notReadyReason'
     | 'isFeedNew'
+    | 'damage'
     | 'head'
     | 'feedHead'
     | 'blocks'
@@ -158,6 +161,7 @@ const memberReport: Schema<MemberReport> = v.object({
   failingJobs: v.optional(list(text)),
   notReadyReason: v.optional(text),
   isFeedNew: v.optional(v.boolean()),
+  damage: v.optional(text),
   lowDisk: v.optional(v.object({ path: text, freeBytes: v.number(), isFull: v.boolean() })),
   head: v.optional(integer()),
   feedHead: amount,

@@ -62,10 +62,8 @@ async function replace(path: string, bytes: Uint8Array, freeBytesMin: number): P
     await rm(unfinished, { force: true })
     throw error
   }
-  for (const changed of made === undefined ? [path] : [path, dirname(path), made]) {
-    await using folder = await open(dirname(changed), 'r')
-    await folder.sync()
-  }
+  await using folder = await open(dirname(path), 'r')
+  await folder.sync()
 }
 
 /**
