@@ -25,6 +25,8 @@ export const BACKGROUND_JOBS = [
   'https-certificate',
   'audit-log',
   'self-check',
+  'scrub',
+  'served-head',
   'group-state',
   'control-join',
   'control-cache',

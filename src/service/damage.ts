@@ -68,8 +68,10 @@ export class DamageMonitor {
         try {
           await files.verify(() => clock.sleep(READ_PAUSE_MS, signal))
           this.#set(undefined)
+          log.recordJob?.('scrub', 'succeeded')
         } catch (error) {
           if (!(error instanceof Fault) || signal.aborted) throw error
+          log.recordJob?.('scrub', isDamage(error) ? 'succeeded' : 'failed')
           if (isDamage(error)) {
             this.#set(error)
             files.repair?.()

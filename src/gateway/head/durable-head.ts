@@ -72,6 +72,7 @@ export class DurableHead {
     this.#restored = saved?.head
     this.#sequence = saved?.sequence ?? 0
     this.#problem = createProblemLog(deps.log, {
+      job: 'served-head',
       message:
         'cannot save the served head; it may move back if the feed loses records while this gateway is down',
       resolved: 'saved the served head',

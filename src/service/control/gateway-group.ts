@@ -92,6 +92,7 @@ export async function openDurableHead(
     return await DurableHead.open({ ...runtime, disk: createDisk(await directoryOf(name, values)) })
   } catch (error) {
     if (!(error instanceof Fault)) throw error
+    runtime.log.recordJob?.('served-head', 'failed')
     runtime.log.warn('cannot keep the served head on disk: set --control-cache-dir to a writable directory', {
       error: error.message,
     })
