@@ -32,9 +32,10 @@ const DIRECT = {
     'io/node/net/preamble.ts',
     'telemetry/node/logger.ts',
   ],
-  'they only read or sync what they open': [
+  'they only read, sync or chmod what they open': [
     'io/node/disk/liveness-socket.ts',
     'io/node/disk/make-directory.ts',
+    'io/node/disk/permissions.ts',
     'io/node/disk/readable-file.ts',
     'store/lmdb/data-file.ts',
     'store/lmdb/key-value.ts',

@@ -18,7 +18,7 @@ import type { OptionTable } from '#lib/options.ts'
 import { checkAddresses } from '#options/check-addresses.ts'
 import { loggerFor } from '#runtime/logging.ts'
 import type { ProcessPort } from '#runtime/port.ts'
-import { otherOwnerOf } from '#io/node/disk/permissions.ts'
+import { requireOwner } from '#runtime/owner.ts'
 
 export const DEFAULT_CLUSTER_FILE = '/etc/drover/drover.yaml'
 
@@ -78,16 +78,6 @@ export function defineCommand<const T extends OptionTable>(
       await start({ ...parseOptions<OptionTable>(definition.options, sources), cluster: sources.cluster })
     },
   }
-}
-
-/** Keeps root from leaving files in a data directory that its owner cannot change. @throws Fault options/invalid */
-function requireOwner(dataPath: string): void {
-  const owner = otherOwnerOf(dataPath)
-  if (owner !== undefined)
-    throw new Fault(
-      'options/invalid',
-      `the owner of ${dataPath} could not change the files that root leaves there: run this command with sudo -u '#${owner.uid}'`,
-    )
 }
 
 /** Finds the command whose name begins `args`, and returns it with the remaining arguments. */
