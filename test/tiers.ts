@@ -5,6 +5,7 @@ export const SLOW_UNIT_FILES: readonly string[] = [
   'src/cluster-file/cluster-file.test.ts',
   'src/service/gateway/ports.test.ts',
   'src/service/gossip/discovery.test.ts',
+  'src/service/repair/repair.test.ts',
   'src/options/check-addresses.test.ts',
   'src/runtime/exit.test.ts',
   'src/runtime/young-generation.test.ts',
@@ -63,8 +64,11 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/snapshot/layered-store-walk.test.ts',
   'test/e2e/store/large-genesis.e2e.test.ts',
   'tools/site.e2e.test.ts',
-  // It waits for a scrub.
+  // These wait for a scrub, or for hundreds of blocks.
+  'test/e2e/geth/attached/outrun.e2e.test.ts',
   'test/e2e/control/damage.e2e.test.ts',
+  // It restarts a replica many times.
+  'test/e2e/store/damage.e2e.test.ts',
   // Tests of benchmarks and other development tools.
   'test/bench/scale/scale.e2e.test.ts',
   'test/bench/workload/workload.e2e.test.ts',
@@ -123,6 +127,7 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/geth/adversarial/adversarial.e2e.test.ts',
   'test/e2e/geth/attached/backfill-once.e2e.test.ts',
   'test/e2e/geth/attached/backfill.e2e.test.ts',
+  'test/e2e/geth/attached/gap.e2e.test.ts',
   'test/e2e/geth/attached/local-proving.e2e.test.ts',
   'test/e2e/geth/attached/retention.e2e.test.ts',
   'test/e2e/geth/attached/self-check.e2e.test.ts',

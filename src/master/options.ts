@@ -67,7 +67,7 @@ export const masterOptions = {
     type: 'duration',
     default: '10m',
     group: 'State sync',
-    help: 'How long such a block waits for a replica, and for the local store',
+    help: 'How long a gap in the feed waits for a replica, for the local store, and for healing to continue',
     over: 'the feed resumes at a newer block, and replicas sync the state again',
   },
   trustRulesAt: {

@@ -34,6 +34,8 @@ import { createSharedStatus, describeReplica, SHARED_STATUS_BYTES } from '#store
 import { clientVersionOf } from '#rpc/dialect/geth-version.ts'
 import { replicaCommandOptions } from '#options/roles/replica.ts'
 import type { Invocation } from '#cluster-file/machine.ts'
+import { exitOnDamage } from '#service/repair/open-refillable.ts'
+import { startRepair } from '#service/repair/repair.ts'
 import { Channel } from '#io/channel.ts'
 import { createProcessMailbox } from '#io/node/process/mailbox.ts'
 import { type JobReporterMethods, recordJob } from '#runtime/failing-jobs.ts'
@@ -100,6 +102,7 @@ export async function runReplica({
     }
     if (replica.snapshots.length > 0 || replica.found?.snapshots || usesSnapshots(replica))
       lockLocalChunks(replica, scope)
+    await startRepair(replica, { ...runtime, status, onDamage: exitOnDamage() })
     const memory = new SharedArrayBuffer(SHARED_MEMORY_BYTES)
     const processMemory = createProcessMemory({ maxBytes: values.memoryMaxBytes })
     shareMemory(processMemory, memory)

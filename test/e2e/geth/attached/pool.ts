@@ -23,6 +23,7 @@ export interface PoolMember {
 
 export interface Pool {
   readonly feed: string
+  readonly feedHost: DroverProcess
   readonly master: PoolMember
   /** Returns the link address of a member, even before it is started. */
   linkOf(id: string): string
@@ -77,16 +78,31 @@ export async function startPool(
   }
   try {
     const trimmed = ['--trim-secret', TRIM_SECRET]
-    await start('feed', 'serve', '--datadir', join(dir, 'feed'), '--listen', feed, ...trimmed)
+    const feedHost = await start(
+      'feed',
+      'serve',
+      '--datadir',
+      join(dir, 'feed'),
+      '--listen',
+      feed,
+      ...trimmed,
+    )
     const addMaster: Pool['addMaster'] = (id, ...options) => {
       return member('master', id, ['--feed', feed, ...finding(), ...options])
     }
     const extra = masterOptions(linkOf)
     const local = extra.includes('--local-proving') ? [] : ['--local-proving', 'off']
-    const master = await addMaster('m1', '--client', `ipc:${socket}`, ...local, ...extra)
+    const master = await addMaster(
+      'm1',
+      '--client',
+      socket.includes('://') ? socket : `ipc:${socket}`,
+      ...local,
+      ...extra,
+    )
     const common = [...finding('--feed', feed, '--masters', master.link), '--rpc-threads', '1']
     return {
       feed,
+      feedHost,
       master,
       linkOf,
       stop,
