@@ -15,6 +15,7 @@ const ROOT = join(import.meta.dirname, '..')
 const LOCAL_PATH = /\/(home|root|Users|tmp)\/|\/registry\/src\//
 /** An upgrade of the package therefore fails the check until its module has been rebuilt. */
 const LMDB_SOURCES = [
+  'vendor/lmdb/*.{sh,patch,h}',
   'node_modules/lmdb/src/*',
   'node_modules/lmdb/dependencies/{lmdb/libraries/liblmdb,lz4/lib}/*.{c,h}',
   'node_modules/node-addon-api/*.h',
@@ -56,8 +57,8 @@ export function readManifest({ folder }: Binary): Compilers & Hashes {
 }
 
 /** Lists the files that a binary is built from, relative to the repository root. */
-export function sourcesOf({ name, folder }: Binary): string[] {
-  if (name === 'lmdb') return globSync([`${folder}/*.{sh,patch,h}`, ...LMDB_SOURCES], { cwd: ROOT }).sort()
+export function sourcesOf({ name }: Binary): string[] {
+  if (name.startsWith('lmdb')) return globSync(LMDB_SOURCES, { cwd: ROOT }).sort()
   // The addon contains the EVM too, and cargo loads the whole workspace to build either.
   const code = name === 'native' ? ['crates/*/src/**/*.rs'] : ['crates/evm/src/**/*.rs']
   const own = globSync(['crates/Cargo.*', 'crates/*/Cargo.toml', ...code], { cwd: ROOT })
@@ -78,6 +79,8 @@ export function localCompilers({ name }: Binary): Compilers {
       /\n.*/s,
       '',
     )
+  if (name === 'lmdb-arm64')
+ return { compiler: version('aarch64-linux-gnu-g++'), cCompiler: version('aarch64-linux-gnu-gcc') }
   if (name === 'lmdb')
     return { compiler: version(env['CXX'] ?? 'c++'), cCompiler: version(env['CC'] ?? 'cc') }
   return { compiler: version('rustc'), ...(name === 'native' && { cCompiler: version(env['CC'] ?? 'cc') }) }
@@ -104,7 +107,7 @@ if (import.meta.main) {
   const [flag, name] = process.argv.slice(2)
   const binary = BINARIES.find((candidate) => candidate.name === name)
   if (flag !== '--write' || binary === undefined)
-    exitWithError('crate-hashes', 'usage: --write wasm|native|lmdb')
+    exitWithError('crate-hashes', 'usage: --write wasm|native|lmdb|lmdb-arm64')
   if (isBuildableHere(binary)) {
     const manifest = JSON.stringify({ ...localCompilers(binary), ...hashesOf(binary) }, null, 2)
     writeFileSync(join(ROOT, binary.folder, 'manifest.json'), `${manifest}\n`)

@@ -28,7 +28,7 @@ try {
 function rebuild(binary: Binary): string | undefined {
   if (!isBuildableHere(binary)) return 'cannot be rebuilt on this platform: use Linux on x64'
   for (const source of sourcesOf(binary)) cpSync(join(ROOT, source), join(copy, source))
-  const script = binary.name === 'lmdb' ? 'vendor/lmdb/build.sh' : 'crates/build.sh'
+  const script = binary.name.startsWith('lmdb') ? 'vendor/lmdb/build.sh' : 'crates/build.sh'
   const { status } = spawnSync('bash', [join(copy, script), binary.name], { stdio: 'inherit' })
   if (status !== 0) return 'the build failed: see its output above'
 

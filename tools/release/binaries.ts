@@ -8,7 +8,8 @@ export const RUST_BINARIES = [
 
 export const BINARIES = [
   ...RUST_BINARIES,
-  { name: 'lmdb', folder: 'vendor/lmdb', file: 'prebuilds/linux-x64/node.napi.node', target: TARGET },
+  { name: 'lmdb', folder: 'vendor/lmdb/prebuilds/linux-x64', file: 'node.napi.node', target: TARGET },
+  { name: 'lmdb-arm64', folder: 'vendor/lmdb/prebuilds/linux-arm64', file: 'node.napi.node', target: 'aarch64-unknown-linux-gnu' },
 ] as const
 
 export type Binary = (typeof BINARIES)[number]
