@@ -80,7 +80,7 @@ export function localCompilers({ name }: Binary): Compilers {
       '',
     )
   if (name === 'lmdb-arm64')
- return { compiler: version('aarch64-linux-gnu-g++'), cCompiler: version('aarch64-linux-gnu-gcc') }
+    return { compiler: version('aarch64-linux-gnu-g++'), cCompiler: version('aarch64-linux-gnu-gcc') }
   if (name === 'lmdb')
     return { compiler: version(env['CXX'] ?? 'c++'), cCompiler: version(env['CC'] ?? 'cc') }
   return { compiler: version('rustc'), ...(name === 'native' && { cCompiler: version(env['CC'] ?? 'cc') }) }

@@ -9,7 +9,12 @@ export const RUST_BINARIES = [
 export const BINARIES = [
   ...RUST_BINARIES,
   { name: 'lmdb', folder: 'vendor/lmdb/prebuilds/linux-x64', file: 'node.napi.node', target: TARGET },
-  { name: 'lmdb-arm64', folder: 'vendor/lmdb/prebuilds/linux-arm64', file: 'node.napi.node', target: 'aarch64-unknown-linux-gnu' },
+  {
+    name: 'lmdb-arm64',
+    folder: 'vendor/lmdb/prebuilds/linux-arm64',
+    file: 'node.napi.node',
+    target: 'aarch64-unknown-linux-gnu',
+  },
 ] as const
 
 export type Binary = (typeof BINARIES)[number]

@@ -49,6 +49,7 @@ export class Deployment {
   readonly #bed: Bed
   readonly #net: Devnet
   readonly #members: Member[] = []
+  #project: string | undefined
 
   private constructor(path: Path, bed: Bed, geth: { net: Devnet; node: GethNode; webSocket: string }) {
     this.path = path
@@ -61,7 +62,11 @@ export class Deployment {
   /** Starts the node and the feed host in a new subdirectory of `runDir`. `stack` stops everything. */
   static async start(
     path: Path,
-    { bed, runDir }: { readonly bed: Bed; readonly runDir: string },
+    {
+      bed,
+      runDir,
+      project,
+    }: { readonly bed: Bed; readonly runDir: string; readonly project?: string | undefined },
     stack: AsyncDisposableStack,
   ): Promise<Deployment> {
     const dir = join(runDir, path)
@@ -69,6 +74,7 @@ export class Deployment {
     const port = await freePort()
     const geth = await startNode(bed, dir, ['--ws', '--ws.port', String(port)])
     const deployment = new Deployment(path, bed, { ...geth, webSocket: `ws://127.0.0.1:${port}` })
+    deployment.#project = project
     stack.defer(() => deployment.stop())
     const hosting = ['--datadir', join(dir, 'feed'), '--listen', deployment.#link('feed')]
     await deployment.#start('feed', ['feed', 'serve', ...hosting, '--metrics-port'])
@@ -104,18 +110,29 @@ export class Deployment {
    *
    * @param options.history whether the replica also backfills the bed's blocks
    * @param options.cache whether they keep their default caches
+   * @param options.group whether the gateway forms a group, with a control store of its own
    * @param options.project the directory of another checkout to run them from
    */
   async addServers(
     id: string,
-    options: { readonly history?: boolean; readonly cache?: boolean; readonly project?: string } = {},
+    options: {
+      readonly history?: boolean
+      readonly cache?: boolean
+      readonly group?: boolean
+      readonly project?: string
+    } = {},
   ): Promise<Servers> {
     const { history = false, cache = false, project } = options
     const masters = ['--masters', this.#link('m1'), ...(cache ? [] : NO_CACHE)]
     const sync = ['--state=sync', ...FULL_SPEED, ...(history ? ['--block-history', 'all'] : [])]
+    const control = options.group ? await this.#addControlStore() : []
     const [replica, gateway] = await Promise.all([
       this.#start(id, ['replica', ...this.#memberFlags(id), ...masters, ...sync, '--port'], project),
-      this.#start(`${id}-gateway`, ['gateway', '--replicas', this.#link(id), ...masters, '--port'], project),
+      this.#start(
+        `${id}-gateway`,
+        ['gateway', '--replicas', this.#link(id), ...masters, ...control, '--port'],
+        project,
+      ),
     ])
     await until(replica, 'sync the state', async () => (await metricOf(replica, SYNC_PROGRESS_METRIC)) === 1)
     if (history) await until(replica, 'backfill', () => replica.process.log.includes('backfill complete'))
@@ -193,8 +210,21 @@ export class Deployment {
     await this.node.stop()
   }
 
+  /** Starts a control store of one member, and returns the flags of its clients. */
+  async #addControlStore(): Promise<string[]> {
+    const [address, { dir }] = [`127.0.0.1:${await freePort()}`, this.#net]
+    const member = [
+      '--control-id=1',
+      `--control-initial-cluster=1=${address}`,
+      '--control-datadir',
+      join(dir, 'control'),
+    ]
+    await this.#start('control', ['control', 'serve', ...member, '--control-port'])
+    return ['--control', address, '--control-cache-dir', dir]
+  }
+
   /** @param args the command line, which ends with the flag that takes the HTTP port */
-  async #start(id: string, args: readonly string[], project?: string): Promise<Member> {
+  async #start(id: string, args: readonly string[], project = this.#project): Promise<Member> {
     const port = await freePort()
     const process = new DroverProcess(...args, String(port), '--log-format', 'text')
     const member = {

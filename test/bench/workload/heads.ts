@@ -105,7 +105,8 @@ async function attach(deployment: Deployment, stack: AsyncDisposableStack): Prom
   return { deployment, follow: () => followBlock(deployment, master, [atNode, atGateway]) }
 }
 
-async function followBlock(
+/** Imports the next block, and measures its way from the first socket to the second. */
+export async function followBlock(
   deployment: Deployment,
   master: Member,
   sockets: readonly WebSocket[],

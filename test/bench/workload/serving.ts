@@ -17,7 +17,7 @@ import { untilIdle } from './meter.ts'
 import { drawRequests, type Load, needsHistory, type Targets } from './requests.ts'
 import { ratioOf } from './rounds.ts'
 
-const MIX = { connections: 8, turnsPerRound: 4 }
+export const MIX = { connections: 8, turnsPerRound: 4 }
 const SINGLE_KIND = { connections: 4, turnsPerRound: 1 }
 /** The first load also has to warm up the code that all requests share. */
 const FIRST_WARM_UP_ROUNDS = 3
