@@ -13,6 +13,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { checksum } from '#io/node/checksum/crc32c.ts'
 import { describeMount } from '#io/node/disk/mount.ts'
+import { assert } from '#lib/assert.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { COMMIT, damaged, dataFile, META_PAGES, readAt, readLastCommit } from './data-file.ts'
 import { storeLimits } from './limits.ts'
@@ -91,6 +92,7 @@ export class Checkpoints {
   #running: Promise<void> | undefined
   #timer: NodeJS.Timeout | undefined
   #failure: Fault | undefined
+  #isClosed = false
 
   constructor(path: string, source: CheckpointSource) {
     this.#path = path
@@ -107,6 +109,7 @@ export class Checkpoints {
    * @throws Fault store/not-writable once a sync has failed
    */
   beforeCommit(unsyncedBytesMax: number): void {
+    assert(!this.#isClosed, 'a closed store must not be written')
     const unsyncedBytes = this.#source.writtenBytes() - (this.#durable?.writtenBytes ?? 0)
     if (this.#failure || unsyncedBytes > unsyncedBytesMax) this.take()
     else if (unsyncedBytes > storeLimits.checkpointBytes.value) this.#start()
@@ -119,6 +122,7 @@ export class Checkpoints {
    * @throws Fault store/not-writable, store/damaged
    */
   take(): void {
+    assert(!this.#isClosed, 'a closed store must not be synced')
     if (this.#failure) throw this.#failure
     try {
       for (const _ of this.#steps()) fdatasyncSync(this.#file)
@@ -133,6 +137,7 @@ export class Checkpoints {
    * @returns false if the disk takes longer than `timeoutMs`. The file is then not written again.
    */
   async close(timeoutMs: number): Promise<boolean> {
+    this.#isClosed = true
     clearInterval(this.#timer)
     this.#newest = undefined
     const synced = promisify(fdatasync)(this.#file).catch((cause) => this.#fail(cause))

@@ -32,10 +32,15 @@ export function dataFile(directory: string): string {
   return join(directory, 'data.mdb')
 }
 
+/** Returns the path of the file in which LMDB registers its readers. */
+export function lockFile(directory: string): string {
+  return join(directory, 'lock.mdb')
+}
+
 /** Removes the files of a store, except the lock of the process that holds it. */
 export function discardStore(directory: string): void {
   rmSync(dataFile(directory), { force: true })
-  rmSync(join(directory, 'lock.mdb'), { force: true })
+  rmSync(lockFile(directory), { force: true })
 }
 
 /** Writes the dirty pages of a store to disk, without blocking its writer. */

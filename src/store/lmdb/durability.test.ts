@@ -254,6 +254,21 @@ for (const durable of [false, true])
     },
   )
 
+test('a long write does not copy a damaged row', WITH_CHECKSUMS, async () => {
+  const [path, value] = [newStore(), createPrng(5).bytes(32)]
+  const kv = open(path)
+  kv.write((tx) => tx.put('code', keyOf(1), value))
+  const copy = (): void =>
+    kv.write((tx) => {
+      tx.seek('code', keyOf(1))
+      flipBit(path, imageOf(path).indexOf(value))
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 50)
+      tx.put('meta', keyOf(1), tx.seek('code', keyOf(1))?.value ?? value)
+    })
+  assert.throws(copy, { code: 'store/damaged' })
+  await kv.close()
+})
+
 test('a long transaction checks a page again before it uses it again', WITH_CHECKSUMS, async () => {
   for (const method of ['get', 'seek', 'seekBefore'] as const) {
     const [path, value] = [newStore(), createPrng(5).bytes(32)]

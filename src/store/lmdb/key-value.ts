@@ -16,6 +16,7 @@ import {
   damaged,
   dataFile,
   discardStore,
+  lockFile,
   PAGE_BYTES,
   readLastCommit,
   withFile,
@@ -83,7 +84,9 @@ const TABLE_OPTIONS = {
 const FREE_PAGES = { maxFreeSpaceToRetain: 0 }
 /** lmdb's flag to commit before returning. An exception in the callback aborts the transaction. */
 const SYNCHRONOUS_COMMIT = 2
-const DAMAGED: ReadonlySet<unknown> = new Set([-30_797, -30_796, -30_795, -30_794, -30_793])
+/** MDB_PAGE_NOTFOUND, MDB_CORRUPTED, MDB_VERSION_MISMATCH and MDB_INVALID. */
+const DAMAGED: ReadonlySet<unknown> = new Set([-30_797, -30_796, -30_794, -30_793])
+const BAD_TRANSACTION = -30_782
 
 /**
  * Opens an LMDB database as a `KeyValue`. A writer creates the directory if needed and locks it, whereas a
@@ -99,7 +102,9 @@ export function openLmdb(options: LmdbOptions): LmdbKeyValue {
     return openEnvironment(options, unlock)
   } catch (cause) {
     unlock()
-    throw reported(options, cause)
+    throw (cause as { code?: unknown }).code === BAD_TRANSACTION
+      ? staleLock(options.path)
+      : reported(options, cause)
   }
 }
 
@@ -130,6 +135,8 @@ function notFound(path: string): Fault {
 function prepareFile({ path, mode, durable, onRecovered }: LmdbOptions, file: number): number {
   // Its writer may just be creating it.
   if (mode === 'reader' && fstatSync(file).size < 2 * PAGE_BYTES) throw notFound(path)
+  // Otherwise LMDB reads without registering, and the writer reuses the pages that are being read.
+  if (existsSync(lockFile(path))) accessSync(lockFile(path), constants.W_OK)
   checkFormat(path, file)
   const checkpoint = findCheckpoint(path, file)
   if (mode === 'reader' && checkpoint) {
@@ -359,6 +366,15 @@ function staleTransaction(path: string): Fault {
   return new Fault(
     'store/stale-transaction',
     `another process opened the store in ${path} during a commit: nothing is lost, but this process must restart`,
+    { path },
+  )
+}
+
+/** The meta pages are intact, but the lock file names another commit. It is reset once no process has it open. */
+function staleLock(path: string): Fault {
+  return new Fault(
+    'store/locked',
+    `another process still reads a later commit of the store in ${path}: stop it, such as a running snapshot`,
     { path },
   )
 }
