@@ -111,7 +111,7 @@ groups:
           description: The node is {{ $value }} blocks ahead of the feed. Unless the gateways follow the node, reads are stale and receipts do not arrive. Wait. If the lag grows, the masters’ machine is too slow.
           runbook: docs/operations/runbooks.md#drovermastersbehind
       - alert: DroverServedHeadBehind
-        expr: drover_gateway_condition{code="gateway/head-behind"} == 1 or on (cluster) max by (cluster) (drover_master_client_head_block) - on (cluster) max by (cluster) (drover_gateway_head_block) > 10
+        expr: drover_gateway_condition{code="gateway/head-behind"} == 1 or on (cluster) max by (cluster) (drover_master_client_head_block offset 30s) - on (cluster) max by (cluster) (drover_gateway_head_block) > 10
         for: 1m
         labels:
           severity: critical
@@ -227,6 +227,15 @@ groups:
           summary: "{{ $labels.instance }}: the disk is full: block writes are paused"
           description: Free disk space; writing resumes automatically.
           runbook: docs/operations/runbooks.md#droverstoredisklow
+      - alert: DroverStoreDamaged
+        expr: drover_replica_condition{code="store/damaged"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: a damaged store or chunk is being replaced: other replicas or the node serve its data meanwhile"
+          description: The repair is automatic, but check the disk and the memory of this machine.
+          runbook: docs/operations/runbooks.md#droverstoredamaged
       - alert: DroverStateSyncStalled
         expr: drover_replica_condition{code="state-sync/stalled"} == 1
         for: 5m

@@ -93,6 +93,11 @@ export interface Snapshot {
   readonly catchingUpTo: number | undefined
   /** The state after block `number`, which must be within historyFrom..head. Valid until release. */
   stateAt(number: number): StateView
+  /**
+   * Returns true for a block of level `healing`. What the store has in place of its state is partly older and partly
+   * newer, so it must not be served, exported, or combined with state from elsewhere.
+   */
+  isInGap(number: number): boolean
   /** Estimates how many history seeks it may take to read one key at block `number`. */
   seeksAt(number: number): number
   /** Lists the state keys that block `number` changed. The block must be above `historyFrom`. */
@@ -125,8 +130,6 @@ export interface Snapshot {
   /** Returns the oldest block that has proofs and trie rows, or undefined if the store has no verified trie. */
   proofsFrom(): number | undefined
   trieStatus(): TrieStatus
-  /** Like `trieRows`, but only for a trie with the status `mismatch`. Use it to find the wrong leaf, never to serve. */
-  unverifiedTrieRows(number?: number): TrieReader | undefined
   /** Returns the hash of a canonical block, or undefined above the head. Below `chainFrom`, only some are known. */
   hashAt(number: number): BlockHash | undefined
   header(number: number): Header | undefined

@@ -1,6 +1,8 @@
 /** Chaos scenario: damaged files (promise P4). `--part NAME` runs only one of its parts. */
 import type { ChaosOptions, ChaosReport, ChaosScenario } from './chaos.ts'
 import { runFileFaults } from './corruption/file-faults.ts'
+import { runClusterFaults } from './corruption/cluster.ts'
+import { needs } from '#test/support/prerequisites.ts'
 
 const PARTS: Readonly<Record<string, (options: ChaosOptions) => Promise<ChaosReport>>> = {
   files: ({ quick, flags: { seed } }) =>
@@ -9,12 +11,14 @@ const PARTS: Readonly<Record<string, (options: ChaosOptions) => Promise<ChaosRep
         ? { from: 0, to: quick ? 200 : 1_000 }
         : { from: Number(seed), to: Number(seed) + 1 },
     ),
+  cluster: runClusterFaults,
 }
 
 export const scenario: ChaosScenario = {
   name: 'corruption',
   summary: 'after a flipped bit, a zeroed page or a truncated file, each read is right or an error',
   flags: ['part', 'seed'],
+  missing: ({ part }) => (part === 'files' ? undefined : needs('geth').skip),
   async run(options) {
     const reports: ChaosReport[] = []
     for (const [name, run] of Object.entries(PARTS))

@@ -14,7 +14,10 @@ import { PowerCluster } from './power/cluster.ts'
 import { type Cut, drawCuts, needsNewCluster } from './power/cuts.ts'
 import { missingForDisk } from './power/disk.ts'
 import { type Outcome, runTrial } from './power/trial.ts'
+import { runGapTrial } from './power/gap.ts'
 
+/** The name of the long stop in `--cuts`. It has a cluster of its own. */
+const GAP = 'gap'
 const QUICK: Record<Variant, readonly string[]> = {
   kafka: ['all-tail'],
   'built-in': ['first-start', 'all'],
@@ -46,17 +49,32 @@ export const scenario: ChaosScenario = {
         counts.failedCuts += Number(hasFailed)
         counts.reads += outcome.reads
       }
+    if (options.flags['cuts']?.split(',').includes(GAP) ?? true)
+      violations.push(...(await runGap(options.quick, log)))
     if (violations.length === 0 && logs === undefined) rmSync(dir, { recursive: true })
     const kept = violations.length === 0 ? '' : `; see ${dir}`
     return { verdict: `${counts.reads} reads in ${counts.cuts} power cuts${kept}`, violations, counts }
   },
 }
 
+/** Stops a cluster while a hundredth of the state changes. It may fetch a tenth. */
+async function runGap(quick: boolean, log: (line: string) => void): Promise<string[]> {
+  const keys = quick ? 120_000 : 480_000
+  try {
+    const { fetchedKeys } = await runGapTrial({ keys, trie: 'master', log })
+    const summary = `${GAP}: fetched ${fetchedKeys} of ${keys} accounts and slots`
+    log(summary)
+    return fetchedKeys <= keys / 10 ? [] : [summary]
+  } catch (error) {
+    return [`${GAP}: ${String(error)}`]
+  }
+}
+
 function chooseCuts({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>): [Variant, Cut[]][] {
   const only = choiceFlag(flags, 'variant', VARIANTS)
   return (only === undefined ? VARIANTS : [only]).map((variant) => {
     const cuts = drawCuts(`${variant} ${integerFlag(flags, 'seed', 1)}`)
-    const known = cuts.map(({ name }) => name)
+    const known = [...cuts.map(({ name }) => name), GAP]
     const wanted = flags['cuts']?.split(',') ?? (quick ? QUICK[variant] : known)
     const unknown = wanted.find((name) => !known.includes(name))
     if (unknown !== undefined)

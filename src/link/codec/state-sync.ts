@@ -66,6 +66,8 @@ const MESSAGES = {
   rows: { request: { from: bytes }, response: { first: number, readAt: block, rows, next: bytes } },
   /** Served by a replica: the requested contract codes that it has. */
   codes: { request: { hashes: list }, response: { codes: list } },
+  /** Served by a replica: see store/trie/read-nodes.ts. `root` is empty if the replica has no trie. */
+  trieNodes: { request: { block, revision: number, wanted: rows }, response: { root: bytes, nodes: list } },
   /** Served by a replica: the approximate number of storage slots of the contract with this address hash. */
   slotCount: { request: { account: bytes }, response: { slots: number } },
   /**

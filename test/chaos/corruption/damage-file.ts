@@ -6,8 +6,13 @@ export const FAULTS = ['flipped bit', 'zeroed page', 'truncated file'] as const
 const PAGE_BYTES = 4_096
 
 /** Damages a drawn page that holds data, and returns the offset. A quarter of the draws hit the first two or the last. */
-export function damageFile(path: string, fault: (typeof FAULTS)[number], random: Prng): number {
-  const [bytes, zeros] = [readFileSync(path), Buffer.alloc(PAGE_BYTES)]
+export function damageFile(
+  path: string,
+  fault: (typeof FAULTS)[number],
+  random: Prng,
+  bytes: Buffer = readFileSync(path),
+): number {
+  const zeros = Buffer.alloc(PAGE_BYTES)
   const pages: number[] = []
   for (let at = 0; at < bytes.length; at += PAGE_BYTES)
     if (!zeros.equals(bytes.subarray(at, at + PAGE_BYTES))) pages.push(at)
