@@ -18,6 +18,7 @@ import type { OptionTable } from '#lib/options.ts'
 import { checkAddresses } from '#options/check-addresses.ts'
 import { loggerFor } from '#runtime/logging.ts'
 import type { ProcessPort } from '#runtime/port.ts'
+import { requireOwner } from '#runtime/owner.ts'
 
 export const DEFAULT_CLUSTER_FILE = '/etc/drover/drover.yaml'
 
@@ -45,6 +46,15 @@ export interface CommandEntry {
 
 export type Registry = readonly CommandEntry[]
 
+const WRITES_FOR_A_ROLE = [
+  'check',
+  'import',
+  'state import',
+  'snapshot create',
+  'snapshot restore',
+  'snapshot retain',
+]
+
 /** Defines a command whose `run` receives typed values for its option table. */
 export function defineCommand<const T extends OptionTable>(
   definition: CommandHelp & {
@@ -57,6 +67,7 @@ export function defineCommand<const T extends OptionTable>(
   const start: DefinedCommand['start'] = async (parsed, port) => {
     const settings = { logLevel: 'warn', logFormat: 'auto', ...parsed.values }
     await checkAddresses(definition.options, parsed, loggerFor(definition.name, settings))
+    if (WRITES_FOR_A_ROLE.includes(definition.name)) requireOwner(String(parsed.values['dataPath']))
     return definition.run(parsed as ParsedOptions<T>, port)
   }
   return {

@@ -52,6 +52,7 @@ export interface NetworkFacts extends Pick<Network, 'lostHosts' | 'feed' | 'cont
   readonly hosts: readonly string[]
   readonly idleHosts?: readonly string[]
   readonly isolatedHost?: string | undefined
+  readonly failingJobs?: readonly string[]
   /** Paths that are cut although both ends are up. */
   readonly cuts: readonly string[]
   /** Those of `cuts` that are between a master and its node. */
@@ -220,6 +221,7 @@ const RULES = {
     ),
   damagedFiles: ({ network }) => (network.damage.length > 0 ? [] : undefined),
   diskLow: ({ network }) => (network.lowDisks.length > 0 ? [] : undefined),
+  jobFailing: ({ network }) => (network.failingJobs?.length ? [] : undefined),
   // These can last for months, so they must not hide another problem.
   differsFromNode: ({ selfCheck }) => (selfCheck?.differences.length ? [] : undefined),
   noRules: ({ members }) => notDown(members.filter(({ conditions }) => conditions.includes('fork/no-rules'))),
@@ -360,6 +362,7 @@ function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Fac
     ...(DESCRIBES_HARM.includes(problem) ? [] : harm),
     ...facts.network.damage.slice(0, CAUSES_MAX),
     ...describeLowDisks(facts.network),
+    ...(facts.network.failingJobs ?? []).slice(0, CAUSES_MAX).map((jobs) => `Failing on ${jobs}.`),
   ]
   return {
     ...text,

@@ -93,6 +93,7 @@ export async function openHardState(
   }
   const restored = { ...initial, ...own?.state } as HardState
   const problem = createProblemLog(log, {
+    job: 'group-state',
     message: 'cannot save the state of the gateway group; a restart will need the control store',
     resolved: 'saved the state of the gateway group',
   })

@@ -69,7 +69,9 @@ export function openMemberCache(
     try {
       await createDisk(directory, floorOf('metadata')).replace(FILE, encodeChecked(JSON.stringify(contents)))
       hasFailed = false
+      log.recordJob?.('gossip-cache', 'succeeded')
     } catch (error) {
+      log.recordJob?.('gossip-cache', 'failed')
       if (!hasFailed) warn(error)
       hasFailed = true
     }
