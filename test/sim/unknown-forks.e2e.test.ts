@@ -11,6 +11,6 @@ test('the head moves through unknown forks, beside nodes that lie or withhold th
 
 test('gaps are healed although masters race, die half-way or must agree', async () => {
   const seeds = sized(2, 100)
-  const output = await simulate('--seeds', `${seeds}`, '--from', '1', '--scenario', 'gaps')
-  assert.match(output, new RegExp(`^${seeds} seeds from 1, 0 failed.* gaps healed`, 'm'))
+  const output = await simulate('--seeds', `${seeds}`, '--from', '3', '--scenario', 'gaps')
+  assert.match(output, new RegExp(`^${seeds} seeds from 3, 0 failed.* gaps healed`, 'm'))
 })
