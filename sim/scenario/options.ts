@@ -78,6 +78,7 @@ export function drawTries(
 const ATTACHED_CHANCE: Partial<Record<ScenarioName, number>> = {
   attached: 1,
   'local-proving': 1,
+  gaps: 1,
   'dropped-blocks': 1,
   'dishonest-master': 0.3,
   'deep-reorgs': 0,
@@ -103,13 +104,16 @@ export function drawBlocksBefore(
 
 /** Returns which masters of an attached cluster keep a local store. Clusters mix both kinds of master. */
 export function drawLocalStores({ scenario }: ScenarioOptions, { masters }: Sizes, random: Prng): boolean[] {
-  const isOwnScenario = scenario === 'local-proving'
+  const isOwnScenario = scenario === 'local-proving' || scenario === 'gaps'
   const isMixed =
     scenario === 'power' ||
     scenario === 'dishonest-master' ||
     (scenario === 'unknown-forks' && random.chance(0.3))
   if (!isOwnScenario && !isMixed) return []
-  return Array.from({ length: masters }, (_, i) => random.chance(0.5) || (isOwnScenario && i === 0))
+  return Array.from(
+    { length: masters },
+    (_, i) => random.chance(scenario === 'gaps' ? 0.85 : 0.5) || (isOwnScenario && i === 0),
+  )
 }
 
 /** Scenarios whose first phase is longer, to fit several maintenances, pauses or stalls in a row. */
@@ -125,6 +129,7 @@ const FAULTS_MS_MIN: Partial<Record<ScenarioName, number>> = {
   throttled: 6_000,
   'local-proving': 8_000,
   'unknown-forks': 5_000,
+  gaps: 8_000,
   zones: 18_000,
 }
 
@@ -186,6 +191,7 @@ export function drawSizes(options: ScenarioOptions, random: Prng): Sizes {
   // The nodes must keep the state of the served head until it follows them.
   if (scenario === 'stalls') sizes.blockMs = 1_200
   if (scenario === 'power') sizes.blockMs *= 3
+  if (scenario === 'gaps') Object.assign(sizes, { blockMs: 240, heartbeatMs: 560, replicas: replicas ?? 1 })
   const paced = isMaintenance ? { ...sizes, blockMs: random.pick(MAINTENANCE_BLOCK_MS) } : sizes
   return blockMs === undefined ? paced : { ...paced, blockMs }
 }

@@ -63,9 +63,9 @@ export function superviseChild(
     /** Overrides the time that a ready child has to stop. */
     readonly stopMs?: number
     /** Receives each line that the child prints. Without it, the child shares this process's output. */
-    readonly onLine?: (line: string) => void
+    readonly onLine?: (line: string, stream: 'stdout' | 'stderr') => void
     /** Decides whether to restart a child that exited unexpectedly. Without `onExit`, it always is. */
-    readonly restart?: () => boolean
+    readonly restart?: (code: string | undefined) => boolean
     /**
      * Called when the child exited unexpectedly and is not restarted. Returns the Fault with which `ready`
      * rejects.
@@ -100,11 +100,11 @@ export function superviseChild(
       detached: true,
       env: { ...process.env, ...options.variables?.() },
     })
-    for (const input of [child.stdout, child.stderr])
-      if (input)
-        createInterface({ input }).on('line', (line) => {
+    for (const stream of ['stdout', 'stderr'] as const)
+      if (child[stream])
+        createInterface({ input: child[stream] }).on('line', (line) => {
           lastError = fatalErrorIn(line) ?? lastError
-          options.onLine?.(line)
+          options.onLine?.(line, stream)
         })
     child.on('message', (message) => {
       const { kind, code } = message as { kind?: unknown; code?: string }
@@ -120,7 +120,8 @@ export function superviseChild(
     const onEnd = (reason: string, isInvalid = false): void => {
       if (stopping !== undefined || hasEnded || isKilled || started !== child) return
       hasEnded = true
-      if (options.onExit && !options.restart?.()) return ready.reject(options.onExit(reason, failedWith))
+      if (options.onExit && !options.restart?.(failedWith))
+        return ready.reject(options.onExit(reason, failedWith))
       const { failures, pauseMs: backoffMs } = restarts.failed(performance.now())
       const isStuck = failures >= STUCK_FAILURES || isInvalid
       const pauseMs = isStuck ? STUCK_BACKOFF_MS : backoffMs

@@ -136,8 +136,10 @@ export function openControlCache<T>(
       try {
         makeDirectory(directory)
         writeCheckedFile(path, JSON.stringify(content))
+        log.recordJob?.('control-cache', 'succeeded')
       } catch (error) {
         if (isStaleUnsafe) unlink(path, () => {}) // the warning covers a directory that is read-only
+        log.recordJob?.('control-cache', 'failed')
         log.warn('cannot write control store cache: set --control-cache-dir to a writable directory', {
           error: messageOf(error),
         })

@@ -48,6 +48,7 @@ import {
   type TrieStatus,
   type TrieStep,
 } from './trie-status.ts'
+import { isInGap } from '#store/rows/body-rows.ts'
 
 /** Leaves per transaction if nothing else waits for the store. Each needs a few branch rows of its own. */
 const LEAVES_MAX = 8_000
@@ -117,7 +118,8 @@ export class TrieBuilder {
   step(leavesMax: number): TrieStep {
     const trie = this.#stored()
     if (trie.kind === 'none' || trie.kind === 'verified') return trie
-    if (reading(this.#kv, readStatus).catchingUpTo !== undefined)
+    const now = reading(this.#kv, readStatus)
+    if (now.catchingUpTo !== undefined || reading(this.#kv, (tx) => isInGap(tx, now, now.heads.head.number)))
       return { kind: 'waiting', reason: 'catch-up' }
     if (trie.kind === 'building' && (trie.stage === 'clear' || trie.stage === 'import')) {
       if (isAllKeys(trie.range) && this.#kv.bytes('trie') > CLEAR_BYTES_MAX) {
@@ -326,7 +328,12 @@ function openBase(tx: WriteTx, status: Status, sources: BaseSources): BaseLayers
     assert(hash !== undefined, 'the header of the start block must be stored')
     return { number: chainFrom - 1, hash }
   }
-  const chain = { first, hashAt, prunedBelow: prunedBelow(status) }
+  const chain = {
+    first,
+    hashAt,
+    isInGap: (number: number) => isInGap(tx, status, number),
+    prunedBelow: prunedBelow(status),
+  }
   return new BaseLayers(sources, chain, { tx, snapshot: readBaseMarker(tx) })
 }
 

@@ -155,6 +155,7 @@ function facade(underlying: Underlying): Omit<Snapshot, keyof ReturnType<typeof 
     machine: () => underlying.current.machine(),
     nextMaintenanceTask: () => underlying.current.nextMaintenanceTask(),
     stateAt: (number) => stateAt(underlying, number),
+    isInGap: (number) => underlying.current.isInGap(number),
     seeksAt: (number) => underlying.current.seeksAt(number),
     changedBy: (number) => underlying.current.changedBy(requireRetained(underlying, number - 1) + 1),
     valueAt: (number, tagged) => underlying.current.valueAt(requireRetained(underlying, number), tagged),
@@ -180,7 +181,6 @@ function facade(underlying: Underlying): Omit<Snapshot, keyof ReturnType<typeof 
     },
     proofsFrom: () => underlying.current.proofsFrom(),
     trieStatus: () => underlying.current.trieStatus(),
-    unverifiedTrieRows: () => undefined, // never served
     hashAt: (number) => underlying.current.hashAt(number),
     header: (number) => underlying.current.header(kept(number)),
     numberOf: (hash) => underlying.current.numberOf(hash),

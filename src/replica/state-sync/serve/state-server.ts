@@ -23,6 +23,7 @@ import {
 } from '#replica/state-sync/store-reads.ts'
 import { offeredJoinPoint } from './join-points.ts'
 import { createPrestateHandler } from './prestates.ts'
+import { readTrieNodes } from '#store/trie/read-nodes.ts'
 
 /** Packs in one response to a member (240 KB). */
 const PACKS_MAX = 128
@@ -75,6 +76,17 @@ export function createStateServer(
         if (hashes.some(({ length }) => length !== HASH_BYTES)) throw malformed()
         const state = snapshot.stateAt(snapshot.heads.head.number)
         return { codes: hashes.slice(0, CODES_MAX).flatMap((hash) => state.code(hash) ?? []) }
+      }),
+    trieNodes: (request) =>
+      inSnapshot(store, (snapshot) => {
+        if (request.wanted.some(({ key }) => !isKey(key) || isEnd(key))) throw malformed()
+        const trie = snapshot.trieStatus()
+        // A build that has not begun waits for state, which cannot be synced during a gap.
+        if (trie.kind === 'building' ? trie.leaves === 0 : trie.kind !== 'verified')
+          return { root: NOTHING, nodes: [], head: 0 }
+        const found = readTrieNodes(snapshot, request, readDisputeState(snapshot).revision)
+        if ('reason' in found) throw notReady(found.reason)
+        return found
       }),
     slotCount: ({ account }) =>
       withSyncedState(store, (_, mark) => {
