@@ -17,7 +17,7 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { probeAfterCrashes } from './crash-loop.ts'
 import { openRefillable, openWatched } from './open-refillable.ts'
 import { storesIn } from './repair.ts'
-import { scanStore, scrub } from './scrub.ts'
+import { scanStore, scanStoreAt, scrub } from './scrub.ts'
 
 const WRITER = { mode: 'writer', durable: true } as const
 const KEY = Uint8Array.of(0)
@@ -47,14 +47,12 @@ test('scanStore finds and marks damage in every table', async (t) => {
   const path = await fill(newDirectory(t))
   for (const table of TABLES) {
     flipBit(path, table)
-    const scan = async (): Promise<void> => {
-      const kv = openWatched({ path, mode: 'reader', durable: true })
-      await scrub(
+    const scan = () =>
+      scrub(
         path,
-        () => scanStore(kv),
+        () => scanStoreAt({ path, mode: 'reader', durable: true }),
         async () => {},
-      ).finally(() => kv.close())
-    }
+      )
     await assert.rejects(scan, { code: 'store/damaged' }, table)
     rmSync(join(path, 'damaged'))
     flipBit(path, table)

@@ -9,6 +9,8 @@ import type { Fault } from '#lib/fault.ts'
 import { type KeyValue, reading, type Table, TABLES } from '#io/storage/key-value.ts'
 import { collectFault, type Repository } from '#snapshot/repository/repository.ts'
 import { ifPossible } from '#io/node/disk/if-possible.ts'
+import type { LmdbOptions } from '#store/lmdb/key-value.ts'
+import { openWatched } from './open-refillable.ts'
 
 /** The limits of one read transaction, which keeps the writer from reusing pages. */
 const STEP = { bytesMax: 1 << 20, msMax: 200 }
@@ -42,6 +44,16 @@ export async function scrub(
     await pace(bytes)
   }
   rmSync(file, { force: true })
+}
+
+/** Opens a store for one `scanStore`, which marks it if it is damaged. */
+export async function* scanStoreAt(options: LmdbOptions, cursor = ''): AsyncGenerator<Step> {
+  const kv = openWatched({ floorBytes: 0, ...options })
+  try {
+    yield* scanStore(kv, cursor)
+  } finally {
+    await kv.close()
+  }
 }
 
 /** Reads every row of every table, which checks all of their pages. @throws Fault store/damaged */

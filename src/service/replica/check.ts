@@ -29,7 +29,7 @@ import { type CheckDeps, checkState, type CheckResult } from '#store/trie/check.
 import { checkSnapshotTrie } from '#store/trie/check-trie.ts'
 import { datadirOption } from '#options/datadir.ts'
 import { storesIn } from '#service/repair/repair.ts'
-import { type Scan, scanChunks, scanStore } from '#service/repair/scrub.ts'
+import { type Scan, scanChunks, scanStoreAt } from '#service/repair/scrub.ts'
 import { collectFault } from '#snapshot/repository/repository.ts'
 import { dataFile } from '#store/lmdb/data-file.ts'
 
@@ -98,12 +98,8 @@ async function checkFiles(values: OptionValues<typeof checkOptions>): Promise<vo
       progress.show(() => `checking the files: ${Math.floor(total / 2 ** 20)} MiB`)
     }
   }
-  const readStore = async (path: string): Promise<void> => {
-    const kv = openWatched({ path, mode: 'writer', durable: true, floorBytes: floorOf('blocks', values) })
-    await read(scanStore(kv)).finally(() => kv.close())
-  }
   for (const path of storesIn(values).filter((one) => existsSync(dataFile(one)))) {
-    await collectFault(faults, readStore(path))
+    await collectFault(faults, read(scanStoreAt({ path, mode: 'writer', durable: true })))
     if (faults[0]?.code === 'store/locked') throw faults[0]
   }
   await read(scanChunks(openLocalChunks(values), '', faults))

@@ -66,14 +66,6 @@ export function nextHash(hash: Uint8Array): Uint8Array {
   return hash.with(at, (hash[at] as number) + 1).fill(0, at + 1)
 }
 
-/** Returns the lowest key after that of an account or a slot. */
-export function keyAfter(key: Uint8Array): Uint8Array {
-  if (key.length === HASH_BYTES) return concatBytes(key, FIRST_KEY)
-  if (key.every((byte) => byte === 0xff)) return END_KEY
-  const next = nextHash(key)
-  return equalBytes(splitKey(next).slot, FIRST_KEY) ? splitKey(next).account : next
-}
-
 /**
  * Returns the fraction of the account hash space that lies below `key`. The result is 1 only for `END_KEY`.
  */

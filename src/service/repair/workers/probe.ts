@@ -2,8 +2,7 @@
 import { setImmediate } from 'node:timers/promises'
 import { Fault } from '#lib/fault.ts'
 import { exitWhenIdle, raiseSignal } from '#runtime/exit.ts'
-import { openWatched } from '#service/repair/open-refillable.ts'
-import { scanStore, scrub } from '#service/repair/scrub.ts'
+import { scanStoreAt, scrub } from '#service/repair/scrub.ts'
 
 // It holds the store's lock, which the parent's successor needs.
 process.on('disconnect', () => raiseSignal('SIGKILL'))
@@ -12,12 +11,11 @@ const path = String(process.argv[2])
 await new Promise((resolve) => process.send?.('started', resolve))
 try {
   // Only a writer can take a store back to its checkpoint after a power cut.
-  const kv = openWatched({ path, mode: 'writer', durable: true, floorBytes: 0 })
   await scrub(
     path,
-    (cursor) => scanStore(kv, cursor),
+    (cursor) => scanStoreAt({ path, mode: 'writer', durable: true }, cursor),
     () => setImmediate(),
-  ).finally(() => kv.close())
+  )
 } catch (error) {
   // Damage has been marked, and the parent meets any other fault itself.
   if (!(error instanceof Fault)) throw error

@@ -6,8 +6,7 @@ import { workerData } from 'node:worker_threads'
 import { Fault } from '#lib/fault.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { runThread } from '#runtime/worker-entry.ts'
-import { openWatched } from '#service/repair/open-refillable.ts'
-import { scanChunks, scanStore, scrub } from '#service/repair/scrub.ts'
+import { scanChunks, scanStoreAt, scrub } from '#service/repair/scrub.ts'
 import { localChunksPath, openLocalChunks, usesSnapshots } from '#service/snapshot/locations.ts'
 import { installCommittedWasm } from '#runtime/wasm.ts'
 import { markIfTruncated } from '#store/lmdb/set-aside.ts'
@@ -44,8 +43,8 @@ await runThread('scrub', async ({ scope }) => {
   for (const path of data.stores)
     repeat(async () => {
       markIfTruncated(path)
-      const kv = openWatched({ path, mode: 'reader', durable: false, access: 'random' })
-      await scrub(path, (cursor) => scanStore(kv, cursor), pace).finally(() => kv.close())
+      const options = { path, mode: 'reader', durable: false, access: 'random' } as const
+      await scrub(path, (cursor) => scanStoreAt(options, cursor), pace)
     })
   repeat(() => scrub(localChunksPath(data), (cursor) => scanChunks(openLocalChunks(data), cursor), pace))
 })
