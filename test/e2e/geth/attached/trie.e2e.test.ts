@@ -201,6 +201,11 @@ test('an attached replica with --trie', { ...needs('geth'), timeout: scaled(600_
     await r1.process.stop()
     r1 = await pool.replica('r1', ...FAST)
     await untilReported((permille) => permille === undefined)
+    await waitFor(
+      'the replica to serve',
+      WAIT_MS,
+      async () => !(await isForwarded(gateway, ...readSlot)) || undefined,
+    )
     await untilAtHead(gateway)
     assert.deepEqual(
       [await isForwarded(gateway, ...readSlot), await isForwarded(gateway, ...proofAt('latest'))],
