@@ -149,7 +149,7 @@ const servedHead: Fixture = {
   async create(dir) {
     await using scope = openScope('create')
     const durable = await DurableHead.open({ ...depsOf(dir), scope })
-    durable.save({ feed: 'a/1', position: 1_234_567 } as GroupHead, () => {})
+    durable.save({ feed: 'a/1', head: { number: 1_234_567 } } as GroupHead, () => {})
   },
   async open(dir, scope) {
     const durable = await DurableHead.open({ ...depsOf(dir), scope })
