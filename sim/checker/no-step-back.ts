@@ -23,7 +23,13 @@ export function createNoStepBackChecker({ world, consensus, cluster }: CheckerDe
   consensus.onUpdate(() => {
     for (const track of tracks) {
       const tip = consensus.canonical()[track.tag]
-      for (let block = track.tip; !isOnChain(tip, block); block = block.parent as BuiltBlock)
+      // A safe block that a reorg removes gives way to the finalized one, until a master has polled the next.
+      const isVoid = track.tag === 'safe' && !isOnChain(consensus.canonical().head, track.tip)
+      for (
+        let block: BuiltBlock | undefined = track.tip;
+        block && (isVoid || !isOnChain(tip, block));
+        block = block.parent
+      )
         track.left.add(block)
       track.tip = tip
     }
