@@ -7,6 +7,7 @@ import { startIdleProcess } from '#sim/control/run-seed.ts'
 import { createWorld } from '#sim/world/world.ts'
 import { createDriver } from '#test/sim/runner/in-process.ts'
 import { LEASE_MS, GroupHarness, type HarnessGateway } from './harness.ts'
+import { switchesOf } from '#gateway/head/leases/messages.ts'
 
 const drive = createDriver()
 const STEP_MS = LEASE_MS / 4
@@ -286,17 +287,29 @@ test('a feed switch waits for a gateway that is not connected to the target feed
   assert.match((await stored()).order?.response ?? '', /^gateway2.* is not connected/)
 })
 
-test('a feed recreated under the same name is served only after a forced switch', async () => {
-  const { world, harness, feeds, run, done, isAtTip } = await setup({ failoverMs: 0 })
+test('the group returns to a feed that has regained the served blocks at earlier positions', async () => {
+  const { harness, feeds, run, isAtTip } = await setup({ failoverMs: 0 })
   await run(6)
   feeds[0].head = harness.chain.headAt(1)
+  await run(3)
+  assert.ok(harness.gateways.every(isAtTip))
+  assert.equal(harness.lastServed && switchesOf(harness.lastServed), 1)
+})
+
+test('a feed that has lost the served blocks for good is served only after a forced switch', async () => {
+  const { world, harness, feeds, run, done } = await setup({ failoverMs: 0 })
+  const { head } = feeds[0]
+  await run(6)
+  Object.assign(feeds[0], { head, isStopped: true })
   for (const { group } of harness.gateways) group?.take({ kind: 'lost', id: 'herd/1' }, 'herd/1')
   await run(3)
   assert.ok(harness.gateways.every(({ group }) => !group?.isReady()))
   assert.match(world.trace.lines().join(), /gateway\/feed-missing/)
+  assert.match(world.trace.lines().join(), /feed\/truncated/)
+  harness.lastServed = undefined // the operator waives P3
   await done(harness.requestFeedSwitch({ generation: 1, isForced: true }))
   await run(1)
-  assert.ok(harness.gateways.every(isAtTip))
+  assert.ok(harness.gateways.every(({ group }) => group?.served()?.head.hash === head.head.hash))
 })
 
 test('the group fails over to the other feed when the masters of the served feed are down', async () => {
