@@ -53,6 +53,8 @@ export interface Cluster {
   readonly horizonBlocks: number
   readonly isAttached: boolean
   readonly dishonesty: Dishonesty | undefined
+  /** The masters' `--master-quorum`. */
+  readonly agree?: number | undefined
   /**
    * Returns the running instance of the gateway at `index` (by default the first), or undefined if it is
    * down.
@@ -84,6 +86,7 @@ export interface Replica extends StatefulProcess {
 
 export interface ClusterOptions {
   readonly dishonesty: Dishonesty | undefined
+  readonly agree?: number | undefined
   readonly tries: Tries | undefined
   /** Which masters of an attached cluster keep a local store. */
   readonly localStores: readonly boolean[]
@@ -194,6 +197,7 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
     horizonBlocks: options.horizonBlocks,
     isAttached: options.isAttached,
     dishonesty: options.dishonesty,
+    agree: options.agree,
     runningGateway: (index = 0) => (gateways[index]?.isUp() ? running[index] : undefined),
     start() {
       auditor.start()
@@ -220,7 +224,7 @@ function createMasters(
         settings,
         client: clientOf(i),
         clientId: clientOf(i === dishonesty?.masterIndex ? i + 1 : i).url,
-        agree: dishonesty?.quorum,
+        agree: options.agree,
         forgeFrom: i === dishonesty?.masterIndex ? dishonesty.from : undefined,
         heartbeatMs: options.heartbeatMs,
         partBytesMax: options.partBytesMax,

@@ -41,6 +41,9 @@ import type { PayloadExtras } from './engine-payload.ts'
 import type { StoreObstacle } from './messages.ts'
 import { wordKey } from '#chain/codec/map-key.ts'
 import { cellsOf } from '#store/rows/delta-columns.ts'
+import { readTrieNodes, type TrieNodesRequest } from '#store/trie/read-nodes.ts'
+import { decodeState } from '#feed/fork-choice/machine-state.ts'
+import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
 
 /** More than a master executes while it waits for a quorum. */
 const LAYERS_MAX = 160
@@ -97,6 +100,7 @@ export class LocalProver {
     return this.#read((snapshot): Proof => {
       const branch = this.#branchTo(parent, snapshot)
       if ('obstacle' in branch) return branch
+      if (snapshot.isInGap(branch.ancestor)) return { obstacle: 'block', reason: 'its parent is in a gap' }
       const below = snapshot.trieRows(branch.ancestor) ?? rewoundTrie(snapshot, branch.ancestor)
       if ('obstacle' in below) return below
       // anvil's block 0 has the wrong root.
@@ -127,7 +131,7 @@ export class LocalProver {
   reexecute(block: Block, rules: Rules): PayloadExtras | { readonly reason: string } {
     const parent = { number: block.header.number - 1, hash: block.header.parentHash }
     return this.#read((snapshot) => {
-      if (parent.number < snapshot.historyFrom)
+      if (parent.number < snapshot.historyFrom || snapshot.isInGap(parent.number))
         return { reason: `the store has no state as old as block ${parent.number}` }
       if (snapshot.catchingUpTo !== undefined || snapshot.hashAt(parent.number) !== parent.hash)
         return { reason: 'the store is catching up with the feed' }
@@ -136,6 +140,13 @@ export class LocalProver {
       if (checked.kind !== 'different') return checked
       const { missing, difference } = checked
       return { reason: missing ? 'the store is not filled yet' : `the result differs in ${difference.field}` }
+    })
+  }
+
+  trieNodes(request: TrieNodesRequest): ReturnType<typeof readTrieNodes> {
+    return this.#read((snapshot) => {
+      const { state } = decodeState(decodeFeedProgress(snapshot.machine() as Uint8Array).machine)
+      return readTrieNodes(snapshot, request, state.revision)
     })
   }
 
