@@ -32,6 +32,7 @@ interface Deps {
   readonly scope: Scope
 }
 
+/** Saves each head before it is served, and restores the last one of the previous run. */
 export class DurableHead {
   readonly #files: readonly DiskFile[]
   readonly #deps: Deps
