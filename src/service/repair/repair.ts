@@ -116,7 +116,8 @@ async function runScrub(data: ScrubThreadData, deps: RepairDeps, signal: AbortSi
     thread.stop()
     return thread.exited
   })
-  await thread.stopped.catch((error) =>
-    log.error('the scrub has failed: restart this process to resume it', { reason: messageOf(error) }),
-  )
+  await thread.stopped.catch((error) => {
+    log.recordJob?.('scrub', 'failed')
+    log.error('the scrub has failed: restart this process to resume it', { reason: messageOf(error) })
+  })
 }
