@@ -13,7 +13,7 @@ const CHAOS_MINUTES: Readonly<Record<string, number>> = {
   hosts: 35,
   power: 20,
   soak: 125,
-  systemd: 15,
+  systemd: 20,
 }
 
 /** Lists all suites, in the order of their first run. Each test file of the long tier is one, named by its path. */
