@@ -19,7 +19,8 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Logger } from '#io/logger.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import type { Scope } from '#lib/scope.ts'
-import { openLmdb } from '#store/lmdb/key-value.ts'
+import { openRefillable } from '#service/repair/open-refillable.ts'
+import { addChecksums } from '#store/lmdb/add-checksums.ts'
 import { openStore } from '#store/open-store.ts'
 
 const SENDER_THREADS_MAX = 8
@@ -50,7 +51,8 @@ export async function runImport(
   const file = await openReadable(settings.path)
   scope.defer(() => file.close())
   const [path, floorBytes] = [join(settings.dataPath, 'store'), floorOf('blocks', settings)]
-  const kv = openLmdb({ path, mode: 'writer', durable: false, access: 'random', floorBytes })
+  await addChecksums({ path, floorBytes }, log, stop)
+  const kv = openRefillable({ path, mode: 'writer', durable: false, access: 'random', floorBytes })
   scope.defer(() => kv.close())
   const compress = createZstd()
   const target = { genesis, store: openStore(kv, { compress, trie: settings.trie }) }

@@ -21,6 +21,8 @@ import { createConditions } from '#telemetry/conditions.ts'
 import { probeAfterCrashes } from './crash-loop.ts'
 import { ifPossible } from '#io/node/disk/if-possible.ts'
 import type { ScrubThreadData } from './workers/scrub.ts'
+import { floorOf, type FloorOptions } from '#io/storage/disk-floor.ts'
+import { addChecksums } from '#store/lmdb/add-checksums.ts'
 
 const POLL_INTERVAL_MS = 1_000
 /** The condition outlasts a repair by this long, so that monitoring sees even a quick one. */
@@ -37,12 +39,18 @@ interface RepairDeps extends Pick<Runtime, 'log' | 'clock' | 'meter' | 'scope'> 
 }
 
 /**
- * Sets damaged stores aside, and watches the directory until the scope closes. Await it before opening a store.
+ * Converts stores without checksums, sets damaged ones aside, and watches the directory until the scope closes.
+ * Await it before opening a store.
  *
- * @throws Fault store/locked
+ * @throws Fault store/locked, store/disk-low
  */
-export async function startRepair({ dataPath }: Directory, deps: RepairDeps): Promise<void> {
-  const directory = { dataPath, stores: storesIn({ dataPath }) }
+export async function startRepair(
+  options: Directory & Partial<FloorOptions>,
+  deps: RepairDeps,
+): Promise<void> {
+  const directory = { dataPath: options.dataPath, stores: storesIn(options) }
+  for (const path of directory.stores)
+    await addChecksums({ path, floorBytes: floorOf('blocks', options) }, deps.log, deps.scope.signal)
   directory.stores.forEach(markIfTruncated)
   directory.stores.forEach(setAsideIfDamaged)
   await probeAfterCrashes(directory, deps)

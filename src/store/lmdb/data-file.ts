@@ -77,19 +77,21 @@ export function readAt(file: number, position: number, length: number): Buffer {
 /**
  * Checks that this build of LMDB can read the file.
  *
- * @throws Fault store/damaged, or store/schema if the file is intact but needs the patched build
+ * @throws Fault store/damaged, or store/schema if the other build of LMDB has written it
  */
 export function checkFormat(path: string, file: number): void {
   const { at, bytes } = SIGNATURE
   if (META_PAGES.every((page) => readAt(file, page + at, bytes.length).equals(bytes))) return
-  if (readAt(file, OTHER_HEADER_BYTES, 4).readUInt32LE() !== MAGIC)
-    throw damaged(path, 'its first pages are missing or corrupt')
-  if (isPatched) throw damaged(path, 'it was written by a build without page checksums')
-  throw new Fault(
-    'store/schema',
-    `the store in ${path} has page checksums, but the native module for them has not loaded: run drover doctor to see why`,
-    { path },
-  )
+  if (!isOfOtherBuild(file)) throw damaged(path, 'its first pages are missing or corrupt')
+  const problem = isPatched
+    ? 'has no page checksums: start its replica or master, which adds them, or remove that directory'
+    : 'has page checksums, but the native module for them has not loaded: run drover doctor to see why'
+  throw new Fault('store/schema', `the store in ${path} ${problem}`, { path })
+}
+
+/** Reports whether the file has page checksums while this build has none, or the reverse. */
+export function isOfOtherBuild(file: number): boolean {
+  return readAt(file, OTHER_HEADER_BYTES, 4).readUInt32LE() === MAGIC
 }
 
 /**

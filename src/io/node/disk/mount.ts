@@ -5,6 +5,13 @@ import { basename } from 'node:path'
 
 const BOOT_ID = '/proc/sys/kernel/random/boot_id'
 
+/** Returns the ID of this boot, or undefined if the system has none. */
+export function bootId(): string | undefined {
+  if (process.platform === 'darwin')
+    return execFileSync('/usr/sbin/sysctl', ['-n', 'kern.bootsessionuuid'], { encoding: 'utf8' })
+  return existsSync(BOOT_ID) ? readFileSync(BOOT_ID, 'utf8').trim() : undefined
+}
+
 /**
  * Describes the current mount of a file system. The text changes with each boot. For ext4 and XFS it also changes when
  * a volume is mounted again, as after it was detached, but not with the bind mounts of containers.
@@ -12,16 +19,10 @@ const BOOT_ID = '/proc/sys/kernel/random/boot_id'
  * @param device `dev` in the result of stat
  */
 export function describeMount(device: bigint): string {
-  if (process.platform === 'darwin')
-    return execFileSync('/usr/sbin/sysctl', ['-n', 'kern.bootsessionuuid'], { encoding: 'utf8' })
   // The encoding is that of makedev(3).
   const link = `/sys/dev/block/${(device >> 8n) & 0xfffn}:${(device & 0xffn) | ((device >> 12n) & 0xfff00n)}`
   const name = existsSync(link) ? basename(realpathSync(link)) : undefined
   // The kernel creates this directory at each mount, and never reuses its inode number.
   const directory = name && [`/sys/fs/ext4/${name}`, `/sys/fs/xfs/${name}`].find(existsSync)
-  return [
-    existsSync(BOOT_ID) && readFileSync(BOOT_ID, 'utf8'),
-    device,
-    directory && statSync(directory).ino,
-  ].join()
+  return [bootId(), device, directory && statSync(directory).ino].join()
 }
