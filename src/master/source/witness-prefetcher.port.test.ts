@@ -8,6 +8,7 @@ import { silent } from '#io/logger.ts'
 import { createSpools } from '#io/node/disk/spools.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchWitness } from '#master/client/fetch-witness.ts'
 import { WitnessPrefetcher } from './witness-prefetcher.ts'
@@ -16,7 +17,7 @@ const WITNESS_MS = 100
 const WITNESS_BYTES = 48
 
 /** Starts a prefetcher beside a node that keeps 128 states. A block's witness contains its hash. */
-function setup(t: TestContext, { bytesMax = 1e9, freeBytesMin = 0 } = {}) {
+function setup(t: TestContext, { bytesMax = 1e9, freeBytesMin = 0, timesOut = false } = {}) {
   const [dir, clock, stop] = [
     mkdtempSync(join(tmpdir(), 'drover-witnesses-')),
     createVirtualClock(),
@@ -32,6 +33,7 @@ function setup(t: TestContext, { bytesMax = 1e9, freeBytesMin = 0 } = {}) {
     at.mostInFlight = Math.max(at.mostInFlight, ++at.inFlight)
     await clock.sleep(WITNESS_MS)
     at.inFlight--
+    if (timesOut) throw new Fault('master/client-timeout', 'no response')
     if (Number(String(block).slice(3)) <= at.head - 128)
       return { error: { code: -32_000, message: 'pruned' } }
     return { result: { state: [block], codes: [], headers: [] } }
@@ -63,7 +65,7 @@ function setup(t: TestContext, { bytesMax = 1e9, freeBytesMin = 0 } = {}) {
     at.proven = number
   }
   const settle = (change: Partial<typeof at>) => Object.assign(at, change) && clock.advance(10_000)
-  return { at, prove, settle, files: () => globSync(`${dir}/*`) }
+  return { at, clock, prove, settle, files: () => globSync(`${dir}/*`) }
 }
 
 test('a node that imports faster than the master proves builds each witness once, one at a time', async (t) => {
@@ -111,4 +113,21 @@ test('a damaged witness is requested again', async (t) => {
   for (const path of files()) truncateSync(path, 20)
   await prove(1)
   assert.equal(at.requests, 21)
+})
+
+test('the prover waits for a prefetch of another block', async (t) => {
+  const { at, clock, prove } = setup(t)
+  at.head = 50
+  await clock.advance(1.5 * WITNESS_MS)
+  assert.equal(at.inFlight, 1)
+  await prove(5)
+  assert.equal(at.mostInFlight, 1)
+})
+
+test('prefetching pauses for a minute after a timeout', async (t) => {
+  const { at, clock, settle } = setup(t, { timesOut: true })
+  await settle({ head: 50 })
+  assert.equal(at.requests, 1)
+  await clock.advance(60_000)
+  assert.equal(at.requests, 2)
 })

@@ -23,6 +23,8 @@ import { isTimeout } from '#master/client/calls.ts'
 const LAG_BLOCKS_MIN = 8
 const POLL_INTERVAL_MS = 100
 const RETRY = { minMs: POLL_INTERVAL_MS, maxMs: 5_000 }
+/** Time for the node to finish a witness whose request has timed out. */
+const TIMEOUT_PAUSE_MS = 60_000
 /** The prover's latest requests, which are not repeated. It has far fewer outstanding. */
 const REQUESTED_MAX = 64
 
@@ -75,6 +77,7 @@ export class WitnessPrefetcher {
     const prefetched = isRetry ? undefined : await this.#read(hash)
     if (prefetched !== undefined) return prefetched
     this.#proverRequests++
+    await this.#pending?.outcome.catch(() => {}) // `run` logs the error
     const outcome = await request().finally(() => this.#proverRequests--)
     return 'witness' in outcome ? outcome : ((await this.#read(hash)) ?? outcome)
   }
@@ -84,12 +87,13 @@ export class WitnessPrefetcher {
     const { clock, log } = this.#deps
     const backoff = new Backoff(RETRY)
     while (!signal.aborted) {
-      const result = await this.#step(backlog()).catch((error: unknown) => {
+      const result = await this.#step(backlog()).catch(async (error: unknown) => {
         if (!(error instanceof Fault)) throw error
         log.debug('cannot fetch a witness ahead', { reason: error.message })
         // The node may still be building a witness that has timed out, so it is not requested again.
         if (isTimeout(error)) this.#last = this.#pending?.block
         this.#pending = undefined
+        if (isTimeout(error)) await clock.sleep(TIMEOUT_PAUSE_MS, signal)
         return 'failed'
       })
       if (result === 'advanced') backoff.reset()
