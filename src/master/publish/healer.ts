@@ -104,15 +104,16 @@ export class Healer {
     const proposed = readBack.trust().levelOf(child.hash)
     const pivot = proposed === 'healed' ? child : await this.#fetchHeader(await this.#choosePivot(position))
     // No block follows the node's head that could carry a remainder.
-    const leavesMax =
-      proposed === 'healed' || child.number === nodeHead ? Number.POSITIVE_INFINITY : this.#leaves
+    const leaves = proposed === 'healed' || child.number === nodeHead ? Infinity : this.#leaves
+    const applies = sameBlock(parent, feedHead) && !isAhead
+    const leavesMax = applies ? leaves : 1 // one leaf shows that the node serves its trie
     const { accounts, isComplete } = await this.#diff({ ...at, root }, { pivot, leavesMax }, signal)
     onSkip(parent.number)
     let last = parent
     // After a reorg the difference does not apply, and the stores must first move to the node's branch. One that is
     // ahead of the feed returns to it once that is as high.
     let emptyTo = Math.min(nodeHead, Math.max(head, feedHead.number + 1))
-    if (sameBlock(parent, feedHead) && !isAhead) {
+    if (applies) {
       last = await this.#publishChild(
         parent,
         accounts,
