@@ -312,6 +312,59 @@ test('a feed that has lost the served blocks for good is served only after a for
   assert.ok(harness.gateways.every(({ group }) => group?.served()?.head.hash === head.head.hash))
 })
 
+/** Starts a group of two, in which only the second gateway saves the served head. */
+async function setupWithSavedHead() {
+  const group = await setup({ failoverMs: 0 })
+  const { second, third, run, pass } = group
+  const act = async (action: 'start' | 'stop' | 'kill', ...gateways: HarnessGateway[]): Promise<void> => {
+    for (const { process } of gateways) process[action]()
+    await pass(8 * LEASE_MS)
+  }
+  await act('stop', second, third)
+  second.savesHead = true
+  await act('start', second)
+  await run(1)
+  return { ...group, act }
+}
+
+for (const end of ['the feed regains it', 'a switch is forced'])
+  test(`a gateway that starts late serves nothing below its saved head until ${end}`, async () => {
+    const { harness, coordinator, second, feeds, run, done, pass, act } = await setupWithSavedHead()
+    const { head } = feeds[0]
+    await run(6)
+    await act('kill', coordinator, second)
+    feeds[0].head = head
+    harness.lastServed = undefined // the first gateway cannot know better
+    await act('start', coordinator)
+    assert.deepEqual(coordinator.group?.served()?.head, head.head)
+    for (const action of ['start', 'kill', 'start'] as const) {
+      await act(action, second)
+      assert.equal(second.group?.served()?.head.number, undefined)
+    }
+    assert.match(second.group?.status().noLeaseReason ?? '', /served before/)
+    if (end === 'the feed regains it') await run(1)
+    else await done(harness.requestFeedSwitch({ generation: 1, isForced: true }))
+    await pass(2 * LEASE_MS)
+    assert.deepEqual((await done(harness.request(second)))?.head, feeds[0].head.head)
+  })
+
+test('a head that was saved before the control store was recreated does not take the group back', async () => {
+  const { harness, coordinator, second, run, done, act, isAtTip, world } = await setupWithSavedHead()
+  await done(harness.requestFeedSwitch({ generation: 1, isForced: true }))
+  await run(2)
+  assert.equal(harness.lastServed && switchesOf(harness.lastServed), 1)
+  await act('stop', coordinator, second)
+  harness.store.clear()
+  harness.lastServed = coordinator.disk = undefined
+  await act('start', coordinator)
+  await run(4)
+  await act('stop', coordinator)
+  second.lost.add(harness.feeds[0] ?? assert.fail()) // no replica corrects the first head
+  await act('start', second)
+  assert.equal(world.violation(), undefined)
+  assert.ok(isAtTip(second))
+})
+
 test('the group fails over to the other feed when the masters of the served feed are down', async () => {
   const { harness, feeds, run, isAtTip } = await setup()
   feeds[0].isStopped = true

@@ -11,6 +11,7 @@ import { openScope } from '#lib/scope.ts'
 import { compareHeads, sameHead } from '#chain/block/decided-head.ts'
 import type { GroupHead } from '#gateway/head/leases/messages.ts'
 import { GatewayGroup } from '#gateway/group/gateway-group.ts'
+import { DurableHead } from '#gateway/head/durable-head.ts'
 import { openHardState } from '#gateway/group/hard-state.ts'
 import { createSimDisk, type SimDisk } from '#sim/storage/disk.ts'
 import type { GroupSettings } from '#gateway/group/options.ts'
@@ -35,6 +36,8 @@ export interface HarnessGateway {
   group: GatewayGroup | undefined
   /** Holds the hard state, from the gateway's next start. */
   disk: SimDisk | undefined
+  /** True if it also keeps the served head on that disk, from its next start. */
+  savesHead?: boolean
   /** Settings that apply at the gateway's next start. */
   settings: Partial<GroupSettings>
   /** True while the gateway's replicas do not read their feeds. */
@@ -166,9 +169,11 @@ export class GroupHarness {
     const scope = openScope(incarnation.name)
     const metrics = createGatewayMetrics(noopMeter)
     const times = { leaseDurationMs: this.#leaseMs, failoverMs: this.#leaseMs }
-    const { random, log } = incarnation
+    const { random, log, clock } = incarnation
     const disk = gateway.disk?.open(incarnation)
     const hardState = disk && (await openHardState('store', { disk, random, log }))
+    const durableHead =
+      disk && gateway.savesHead ? await DurableHead.open({ disk, clock, log, scope }) : undefined
     const group: GatewayGroup = new GatewayGroup(
       {
         id: incarnation.name,
@@ -189,6 +194,7 @@ export class GroupHarness {
         transport: this.#transportOf(incarnation),
         control: this.store.client(incarnation),
         hardState,
+        durableHead,
         followNode: 'auto',
         load: () => this.load,
         nodes: (feed = this.feeds[0]?.name) => {

@@ -32,6 +32,11 @@ export class SimStore {
     this.#random = world.random.child('store')
   }
 
+  /** Removes every item, as if the store had been recreated. */
+  clear(): void {
+    this.#items.clear()
+  }
+
   client(incarnation: Incarnation): GroupStore {
     const items = this.#items
     return {

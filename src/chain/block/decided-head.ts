@@ -19,8 +19,12 @@ export interface DecidedHead {
   readonly finalized: BlockRef
 }
 
-/** The feed positions at which fork choice last lowered the head and the safe block, or 0 if it never has. */
-export type Rollbacks = Readonly<Record<'head' | 'safe', number>>
+/**
+ * The feed positions at which fork choice last lowered the head and the safe block, and the highest block numbers from
+ * which it has ever lowered them.
+ */
+export type Rollbacks = Readonly<Record<'head' | 'safe' | 'headFrom' | 'safeFrom', number>>
+export const NO_ROLLBACKS: Rollbacks = { head: 0, safe: 0, headFrom: 0, safeFrom: 0 }
 
 /**
  * Returns true if `next` has a lower head or safe block than `served`, although its feed has not lowered that block
@@ -31,8 +35,10 @@ export function fallsShortOf(
   next: DecidedHead,
   rollbacks: Rollbacks | undefined,
 ): boolean {
-  const isShort = (tag: keyof Rollbacks): boolean =>
-    next[tag].number < served[tag].number && rollbacks !== undefined && rollbacks[tag] <= served.position
+  const isShort = (tag: 'head' | 'safe'): boolean =>
+    next[tag].number < served[tag].number &&
+    rollbacks !== undefined &&
+    (rollbacks[tag] <= served.position || rollbacks[`${tag}From`] < served[tag].number)
   return isShort('head') || isShort('safe')
 }
 

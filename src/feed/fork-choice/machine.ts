@@ -18,14 +18,13 @@ import { BlockTree, type SideBlock } from './tree.ts'
 import { countVotes, type Proposal, proposals } from './disputes/agreement.ts'
 import { detectDispute, forgetFirstFrames } from './disputes/disputes.ts'
 import { isFenced, applyFence, validateFence } from './disputes/fence.ts'
-import type { Rollbacks } from '#chain/block/decided-head.ts'
+import { NO_ROLLBACKS, type Rollbacks } from '#chain/block/decided-head.ts'
 import type { Level } from '#chain/block/frame.ts'
 
 /**
  * A cluster has only a few masters. Above this limit, the producer that has been silent longest is evicted.
  */
 const PRODUCERS_MAX = 64
-const NO_ROLLBACKS: Rollbacks = { head: 0, safe: 0 }
 
 /** What fork choice has decided. */
 export interface FeedHeads {
@@ -156,8 +155,10 @@ function machine(restored: MachineState | undefined): FeedMachine {
       const before = { head: state.head, safe: state.safe }
       const effects = applyRecord(current, position, record).concat(prune(state, tree))
       for (const tag of ['head', 'safe'] as const)
-        if (state[tag].number < before[tag].number)
-          state.rollbacks = { ...NO_ROLLBACKS, ...state.rollbacks, [tag]: position }
+        if (state[tag].number < before[tag].number) {
+          const from = Math.max(before[tag].number, state.rollbacks?.[`${tag}From`] ?? 0)
+          state.rollbacks = { ...NO_ROLLBACKS, ...state.rollbacks, [tag]: position, [`${tag}From`]: from }
+        }
       return effects
     },
     heads() {

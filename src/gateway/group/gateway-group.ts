@@ -10,7 +10,7 @@ import type { HeadMove } from '#chain/block/head-move.ts'
 import { Fault } from '#lib/fault.ts'
 import type { GroupStore } from './store.ts'
 import type { Scope } from '#lib/scope.ts'
-import { type DecidedHead, fallsShortOf, isNodeHead } from '#chain/block/decided-head.ts'
+import { type DecidedHead, fallsShortOf, isNodeHead, NO_ROLLBACKS } from '#chain/block/decided-head.ts'
 import { nameOf } from '#gateway/head/leases/authority.ts'
 import { nextAfter } from '#gateway/head/leases/coordinator.ts'
 import { objectionByNumbers } from '#gateway/head/leases/succession.ts'
@@ -109,6 +109,8 @@ export class GatewayGroup implements Head {
   #withoutLeaseMs = 0
   /** True if no lease has arrived for longer than it takes to replace a coordinator. */
   #isCutOff = false
+  /** True if the coordinator's last head was below the one that the previous incarnation saved. */
+  #isAheadOfGroup = false
   #limits: GroupLimits | undefined
   #storeFailure: Fault | undefined
   #dialFailure: Fault | undefined
@@ -365,8 +367,19 @@ export class GatewayGroup implements Head {
     const { durableHead } = this.#deps
     if (durableHead === undefined || message.kind === 'requestReport') return this.#receiveAsHolder(message)
     // G7. The old lease stays in use meanwhile.
-    durableHead.save(message.kind === 'close' ? message.target : message.head, () =>
-      this.#receiveAsHolder(message),
+    const head = message.kind === 'close' ? message.target : message.head
+    this.#isAheadOfGroup = this.#lease.head() === undefined && this.#isBelowRestored(head)
+    if (!this.#isAheadOfGroup) durableHead.save(head, () => this.#receiveAsHolder(message))
+    else if (message.kind === 'close') this.#receiveAsHolder(message)
+  }
+
+  /** A term may have opened without this gateway's report. A later switch counts, because it may have been forced. */
+  #isBelowRestored(head: GroupHead): boolean {
+    const restored = this.#deps.durableHead?.restored(head.feed)
+    if (restored === undefined || switchesOf(head) > switchesOf(restored)) return false
+    const { rollbacks = NO_ROLLBACKS } = this.#feeds.replicas(head.feed, 0)
+    return (
+      head.finalized.number < restored.finalized.number || fallsShortOf(withinFeed(restored), head, rollbacks)
     )
   }
 
@@ -475,6 +488,8 @@ export class GatewayGroup implements Head {
       return `${who} cannot be reached${this.#dialFailure ? ` (${this.#dialFailure.message})` : ''}${andStore}`
     if (record?.members.some((id) => continues(this.#settings.id, id)) !== true)
       return `${who} has not added this gateway to the group in the control store yet`
+    if (this.#isAheadOfGroup)
+      return 'the group is below the head that this gateway served before: let the nodes catch up, or run drover switch --force'
     return `${who} is waiting for its replicas to reach the end of the feed`
   }
 
@@ -488,9 +503,13 @@ export class GatewayGroup implements Head {
   }
 
   /** Returns the last head of the previous incarnation, unless the group has left its feed. */
-  #restored(): GroupHead | undefined {
-    const election = this.#election
-    return this.#deps.durableHead?.restored((election?.lead?.state.ledger ?? election?.record)?.floor.feed)
+  #restored(
+    floor = (this.#election?.lead?.state.ledger ?? this.#election?.record)?.floor,
+  ): GroupHead | undefined {
+    const head = this.#deps.durableHead?.restored(floor?.feed)
+    if (!head || !floor || switchesOf(head) <= switchesOf(floor)) return head
+    // A head record that was recreated counts the switches anew.
+    return { ...head, position: indexOf(switchesOf(floor), feedPositionOf(head)) }
   }
 
   /** Returns true if this gateway could serve a head. */
@@ -571,7 +590,7 @@ export class GatewayGroup implements Head {
     const first = isBest || hasWaited ? (floor ?? this.#first()) : undefined
     const restored = this.#deps.durableHead?.restored(first?.feed)
     if (first === undefined || restored === undefined) return first
-    return floor ? latest(floor, restored) : this.#nextAfter(restored, first)
+    return floor ? latest(floor, this.#restored(floor)) : this.#nextAfter(restored, first)
   }
 
   #nextAfter(served: GroupHead, own: GroupHead | undefined): GroupHead {

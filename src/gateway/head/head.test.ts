@@ -158,3 +158,25 @@ test('the head waits a second for the only replica that has the index', async ()
   head.take({ kind: 'feedEnd', nonce: 1, next: 6 })
   assert.deepEqual([await run(100, 5), await run(900, 6), await run(200, 6), await run(100, 7)], [5, 5, 6, 7])
 })
+
+test('a gateway returns to a feed that has lost its tail, unless that has finalized another block', () => {
+  for (const branch of [0, 1]) {
+    const { head, report } = rig(createVirtualClock())
+    report('r1', 5)
+    head.take({ kind: 'feedEnd', nonce: 1, next: 6 })
+    head.take({ kind: 'lost', id: 'r1' })
+    const at = { ...headAt(3, block(106, branch)), finalized: block(80, branch) }
+    head.take({
+      kind: 'status',
+      id: 'r2',
+      group: 'r2',
+      role: 'replica',
+      applied: 4,
+      routable: true,
+      head: at,
+    })
+    head.take({ kind: 'feedEnd', nonce: 2, next: 4 })
+    head.take({ kind: 'tick' })
+    assert.equal(head.served()?.head.number, branch === 0 ? 106 : 105)
+  }
+})

@@ -101,6 +101,8 @@ export function createHead(nonce: number, deps: HeadDeps): Head {
     const own = hasLostHead(view.state, served) ? replicas.head : undefined
     if (own === undefined || objectionByNumbers(served, own) || own.safe.number < served.safe.number)
       return follow.next(served, replicas)
+    const { number, hash } = served.finalized
+    if (own.finalized.number === number && own.finalized.hash !== hash) return served
     switches++
     return own
   }

@@ -394,7 +394,8 @@ function writeStatus(out: LinkWriter, status: ReplicaStatus): Uint8Array {
   for (const { what, permille, secondsLeft } of syncProgress) out.text(what).u32(permille).u32(secondsLeft)
   if (status.settings === undefined) return out.done()
   out.text(status.settings)
-  if (status.rollbacks !== undefined) out.u64(status.rollbacks.head).u64(status.rollbacks.safe)
+  const { rollbacks } = status
+  if (rollbacks) out.u64(rollbacks.head).u64(rollbacks.safe).u64(rollbacks.headFrom).u64(rollbacks.safeFrom)
   return out.done()
 }
 
@@ -425,6 +426,8 @@ function readStatus(reader: LinkReader): ReplicaStatus {
       secondsLeft: reader.u32(),
     })),
     ...(reader.remaining() > 0 && { settings: reader.text() }),
-    ...(reader.remaining() > 0 && { rollbacks: { head: reader.u64(), safe: reader.u64() } }),
+    ...(reader.remaining() > 0 && {
+      rollbacks: { head: reader.u64(), safe: reader.u64(), headFrom: reader.u64(), safeFrom: reader.u64() },
+    }),
   }
 }

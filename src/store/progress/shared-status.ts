@@ -47,6 +47,8 @@ const FIELDS = {
   headRollback: 26,
   safeRollback: 27,
   repairConditions: 28,
+  headRollbackFrom: 29,
+  safeRollbackFrom: 30,
 } as const
 const FIELDS_BYTES = 8 * Object.keys(FIELDS).length
 
@@ -215,8 +217,15 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     },
     applied: () => get('applied'),
     setApplied: (position) => set('applied', position),
-    rollbacks: () => ({ head: get('headRollback'), safe: get('safeRollback') }),
-    setRollbacks({ head, safe }) {
+    rollbacks: () => ({
+      head: get('headRollback'),
+      safe: get('safeRollback'),
+      headFrom: get('headRollbackFrom'),
+      safeFrom: get('safeRollbackFrom'),
+    }),
+    setRollbacks({ head, safe, headFrom, safeFrom }) {
+      set('headRollbackFrom', headFrom)
+      set('safeRollbackFrom', safeFrom)
       set('headRollback', head)
       set('safeRollback', safe)
     },
