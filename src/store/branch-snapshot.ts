@@ -75,6 +75,7 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
     },
     isInGap: (number) =>
       number < from ? snapshot.isInGap(number) : frames[number - from]?.level === 'healing',
+    provenance: (number) => (number < from ? snapshot.provenance(number) : frames[number - from]),
     changedBy: (number) =>
       at(
         number,

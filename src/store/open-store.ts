@@ -24,7 +24,7 @@ import {
   readTimestamp,
   readTransactionHashes,
 } from './rows/chain-rows.ts'
-import { isInGap, readGroup, readGroups } from './rows/body-rows.ts'
+import { isInGap, readGroup, readGroups, readProvenance } from './rows/body-rows.ts'
 import { BaseLayers, type BaseSources } from './base-state/base-layers.ts'
 import { readRepairMarker } from './base-state/repair-marker.ts'
 import { readJoinPoint } from './base-state/join-point.ts'
@@ -298,6 +298,7 @@ function bindSnapshot(
     machine: () => readMachine(tx),
     stateAt: (number) => stateCache.view(flatState(tx, positionOf(number), baseLayers), number, revision),
     isInGap: (number) => isInGap(tx, status, number),
+    provenance: (number) => readProvenance(tx, number),
     seeksAt: (number) => countSegments({ number, head: head.number, widening: status.widening }),
     changedBy(number) {
       assert(

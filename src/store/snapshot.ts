@@ -23,6 +23,7 @@ import type { TransactionVisitor } from './codec/body.ts'
 import type { Heads, StoreIdentity } from './identity.ts'
 import type { LogSearch } from './log-index/log-search.ts'
 import type { SlotRange } from './preimages.ts'
+import type { Provenance } from './rows/body-rows.ts'
 import type { StateProofs } from './trie/proofs.ts'
 import type { TrieStatus } from './trie/trie-status.ts'
 import type { BaseMarker } from './chunks/base-marker.ts'
@@ -98,6 +99,8 @@ export interface Snapshot {
    * newer, so it must not be served, exported, or combined with state from elsewhere.
    */
   isInGap(number: number): boolean
+  /** Describes the frame from which a stored block was applied. */
+  provenance(number: number): Provenance | undefined
   /** Estimates how many history seeks it may take to read one key at block `number`. */
   seeksAt(number: number): number
   /** Lists the state keys that block `number` changed. The block must be above `historyFrom`. */

@@ -77,8 +77,13 @@ export function readBody(
 
 /** Implements `Snapshot.isInGap`. */
 export function isInGap(tx: Gets, { healingTo }: Pick<Status, 'healingTo'>, number: number): boolean {
-  const row = number > healingTo ? undefined : tx.get('bodies', partKey(u32(number), 0))
-  return row !== undefined && decodeProvenance(row).level === 'healing'
+  return number <= healingTo && readProvenance(tx, number)?.level === 'healing'
+}
+
+/** Implements `Snapshot.provenance`. */
+export function readProvenance(tx: Gets, number: number): Provenance | undefined {
+  const row = tx.get('bodies', partKey(u32(number), 0))
+  return row && decodeProvenance(row)
 }
 
 /** Reads and decompresses all groups of a block. Each is an encoded body. */

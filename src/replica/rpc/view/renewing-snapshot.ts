@@ -156,6 +156,7 @@ function facade(underlying: Underlying): Omit<Snapshot, keyof ReturnType<typeof 
     nextMaintenanceTask: () => underlying.current.nextMaintenanceTask(),
     stateAt: (number) => stateAt(underlying, number),
     isInGap: (number) => underlying.current.isInGap(number),
+    provenance: (number) => underlying.current.provenance(number),
     seeksAt: (number) => underlying.current.seeksAt(number),
     changedBy: (number) => underlying.current.changedBy(requireRetained(underlying, number - 1) + 1),
     valueAt: (number, tagged) => underlying.current.valueAt(requireRetained(underlying, number), tagged),

@@ -212,7 +212,7 @@ function incompleteBatch(resumeTarget: number): Fault {
   return new Fault(
     'replica/incomplete-batch',
     `catch-up was interrupted on its way to block ${resumeTarget}, which the feed no longer has: delete the store's directory to resync`,
-    { begun: resumeTarget },
+    { begun: resumeTarget, needsRebuild: true },
   )
 }
 

@@ -9,6 +9,7 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { openStore } from '#store/open-store.ts'
+import { putStatus, readStatus } from '#store/meta.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import {
@@ -64,7 +65,7 @@ class FlakyConnection {
 }
 
 /** Starts a replica without RPC threads, and records the notifications that it would send them. */
-function follow(feed: Feed, kv: KeyValue = memoryKeyValue()) {
+function follow(feed: Feed, kv: KeyValue = memoryKeyValue(), { isArchive = false } = {}) {
   const line = new FlakyConnection(feed)
   const store = openStore(kv, { compress: stored })
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
@@ -86,7 +87,7 @@ function follow(feed: Feed, kv: KeyValue = memoryKeyValue()) {
   const running = followFeed(
     {
       ...REPLICA_DEFAULTS,
-      horizon: { kind: 'blocks', blocks: 128 },
+      horizon: isArchive ? { kind: 'all' } : { kind: 'blocks', blocks: 128 },
       verify: 'digest',
       staleAfterMs: 600_000,
     },
@@ -99,6 +100,7 @@ function follow(feed: Feed, kv: KeyValue = memoryKeyValue()) {
       metrics: createApplierMetrics(meter),
       genesis: feed.chain.genesis,
       openLog: line.open,
+      markDamaged: () => void lines.push('marked'),
       rpcThreads: {
         post(message) {
           notifications.push(message)
@@ -422,3 +424,24 @@ test('a replica continues after a feed gap and follows the later blocks', async 
   snapshot.release()
   await close()
 })
+
+for (const code of ['feed/too-old', 'replica/incomplete-batch'])
+  test(`a store that a lost tail leaves with ${code} is rebuilt, unless it is an archive`, async () => {
+    const [feed, kv] = [new Feed(), memoryKeyValue()]
+    await feed.begin()
+    await publish(feed, feed.branch(undefined, 'a', 5))
+    const first = follow(feed, kv)
+    await first.clock.advance(10)
+    await first.close()
+    const rest = new Feed(feed.chain)
+    const records = await feed.log.read(0, { maxBytes: Infinity })
+    await rest.log.append(records.slice(0, 3).map(({ bytes }) => bytes))
+    if (code === 'feed/too-old') await rest.log.trim(2)
+    else kv.write((tx) => putStatus(tx, { ...readStatus(tx), catchingUpTo: 20 }))
+    for (const isArchive of [true, false]) {
+      const { running, lines, close } = follow(rest, kv, { isArchive })
+      await assert.rejects(running, { code: isArchive ? code : 'store/damaged' })
+      assert.equal(lines.includes('marked'), !isArchive)
+      await assert.rejects(close())
+    }
+  })

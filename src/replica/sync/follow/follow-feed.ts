@@ -47,6 +47,8 @@ export interface FollowDeps extends Omit<ApplierDeps, 'moved' | 'conditions'> {
   readonly restore?: ((feed: RecordLog) => Promise<void>) | undefined
   /** Fetches a join point for a store whose feed has been trimmed. */
   readonly fetchJoinPoint?: FetchJoinPoint | undefined
+  /** Has the store set aside and filled again at the next start. */
+  readonly markDamaged?: (reason: string) => void
   readonly openLog: () => Promise<RecordLog>
   /** Starts a thread that reads ahead while the store is far behind, if a CPU core is available for it. */
   readonly startReader?: StartReader
@@ -155,7 +157,7 @@ export async function followFeed(
       if (applier.wasReset()) applier = undefined // start over, as after a process restart
     } catch (error) {
       if (signal.aborted) break
-      if (!isTransient(error)) throw error
+      if (!isTransient(error)) throw markIfUnusable(error, options, deps)
       const isDamaged = faultCode(error) === 'feed/damaged'
       conditions.set(isDamaged ? 'feed/damaged' : 'feed/unreachable', true, { reason: messageOf(error) })
       await clock.sleep(isDamaged ? RECONNECT_MS_MAX : pauseMs, signal).catch(() => {}) // aborted: the loop ends
@@ -203,6 +205,15 @@ async function open(
   sharedStatus.setApplied(position)
   sharedStatus.setFeedEnd((await feed.bounds()).next)
   rpcThreads.post({ kind: 'opened' })
+}
+
+/** Marks a store that cannot return to a truncated feed, unless it is an archive. Returns the error to exit with. */
+function markIfUnusable(cause: unknown, { horizon }: ApplierOptions, { markDamaged }: FollowDeps): unknown {
+  const isUnusable = cause instanceof Fault && cause.detail['needsRebuild'] === true
+  if (!isUnusable || horizon.kind === 'all' || markDamaged === undefined) return cause
+  const reason = `the feed has lost records without which this store cannot continue (${cause.code})`
+  markDamaged(reason)
+  return new Fault('store/damaged', `${reason}: the next start rebuilds it`)
 }
 
 /** True for transient faults. All others need an operator. */

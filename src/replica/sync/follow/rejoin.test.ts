@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/wasm.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
+import { fallsShortOf } from '#chain/block/decided-head.ts'
 import { silent } from '#io/logger.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
@@ -49,6 +50,7 @@ async function replicaOf({ chain, log }: Feed) {
   await follow(log)
   return {
     follow,
+    rollbacks: sharedStatus.rollbacks,
     heads: () => inSnapshot(store, ({ heads }) => heads),
     tables: () => comparable(dumpTables(kv)),
     /** Returns whether the records that are on the feed now suffice. */
@@ -172,4 +174,44 @@ test('a store never mixes its own frames of a gap with those that replace them o
     assert.deepEqual(replica.heads(), fresh.heads())
     assert.deepEqual(replica.tables().storage, finalized === last ? fresh.tables().storage : [])
   }
+})
+
+test('a store keeps a finalized gap, unless the feed now has another frame at or below that block', async () => {
+  const { feed, young } = await feedWithGap()
+  const { next: length } = await feed.log.bounds()
+  const frames = slotBlocks(young, 6, 2).map(
+    (frame, i): Frame => (i < 4 ? { ...frame, level: i < 3 ? 'healing' : 'healed' } : frame),
+  )
+  const { delta, deltaHash } = slotBlocks(young, 1, 3)[0] as Frame
+  await publish(feed, 'm2', frames.slice(0, 1))
+  await publish(feed, 'm2', frames.slice(1, 5), frames[1])
+  for (const changed of [-1, 0, 1, 2]) {
+    const again = frames.map((frame, i) => (i === changed ? { ...frame, delta, deltaHash } : frame))
+    const [replica, rest] = [await replicaOf(feed), await truncated(feed, length)]
+    await publish(rest, 'm3', again.slice(0, 1))
+    await publish(rest, 'm3', again.slice(1), frames[1])
+    assert.ok(await replica.rejoin(rest.log))
+    await replica.follow(rest.log)
+    const expected = changed === 0 || changed === 1 ? [] : (await replicaOf(rest)).tables().storage
+    assert.deepEqual(replica.tables().storage, expected, `frame ${changed} differs`)
+  }
+})
+
+test('rollbacks excuse a lower head only if the feed has been as high as the served one', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  for (const length of [5, 4, 3]) {
+    const frames = feed.branch(undefined, `of ${length}`, length)
+    await feed.publish('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(frames.at(-1) as Frame))
+  }
+  const { heads, rollbacks } = await replicaOf(feed)
+  const at = (position: number, number: number) => ({
+    ...heads(),
+    position,
+    head: { ...heads().head, number },
+  })
+  assert.deepEqual(
+    [4, 5, 6].map((served) => fallsShortOf(at(6, served), at(15, 3), rollbacks())),
+    [false, false, true],
+  )
 })

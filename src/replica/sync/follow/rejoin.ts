@@ -20,7 +20,7 @@ import { RETAINED_BLOCKS, sideBlocksRetainedAbove } from '#feed/fork-choice/tree
 import type { FramePart, Generation, RecordBody } from '#feed/records/records.ts'
 import { lastCommon } from '#feed/codec/truncation.ts'
 import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
-import { concatBytes, fromHex, utf8 } from '#lib/bytes.ts'
+import { concatBytes, fromHex, toHex, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { type FeedCheckpoint, readFeedCheckpoints } from '#replica/sync/commit/feed-checkpoints.ts'
 import { planReset, resetStore } from '#replica/sync/commit/reset-store.ts'
@@ -54,6 +54,7 @@ export async function rejoinFeed(options: Options, deps: Deps, signal: AbortSign
     throw new Fault(
       'feed/too-old',
       "the feed has lost or trimmed every record at which this store has a checkpoint: delete the store's directory",
+      { needsRebuild: true },
     )
   const replay = new Replay(options, deps, common)
   for await (const records of feed.tail((common?.position ?? -1) + 1, signal)) {
@@ -181,11 +182,7 @@ class Replay {
   #addFrame(frame: CompleteFrame): void {
     const { sideChain } = this.#stored
     const { block, producer, level } = frame
-    // Within a gap, two frames of one block may lead to different states.
-    if (
-      this.#has(block) &&
-      (level === 'healing' || inSnapshot(this.#deps.store, (view) => view.isInGap(block.number)))
-    ) {
+    if (this.#has(block) && !this.#hasStateAfter(frame)) {
       this.#storedChain.delete(block.hash)
       if (block.number > this.#floor) this.#voidFrom = block.number
       this.#hasOtherFloor ||= block.number === this.#floor
@@ -195,6 +192,16 @@ class Replay {
     if (sideChain.rejectionReason(block.hash) !== undefined) sideChain.discard([block], block.number)
     this.#frames.add(frame)
     this.#side.push(block)
+  }
+
+  /** Within a gap, two frames of one block lead to the same state only if they make the same changes to the same state. */
+  #hasStateAfter({ block, parent, level, deltaHash }: CompleteFrame): boolean {
+    return inSnapshot(this.#deps.store, (view) => {
+      const own = view.provenance(block.number)
+      if (own?.level !== 'healing') return level !== 'healing'
+      const isSameDelta = view.holds === 'index' || toHex(own.deltaHash) === deltaHash // an index keeps no delta
+      return level === 'healing' && isSameDelta && this.#storedChain.has(parent)
+    })
   }
 
   /** Moves the store to the feed's head. Returns false if that needs a bad frame, or would undo a finalized block. */

@@ -23,6 +23,7 @@ import { createMailbox } from '#io/node/thread/mailbox.ts'
 import type { Part } from '#chain/part.ts'
 import type { Logger } from '#io/logger.ts'
 import { flushUnderPressure } from '#io/writeback.ts'
+import { markDamaged } from '#store/lmdb/set-aside.ts'
 import { flushDataFile } from '#store/lmdb/data-file.ts'
 import { createThreadMeter } from '#telemetry/node/process-meter.ts'
 import { createRpcThreadMux } from '#replica/rpc/server/rpc-thread-mux.ts'
@@ -158,6 +159,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
         blockWindow: () => (held() === 'base' ? undefined : window),
         onApplier: (next) => (applier = next),
         restore,
+        markDamaged: (reason) => markDamaged(path, reason),
         isDiskLow: () => freeDiskBytes(options.dataPath) < floorOf('stateHistory', options),
         hasNoStateSource:
           options.masters.length === 0 && stateSyncPort === undefined && restore === undefined,
