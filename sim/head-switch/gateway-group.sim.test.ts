@@ -317,7 +317,7 @@ async function setupWithSavedHead() {
   const group = await setup({ failoverMs: 0 })
   const { second, third, run, pass } = group
   const act = async (action: 'start' | 'stop' | 'kill', ...gateways: HarnessGateway[]): Promise<void> => {
-    for (const { process } of gateways) process[action]()
+    for (const { process } of gateways) process[action]('loses power')
     await pass(8 * LEASE_MS)
   }
   await act('stop', second, third)
