@@ -97,7 +97,7 @@ export const masterLimits = {
     value: 30_000,
     unit: 'ms',
     what: 'time that a master waits for another known master to fill part of a gap in the feed',
-    over: 'the feed continues at a newer block, and replicas reset their stores',
+    over: 'the feed continues at a newer block, and replicas sync the state again',
   },
   recentPendingTransactionsMax: {
     value: 16_384,
