@@ -11,7 +11,7 @@ const UNRECORDED_SECONDS = 120
 const CHAOS_MINUTES: Readonly<Record<string, number>> = {
   availability: 75,
   hosts: 35,
-  power: 20,
+  power: 25,
   soak: 125,
   systemd: 20,
 }
