@@ -287,3 +287,17 @@ test('a watch falls back to the leader if the followers no longer have its chang
   const { value } = await cluster.client(incarnation).watch('k', 0, t.signal)[Symbol.asyncIterator]().next()
   assert.equal(value?.length, 2)
 })
+
+test('a member rewrites a snapshot that a new member finds damaged, and keeps running', async (t) => {
+  const { world, incarnation } = createSimFixture(t)
+  const cluster = new ControlCluster(world, 1, { snapshotAfterBytes: 1e6 })
+  const client = cluster.client(incarnation, { timeoutMs: 10_000 })
+  await client.write([{ key: 'k', value: 'kept' }])
+  await client.admin({ kind: 'snapshot' })
+  const { disk, member, process } = cluster.leader() ?? assert.fail()
+  const { name } = member?.dataDir.snapshots.manifest.files[0] ?? assert.fail()
+  await disk.open(incarnation).replace(name, Uint8Array.of(0))
+  await client.admin({ kind: 'changeMembers', assignments: [cluster.addMachine()] })
+  assert.equal(cluster.machines[1]?.member?.store.get('k')?.value, 'kept')
+  assert.equal(process.incarnations(), 1)
+})

@@ -8,6 +8,7 @@ import type { Driver } from '#control/server/member/driver.ts'
 import type { Responder } from '#control/server/member/member.ts'
 import type { Store } from '#control/server/store/store.ts'
 import { transferLeadership, changeMembers, topologyOf } from './membership.ts'
+import { faultCode, messageOf } from '#lib/fault.ts'
 
 /** A partitioned member rejects its watchers after this time. */
 const WATCH_READ = { read: { staleMs: LONG_POLL_MS / 2 } }
@@ -58,7 +59,11 @@ export function handleRequest(
       })
     case 'chunk':
       return scope.spawn('read a snapshot', async () => {
-        const chunk = await dataDir.snapshots.chunk(request.name, request.offset)
+        const chunk = await dataDir.snapshots.chunk(request.name, request.offset).catch((error: unknown) => {
+          if (faultCode(error) !== 'control/damaged') throw error
+          member.log.error('rewriting a damaged snapshot', { error: messageOf(error) })
+          persistence.repair()
+        })
         respond(chunk ?? errorReply('control/too-old', 'the snapshot is no longer available'))
       })
   }

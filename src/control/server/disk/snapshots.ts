@@ -147,7 +147,7 @@ export class Snapshots {
    * Reads one chunk for a member that is fetching a snapshot.
    *
    * @returns undefined if the file is not pinned or the offset is invalid.
-   * @throws Fault control/damaged, so that a member with a healthy disk takes over as leader
+   * @throws Fault control/damaged, disk/*
    */
   async chunk(name: string, offset: number): Promise<Uint8Array | undefined> {
     const pinned = [...this.#pinned.keys()].filter(({ files }) => files.some((file) => file.name === name))
