@@ -62,9 +62,12 @@ export function drawMemberId(random: Random): number {
   return ID_MIN + Math.floor(random.unit() * IDS)
 }
 
-/** Returns whether the other members have a leader and a responsive majority, and thus every committed entry. */
-export async function haveOthersQuorum(
-  { address, listed }: Candidate,
+/**
+ * Returns whether a member may discard its files: the others have a leader and a responsive majority, and thus every
+ * committed entry. A standalone member can rejoin only in the place of a member with its address, so there must be one.
+ */
+export async function canRejoin(
+  { address, listed, isStandalone }: Candidate & { readonly isStandalone: boolean },
   deps: BootstrapDeps,
 ): Promise<boolean> {
   try {
@@ -72,6 +75,7 @@ export async function haveOthersQuorum(
       listed.filter((other) => other !== address),
       deps,
     )
+    if (isStandalone && !topology.members.some((member) => member.address === address)) return false
     const voters = topology.members.filter(({ as }) => as === 'voter')
     return (
       2 * voters.filter((voter) => voter.isResponsive && voter.address !== address).length > voters.length

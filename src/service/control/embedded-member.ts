@@ -64,7 +64,7 @@ export async function startEmbeddedMember(
   const [settled, damaged] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
   let isNew = false
   const starting = start(port, {
-    listed,
+    ...candidate,
     peers,
     onDamage: damaged.resolve,
     async identify(disk) {

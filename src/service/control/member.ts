@@ -29,7 +29,7 @@ import type { ProcessPort } from '#runtime/port.ts'
 import type { ListenOptions } from '#net/options.ts'
 import { controlOptionError } from '#options/roles/control.ts'
 import { DamageMonitor } from '#service/damage.ts'
-import { type BootstrapDeps, drawMemberId, haveOthersQuorum } from '#control/client/bootstrap.ts'
+import { type BootstrapDeps, canRejoin, drawMemberId } from '#control/client/bootstrap.ts'
 import { ConnectionPool } from '#control/client/connections.ts'
 import type { Topology } from '#control/client/requests.ts'
 import { resetDataDir } from '#control/server/disk/data-dir.ts'
@@ -46,6 +46,8 @@ const REQUEST_TIMEOUT_MS = 3_000
 interface Startup {
   /** Returns a member's id and the members with which an empty directory starts. The directory is locked by then. */
   identify(deps: DiskDeps): Promise<Pick<MemberSettings, 'id' | 'initialMembers'>>
+  /** The address under which the store knows this member. */
+  readonly address: string
   /** The addresses of the store's members. If they have a quorum, a member with damaged files starts over. */
   readonly listed: readonly string[]
   readonly peers: BootstrapDeps
@@ -75,7 +77,7 @@ export function prepareMember(values: MemberValues): {
   const { scope, secret, log, meter } = runtime
   if (dataPath === undefined) throw controlOptionError('a control store member requires --control-datadir')
   const token = readControlToken(values, secret)
-  const start = async (listen: ProcessPort, { identify, listed, peers, onDamage }: Startup) => {
+  const start = async (listen: ProcessPort, { identify, peers, onDamage, ...candidate }: Startup) => {
     const disk = createDisk(dataPath, floorOf('controlStore'))
     scope.defer(lockDirectory(dataPath, { code: 'control/locked', what: 'control store' }))
     const memory = joinMemories(createHeapMemory(), createProcessMemory({ maxBytes: values.memoryMaxBytes }))
@@ -86,8 +88,8 @@ export function prepareMember(values: MemberValues): {
       async () => startControlMember({ ...defaultSettings, ...(await identify(deps)), listen, secret }, deps),
       async () => {
         onDamage?.()
-        if (!(await haveOthersQuorum({ address: listen.address, listed }, peers)) || scope.signal.aborted)
-          return false
+        const isStandalone = values.controlId !== undefined
+        if (!(await canRejoin({ ...candidate, isStandalone }, peers)) || scope.signal.aborted) return false
         log.warn('discarding the damaged files, and rejoining the control store as a new member')
         await resetDataDir({ id: drawMemberId(runtime.random), replaces: values.controlId }, deps)
         return true

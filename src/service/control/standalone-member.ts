@@ -36,7 +36,8 @@ export async function runControlMember({ values }: Invocation<typeof controlComm
   await runService(runtime, async () => {
     const port = await openPort()
     await serveReports(port, { name, role: 'control' }, runtime)
-    const candidate = { address: port.address, listed: initialMembers.map(({ address }) => address) }
+    const known = values.advertise === undefined ? listed : undefined
+    const candidate = { address: known ?? port.address, listed: initialMembers.map(({ address }) => address) }
     const peers = connectToMembers(name, port, runtime)
     const started = await start(port, {
       ...candidate,

@@ -138,3 +138,18 @@ test("a gateway's damaged member replaces itself", async (t) => {
   await untilOutput(new RegExp(`^(?!.*${id})${voters}`, 's'), 'control', 'members', ...flags)
   await Promise.all(gateways.map((gateway) => gateway.kill('SIGKILL')))
 })
+
+test('a damaged member rejoins under its listed address, and keeps its files under an unknown one', async (t) => {
+  await using rig = await startControlRig('drover')
+  const { process, dir, address } = rig.members[0] as RigMember & { process: DroverProcess }
+  await process.kill('SIGTERM')
+  flipLastBit(`${dir}/member`)
+  const alias = address.replace('127.0.0.1', 'localhost')
+  const unknown = own(t, ...process.args, '--advertise', alias)
+  await assert.rejects(unknown.start(8_000), /files are damaged/)
+  await unknown.kill('SIGKILL')
+  const known = own(t, ...process.args, '--listen', alias)
+  await known.start(WAIT_MS)
+  await untilOutput(/^(?!.*\n *1 ).*\d{9} +\S+ +(voter|leader)/s, 'control', 'members', ...rig.flags)
+  await known.kill('SIGKILL')
+})
