@@ -18,7 +18,7 @@ import { withoutOverridden } from './overrides.ts'
 import { type Member, STOP_ORDER } from './processes.ts'
 import { ACCEPTED_CREDENTIALS, loadedCredentials } from '#runtime/accepted-credentials.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
-import { readCheckedFile, writeCheckedFile } from '#io/node/disk/small-file.ts'
+import { readCheckedFile, upgradeFile, writeCheckedFile } from '#io/node/disk/small-file.ts'
 
 /** Where the systemd units keep their copies. */
 const [UNIT_CACHES, UNIT_RUNTIME_DIRECTORIES] = ['/var/cache/drover*', '/run/drover*']
@@ -27,17 +27,17 @@ const CHECKS_THE_FILE = ['doctor', 'config show', 'run']
 /** These run programs or write to paths that the file names, so they must not trust a copy that another user could have changed. */
 const NEEDS_OWN_COPY = /^(snapshot (?!list)|check|import|state import)/
 
-/** Returns the name of the variable, and of the copy, that hold the accepted text of the file at `path`. */
+/** Returns the name of the variable that holds the accepted text of the file at `path`. */
 export function acceptedName(path: string): string {
   return `CLUSTER_FILE_${createHash('sha256').update(resolve(path)).digest('hex').slice(0, 16)}`
 }
 
 /** Saves the copy, which may contain secrets. A failure is only logged. */
 export function saveAccepted({ path, text }: ClusterFile, environment: Environment, log: Logger): void {
-  const copy = join(cacheOf(environment), acceptedName(path))
+  const copy = copyIn(cacheOf(environment), path)
   try {
     const inMemory = environment['RUNTIME_DIRECTORY']?.split(':')[0]
-    if (inMemory) writeCheckedFile(join(inMemory, acceptedName(path)), loadedCredentials() ?? '{}', 0o600)
+    if (inMemory) writeCheckedFile(copyIn(inMemory, path), loadedCredentials() ?? '{}', 0o600)
     makeDirectory(cacheOf(environment))
     writeCheckedFile(copy, text, 0o600)
   } catch (error) {
@@ -70,8 +70,9 @@ export async function openClusterFor(
     !isService && (!NEEDS_OWN_COPY.test(command) || statSync(dir).uid === process.geteuid?.())
   const readCopy = (own: string | undefined, ofUnits: string): string | undefined =>
     [...(own ? [own] : []), ...globSync(ofUnits).filter(isTrusted).sort()]
-      .flatMap((dir) => readCheckedFile(join(dir, acceptedName(path)), log) ?? [])
+      .flatMap((dir) => readCheckedFile(copyIn(dir, path), log) ?? [])
       .at(0)
+  upgradeFile(join(cacheOf(environment), acceptedName(path)), copyIn(cacheOf(environment), path), log)
   const text = readCopy(cacheOf(environment), UNIT_CACHES)
   const credentials = readCopy(environment['RUNTIME_DIRECTORY']?.split(':')[0], UNIT_RUNTIME_DIRECTORIES)
   try {
@@ -110,6 +111,10 @@ function checkFor(
 
 function roleOf(command: string): Member | undefined {
   return STOP_ORDER.find((role) => role === command.replace(' serve', ''))
+}
+
+function copyIn(directory: string, path: string): string {
+  return join(directory, `${acceptedName(path)}.checked`)
 }
 
 function cacheOf(environment: Environment): string {

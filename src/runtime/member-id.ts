@@ -10,6 +10,7 @@ import { floorOf } from '#io/storage/disk-floor.ts'
 import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
 import { decodeChecked, encodeChecked } from '#io/storage/checked-file.ts'
 import { loggerFor } from './logging.ts'
+import { readOrDamaged } from '#io/storage/unreadable.ts'
 
 const ID_FILE = 'id'
 /** Every master that has joined a feed has written this file. */
@@ -46,7 +47,7 @@ export async function resolveId(
 ): Promise<string> {
   if (id !== undefined) return id
   const disk = createDisk(dataPath, floorOf('metadata'))
-  const bytes = await disk.readAll(ID_FILE)
+  const bytes = await readOrDamaged(disk, ID_FILE)
   const stored = bytes && (decodeChecked(bytes) ?? PLAIN_ID.exec(decodeUtf8Lossy(bytes))?.[1])
   if (stored !== undefined) return stored
   const isFormer = role === 'master' && bytes === undefined && (await disk.list()).includes(CHECKPOINT_FILE)

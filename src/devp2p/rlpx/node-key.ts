@@ -1,16 +1,18 @@
 /** A process's devp2p node key. It is kept on disk because a node identifies trusted peers by key. */
 import { randomBytes } from 'node:crypto'
 import { silent } from '#io/logger.ts'
-import { readCheckedFile, writeCheckedFile } from '#io/node/disk/small-file.ts'
+import { readCheckedFile, upgradeFile, writeCheckedFile } from '#io/node/disk/small-file.ts'
 
 const KEY_BYTES = 32
 
 /**
- * Loads the 32-byte private key at `path`, or generates and saves one if the file is missing or damaged.
+ * Loads the 32-byte private key in `<stem>.checked`, or generates and saves one if the file is missing or damaged.
  */
-export function loadOrCreateNodeKey(path: string, log = silent): Uint8Array {
+export function loadOrCreateNodeKey(stem: string, log = silent): Uint8Array {
+  const path = `${stem}.checked`
+  upgradeFile(stem, path, log, 'hex')
   const stored = readCheckedFile(path, log)
-  if (stored !== undefined) return Buffer.from(stored, 'hex')
+  if (stored?.length === 2 * KEY_BYTES) return Buffer.from(stored, 'hex')
   const key = randomBytes(KEY_BYTES)
   writeCheckedFile(path, key.toString('hex'), 0o600)
   return key

@@ -18,10 +18,15 @@ import { Fault } from '#lib/fault.ts'
 import { integer } from '#lib/schema.ts'
 import { decodeChecked, encodeChecked } from '#io/storage/checked-file.ts'
 import { peerShape, termShape, type Transfer, transferShape } from './codec.ts'
+import { readOrDamaged } from '#io/storage/unreadable.ts'
+import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
 
 const FILE = 'hard-state'
 const WITHDRAWAL_FILE = 'withdrawal'
+const NEWLINE = 0x0a
 const RANDOM_ID_BYTES = 8
+/** Earlier releases wrote the withdrawn incarnation, if any, where the checksum line is. No checksum is as long as its id. */
+const FORMER_FORMAT = /^(.*[\da-f]{16}(?:\.\d+)?)?\n(.*)$/
 
 export interface HardState extends Commitments {
   /** The gateways to dial until the control store responds. */
@@ -75,21 +80,22 @@ export async function openHardState(
   store: string,
   { disk, random, log }: { readonly disk: Disk; readonly random: Random; readonly log: Logger },
 ): Promise<HardStateFile> {
-  const read = async (name: string): Promise<string | undefined> => {
-    const bytes = await disk.readAll(name)
+  const decode = (name: string, bytes: Uint8Array | undefined): string | undefined => {
     const text = bytes === undefined ? '' : decodeChecked(bytes)
     if (text === undefined && bytes?.length)
       log.warn('ignoring a damaged file of the gateway group', { name })
     return text
   }
-  const parsed = v.safeParse(fileShape, await read(FILE))
-  let copy = await read(WITHDRAWAL_FILE)
+  const stored = await readOrDamaged(disk, FILE)
+  const former = stored && FORMER_FORMAT.exec(decodeUtf8Lossy(stored))
+  const parsed = v.safeParse(fileShape, former?.[2] ?? decode(FILE, stored))
+  let copy = decode(WITHDRAWAL_FILE, await readOrDamaged(disk, WITHDRAWAL_FILE))
   const own = parsed.success && parsed.output.store === store ? parsed.output : undefined
   const [id, starts] = [own?.id ?? randomIncarnation(random), (own?.starts ?? 0) + 1]
   const initial = {
     term: 0,
     peers: [],
-    withdrawn: parsed.success ? parsed.output.state.withdrawn : copy || undefined,
+    withdrawn: former?.[1] ?? (parsed.success ? parsed.output.state.withdrawn : copy || undefined),
   }
   const restored = { ...initial, ...own?.state } as HardState
   const problem = createProblemLog(log, {
@@ -99,12 +105,12 @@ export async function openHardState(
   })
   const write = async (text: string, withdrawn = ''): Promise<boolean> => {
     try {
-      await disk.replace(FILE, encodeChecked(text))
       if (withdrawn !== copy) {
         copy = undefined // a write that fails may still take effect
         await disk.replace(WITHDRAWAL_FILE, encodeChecked(withdrawn))
         copy = withdrawn
       }
+      await disk.replace(FILE, encodeChecked(text))
       problem.resolved()
       return true
     } catch (error) {
@@ -126,12 +132,13 @@ export async function openHardState(
     : { incarnation: randomIncarnation(random), restored: initial }
 }
 
-/** Empties the file, which needs no free space. */
+/** Empties the file, which needs no free space. One in the former format keeps its withdrawal, which may have no copy. */
 async function truncate(disk: Disk): Promise<void> {
-  if ((await disk.readAll(FILE)) === undefined) return
+  const bytes = await readOrDamaged(disk, FILE)
+  if (bytes === undefined) return
   const file = await disk.open(FILE)
   try {
-    await file.truncate(0)
+    await file.truncate(FORMER_FORMAT.test(decodeUtf8Lossy(bytes)) ? bytes.indexOf(NEWLINE) + 1 : 0)
     await file.sync()
   } finally {
     await file.close()

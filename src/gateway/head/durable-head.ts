@@ -15,6 +15,7 @@ import { decodeChecked, encodeChecked } from '#io/storage/checked-file.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Scope } from '#lib/scope.ts'
 import { type GroupHead, isLater } from './leases/messages.ts'
+import { readOrDamaged } from '#io/storage/unreadable.ts'
 
 const FILES = ['served-head.0', 'served-head.1']
 /** A slow disk must not stall the head. This is well below the time in which a gateway must confirm a head switch. */
@@ -51,7 +52,7 @@ export class DurableHead {
     const files: DiskFile[] = []
     let newest: Saved | undefined
     for (const name of FILES) {
-      const bytes = (await disk.readAll(name)) ?? new Uint8Array()
+      const bytes = (await readOrDamaged(disk, name)) ?? new Uint8Array()
       const json = decodeChecked(bytes.subarray(0, Math.max(0, bytes.indexOf(0))))
       const saved = json === undefined ? undefined : (JSON.parse(json) as Saved)
       if (saved === undefined && bytes.length > 0)

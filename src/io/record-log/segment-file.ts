@@ -12,6 +12,7 @@ import {
   segmentName,
 } from './segment.ts'
 import { checkSyncedEnd, decodeSyncedEnd, SYNCED_END_FILE } from './synced-end.ts'
+import { readOrDamaged } from '#io/storage/unreadable.ts'
 
 export interface Segment {
   /** Only the last segment is kept open, so that a long log does not run out of file descriptors. */
@@ -57,7 +58,7 @@ export async function openSegments(
   names: readonly string[],
   deps: SegmentDeps,
 ): Promise<{ segments: Segment[]; identity: Uint8Array | undefined }> {
-  const syncedEnd = decodeSyncedEnd(await deps.disk.readAll(SYNCED_END_FILE), deps.checksum)
+  const syncedEnd = decodeSyncedEnd(await readOrDamaged(deps.disk, SYNCED_END_FILE), deps.checksum)
   const found: FoundSegment[] = []
   for (const name of names) {
     const one = await readHead(name, name === names.at(-1), deps)

@@ -28,6 +28,7 @@ import {
 import { DAMAGE_HINT, damaged, indexSegment } from './recover.ts'
 import { makeSegment, next, openSegments, readSegment, type Segment } from './segment-file.ts'
 import { SYNCED_END_FILE, writeSyncedEnd } from './synced-end.ts'
+import { isUnreadable } from '#io/storage/unreadable.ts'
 
 /** Finished segments whose record offsets are cached in memory. */
 export const INDEXED_SEGMENTS_MAX = 32
@@ -116,7 +117,10 @@ export async function openSegmentedLog(
   deps: LogDeps & { readonly random: Random },
 ): Promise<SegmentedLog> {
   const names = (await deps.disk.list()).filter(isSegmentName)
-  const { segments, identity: found } = await openSegments(names, deps)
+  const { segments, identity: found } = await openSegments(names, deps).catch((error: unknown) => {
+    if (!isUnreadable(error)) throw error
+    throw new Fault('feed/damaged', `${error.message}. ${DAMAGE_HINT}`, { name: `${error.detail['path']}` })
+  })
   // The last segment's file name may not be durable yet either.
   if (names.length > 0) await deps.disk.syncDirectory()
   const identity = found ?? deps.random.bytes(16)

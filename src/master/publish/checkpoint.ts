@@ -17,6 +17,7 @@ import type { Disk } from '#io/storage/disk.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import type { ChooseStartPosition } from '#master/feed/feed-link.ts'
 import type { ReadBack, ReadBackState } from '#master/feed/read-back.ts'
+import { readOrDamaged } from '#io/storage/unreadable.ts'
 
 export const CHECKPOINT_FILE = 'feed-checkpoint'
 const VERSION = 1
@@ -70,7 +71,7 @@ export function resumeFromCheckpoint({
 }: Deps & { readonly onOpen?: (identity: string) => Promise<void> }): ChooseStartPosition {
   return async (feed: RecordLog, identity: string) => {
     await onOpen?.(identity)
-    const bytes = await folder.readAll(CHECKPOINT_FILE)
+    const bytes = await readOrDamaged(folder, CHECKPOINT_FILE)
     if (bytes === undefined) return 0
     const saved = decodeCheckpoint(bytes)
     const found = await commonCheckpoint(saved, { folder, feed })
@@ -94,7 +95,7 @@ export function resumeFromCheckpoint({
 
 /** Reads a checkpoint, by default the newest. Returns undefined if it is missing or cannot be decoded. */
 export async function readCheckpoint(folder: Disk, file = CHECKPOINT_FILE): Promise<Checkpoint | undefined> {
-  const bytes = await folder.readAll(file)
+  const bytes = await readOrDamaged(folder, file)
   return bytes && decodeCheckpoint(bytes)
 }
 
@@ -144,7 +145,7 @@ export async function saveCheckpoints(
         savedPosition ?? (await readCheckpoint(folder))?.position ?? position,
         position,
       )
-      const previous = slot === undefined ? undefined : await folder.readAll(CHECKPOINT_FILE)
+      const previous = slot === undefined ? undefined : await readOrDamaged(folder, CHECKPOINT_FILE)
       if (previous !== undefined) await folder.replace(fileOf(slot as number), previous)
       await folder.replace(CHECKPOINT_FILE, encodeCheckpoint(checkpoint))
       savedPosition = position

@@ -8,7 +8,7 @@ import { ReadBack } from '#master/feed/read-back.ts'
 import type { StatusTracker } from '#master/forwarding/status-tracker.ts'
 import type { Session } from '#master/session/session.ts'
 import type { ChainSource } from '#master/source/chain-source.ts'
-import { CHECKPOINT_FILE, decodeCheckpoint } from './checkpoint.ts'
+import { CHECKPOINT_FILE, readCheckpoint } from './checkpoint.ts'
 import { SharedFinality } from '#master/session/shared-finality.ts'
 
 /** The processes of a cluster start in any order, so the feed gets this long to respond. */
@@ -26,8 +26,7 @@ export function joinFromCheckpoint(session: Session, { statusSource, accept }: D
   const { folder, clock, random, log } = deps
   let feed: string | undefined
   const tryJoin = async (): Promise<void> => {
-    const bytes = statusSource.now() === undefined ? await folder?.readAll(CHECKPOINT_FILE) : undefined
-    const checkpoint = bytes && decodeCheckpoint(bytes)
+    const checkpoint = folder && statusSource.now() === undefined ? await readCheckpoint(folder) : undefined
     if (checkpoint === undefined) return
     const readBack = new ReadBack(options.id, random, { onAlarm() {}, onLease() {} })
     readBack.restore(checkpoint.state)

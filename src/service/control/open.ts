@@ -27,7 +27,7 @@ import { parseAddress, type controlOptions, controlOptionError } from '#options/
 import { loadCredentials } from '#runtime/accepted-credentials.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
 import { controlLimits } from '#control/client/limits.ts'
-import { readCheckedFile, writeCheckedFile } from '#io/node/disk/small-file.ts'
+import { readCheckedFile, upgradeFile, writeCheckedFile } from '#io/node/disk/small-file.ts'
 
 const ATTEMPT_MS = 500
 /** How long a starting process waits for the store if it has a cache. A gateway's group may be waiting for it. */
@@ -127,10 +127,11 @@ export function openControlCache<T>(
     directory,
     `control-${createHash('sha256').update(settings.control).digest('hex').slice(0, 16)}-${name}`,
   )
+  upgradeFile(`${path}.json`, path, log)
   return {
     read(): T | undefined {
-      const content: unknown = JSON.parse(readCheckedFile(path, log) ?? 'null')
-      return v.is(shape, content) ? (content as T) : undefined
+      const json = v.safeParse(v.pipe(v.string(), v.parseJson()), readCheckedFile(path, log))
+      return json.success && v.is(shape, json.output) ? (json.output as T) : undefined
     },
     write(content: T): void {
       try {

@@ -73,6 +73,7 @@ import { CHECKPOINT_FILE } from '#master/publish/checkpoint.ts'
 import type { Invocation } from '#cluster-file/machine.ts'
 import { WitnessPrefetcher } from '#master/source/witness-prefetcher.ts'
 import { masterLimits } from '#master/limits.ts'
+import { readOrDamaged } from '#io/storage/unreadable.ts'
 
 /** Shutdown timeout. Most of it is for flushing a local store to disk, without which a reboot loses it. */
 const STOP_MS = storeLimits.closeTimeoutMs.value + 6_000
@@ -172,7 +173,7 @@ export async function runMaster({
       readReplicaTrie,
       genesis,
       expected,
-      isMember: (await folder.readAll(CHECKPOINT_FILE)) !== undefined,
+      isMember: (await readOrDamaged(folder, CHECKPOINT_FILE)) !== undefined,
       local: localHost && { host: localHost, waitMs: values.stateWaitMs },
       trustRulesAt: values.trustRulesAt,
       clock,

@@ -181,9 +181,10 @@ const smallFiles: Fixture = {
       return previous
     },
     () => controlCache(dir).read() ?? assert.fail(),
-    () => readCheckedFile(join(dir, acceptedName('/cluster.yaml')), silent) ?? assert.fail(),
+    () => readCheckedFile(join(dir, `${acceptedName('/cluster.yaml')}.checked`), silent) ?? assert.fail(),
     () => decodeCheckpoint(readFileSync(join(dir, CHECKPOINT_FILE))) ?? assert.fail(),
-    () => unlessReplaced(join(dir, 'node.key'), () => loadOrCreateNodeKey(join(dir, 'node.key'), silent)),
+    () =>
+      unlessReplaced(join(dir, 'node.key.checked'), () => loadOrCreateNodeKey(join(dir, 'node.key'), silent)),
     () => unlessReplaced(join(dir, 'id'), () => resolveId('replica', { id: undefined, dataPath: dir })),
   ],
 }
@@ -362,7 +363,7 @@ export const KINDS: readonly (readonly [
   ['served head', servedHead, 'served-head.1'],
   ['feed checkpoint', smallFiles, CHECKPOINT_FILE],
   ['cache', smallFiles, '{gossip-cache,control-*,CLUSTER_FILE_*}'],
-  ['identity', smallFiles, '{id,node.key}'],
+  ['identity', smallFiles, '{id,node.key.checked}'],
   ['stale lock', staleLock, 'writer.lock', 'dispensable'],
   ['spool', spool, 'spool/*'],
   ['snapshot chunk', snapshot, 'chunks/*'],

@@ -9,6 +9,7 @@ import type { Random } from '#io/random.ts'
 import type { Checksum } from '#io/record-log/segment.ts'
 import type { Disk } from '#io/storage/disk.ts'
 import { decodeChecked, encodeChecked } from '#io/storage/checked-file.ts'
+import { readOrDamaged } from '#io/storage/unreadable.ts'
 
 const FORMAT = 'control 1'
 
@@ -26,7 +27,7 @@ export function writeMetadataFile(name: string, content: object, { disk }: DiskD
 
 /** Reads and verifies a file. Returns undefined if it does not exist. @throws Fault control/damaged */
 export async function readMetadataFile(name: string, { disk }: DiskDeps): Promise<unknown> {
-  const bytes = await disk.readAll(name)
+  const bytes = await readOrDamaged(disk, name)
   if (bytes === undefined) return undefined
   const text = decodeChecked(bytes, FORMAT)
   if (text === undefined) throw damaged(`the file "${name}" is damaged, or is not in the format "${FORMAT}"`)

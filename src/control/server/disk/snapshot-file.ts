@@ -8,6 +8,7 @@ import type { Checksum } from '#io/record-log/segment.ts'
 import type { DiskFile } from '#io/storage/disk.ts'
 import { type Row, rowBytes } from '#control/server/store/table.ts'
 import { LinkReader, LinkWriter } from '#link/codec/bytes.ts'
+import { isUnreadable } from '#io/storage/unreadable.ts'
 
 export const CHUNK_HEAD_BYTES = 8
 /** Upper bound on a chunk: more than a full chunk plus the longest row. */
@@ -62,12 +63,13 @@ export async function readChunk(
   offset: number,
   checksum: Checksum,
 ): Promise<Uint8Array | undefined> {
-  const head = await file.read(offset, CHUNK_HEAD_BYTES)
+  const read = (length: number): Promise<Uint8Array> =>
+    file
+      .read(offset, length)
+      .catch((error: unknown) => (isUnreadable(error) ? new Uint8Array() : Promise.reject(error)))
+  const head = await read(CHUNK_HEAD_BYTES)
   if (head.length < CHUNK_HEAD_BYTES) return undefined
-  const chunk = await file.read(
-    offset,
-    Math.min(CHUNK_HEAD_BYTES + new LinkReader(head).u32(), CHUNK_BYTES_MAX),
-  )
+  const chunk = await read(Math.min(CHUNK_HEAD_BYTES + new LinkReader(head).u32(), CHUNK_BYTES_MAX))
   return isValidChunk(chunk, offset, checksum) ? chunk : undefined
 }
 
