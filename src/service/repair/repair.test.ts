@@ -4,19 +4,31 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, truncateSync, writeFileS
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { noopMeter } from '#io/meter.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { Runtime } from '#runtime/runtime.ts'
+import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import { silent } from '#io/logger.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { reading, type Table, TABLES } from '#io/storage/key-value.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { openScope } from '#lib/scope.ts'
+import { SHORTEST_WINDOW } from '#replica/sync/follow/state-history.ts'
 import { checkStore } from '#service/replica/check.ts'
 import { u32 } from '#store/codec/bytes.ts'
 import { dataFile } from '#store/lmdb/data-file.ts'
-import { finishRepair, markDamaged, repairReason, setAsideIfDamaged } from '#store/lmdb/set-aside.ts'
+import {
+  markDamaged,
+  repairReason,
+  setAsideBytes,
+  setAsideFiles,
+  setAsideIfDamaged,
+} from '#store/lmdb/set-aside.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { probeAfterCrashes } from './crash-loop.ts'
 import { openRefillable, openWatched } from './open-refillable.ts'
-import { storesIn } from './repair.ts'
+import { startRepair, storesIn } from './repair.ts'
 import { scanStore, scanStoreAt, scrub } from './scrub.ts'
 
 const WRITER = { mode: 'writer', durable: true } as const
@@ -84,6 +96,7 @@ test('openRefillable replaces a store that is marked or cannot be opened, but no
   const path = newDirectory(t)
   for (const length of [undefined, 0, 5_000, 12_288]) {
     await fill(path)
+    const earlier = setAsideFiles(path).length
     if (length === undefined) markDamaged(path, 'a reason')
     else truncateSync(dataFile(path), length)
     const kv = openRefillable({ path, ...WRITER })
@@ -91,14 +104,54 @@ test('openRefillable replaces a store that is marked or cannot be opened, but no
       reading(kv, (tx) => tx.get('meta', KEY)),
       undefined,
     )
-    assert.ok(existsSync(join(path, 'damaged.mdb')))
-    finishRepair(path)
-    assert.ok(!existsSync(join(path, 'damaged.mdb')))
+    assert.equal(setAsideFiles(path).length, earlier + 1)
     markDamaged(path, 'a reason')
     assert.throws(() => setAsideIfDamaged(path), { code: 'store/locked' })
     await kv.close()
   }
 })
+
+for (const [what, horizon, first] of [
+  ['a replica', SHORTEST_WINDOW, 9],
+  ['an archive on a whole feed', { kind: 'all' }, 0],
+  ['an archive on a trimmed feed', { kind: 'all' }, 9],
+] as const)
+  test(`${what} deletes a damaged file only once a source replaces its contents`, async (t) => {
+    const dataPath = newDirectory(t)
+    const stores = await Promise.all(storesIn({ dataPath }).slice(0, 2).map(fill))
+    for (const path of stores) markDamaged(path, 'a reason')
+    await using scope = openScope('test')
+    const [clock, status] = [
+      createVirtualClock(),
+      createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
+    ]
+    let copied = 0
+    const meter = { ...noopMeter, threadTotal: () => copied } as unknown as Runtime['meter']
+    await startRepair(
+      { dataPath, horizon },
+      { log: silent, clock, meter, scope, status, onDamage: assert.fail },
+    )
+    await Promise.all(stores.map(fill))
+    const stageOf = (path: string): string =>
+      setAsideBytes(path) > 0 ? 'kept' : repairReason(path, 'repaired') ? 'repaired' : 'deleted'
+    const expect = async (...stages: string[]): Promise<void> => {
+      for (let polls = 0; polls < 3; polls++) await clock.advance(1_000).then(() => sleep(30))
+      const isOnlyHistory = horizon.kind === 'all' && first > 0
+      assert.deepEqual(stores.map(stageOf), isOnlyHistory ? stages.with(0, 'kept') : stages)
+    }
+    status.setFeedRetention({ first, seconds: undefined })
+    await expect('kept', 'kept')
+    status.setConditions(['store/disk-low'])
+    await expect('deleted', 'kept')
+    status.setConditions([])
+    status.setSequence(1)
+    status.setReady()
+    await expect('repaired', 'kept')
+    copied = 0.01
+    await expect('repaired', 'deleted')
+    copied = 1
+    await expect('repaired', 'repaired')
+  })
 
 test('a reader of a file that has been set aside does not mark its successor', async (t) => {
   const path = await fill(newDirectory(t))

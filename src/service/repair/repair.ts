@@ -6,8 +6,10 @@
  * have marked, and reports `store/damaged` until the repair is complete.
  */
 import { existsSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { messageOf } from '#lib/fault.ts'
+import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { conditionGauge } from '#replica/sync/metrics.ts'
 import type { Runtime } from '#runtime/runtime.ts'
 import { openThread } from '#runtime/worker.ts'
@@ -15,7 +17,13 @@ import { basePath } from '#service/replica/missing-state.ts'
 import { importPaths, syncedStatePath } from '#service/replica/synced-state.ts'
 import { forwardDamagedChunks } from '#service/snapshot/locations.ts'
 import { dataFile } from '#store/lmdb/data-file.ts'
-import { finishRepair, markIfTruncated, repairReason, setAsideIfDamaged } from '#store/lmdb/set-aside.ts'
+import {
+  finishRepair,
+  markIfTruncated,
+  repairReason,
+  setAsideFiles,
+  setAsideIfDamaged,
+} from '#store/lmdb/set-aside.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { createConditions } from '#telemetry/conditions.ts'
 import { probeAfterCrashes } from './crash-loop.ts'
@@ -31,6 +39,7 @@ const REPORTED_MS = 30_000
 const SCRUB_DELAY_MS = 20_000
 
 type Directory = { readonly dataPath: string }
+type RepairOptions = Pick<ReplicaOptions, 'dataPath' | 'horizon'> & Partial<FloorOptions>
 
 interface RepairDeps extends Pick<Runtime, 'log' | 'clock' | 'meter' | 'scope'> {
   readonly status: SharedStatus
@@ -44,10 +53,7 @@ interface RepairDeps extends Pick<Runtime, 'log' | 'clock' | 'meter' | 'scope'> 
  *
  * @throws Fault store/locked, store/disk-low
  */
-export async function startRepair(
-  options: Directory & Partial<FloorOptions>,
-  deps: RepairDeps,
-): Promise<void> {
+export async function startRepair(options: RepairOptions, deps: RepairDeps): Promise<void> {
   const directory = { dataPath: options.dataPath, stores: storesIn(options) }
   for (const path of directory.stores)
     await addChecksums({ path, floorBytes: floorOf('blocks', options) }, deps.log, deps.scope.signal)
@@ -56,7 +62,7 @@ export async function startRepair(
   await probeAfterCrashes(directory, deps)
   deps.scope.signal.throwIfAborted()
   directory.stores.forEach(setAsideIfDamaged)
-  deps.scope.spawn('watch for damage', (signal) => watch(directory, deps, signal))
+  deps.scope.spawn('watch for damage', (signal) => watch(options, deps, signal))
   deps.scope.spawn('scrub', (signal) => runScrub(directory, deps, signal))
 }
 
@@ -77,26 +83,26 @@ export function damageIn(directory: Directory): string | undefined {
     .find(Boolean)
 }
 
-async function watch(directory: ScrubThreadData, deps: RepairDeps, signal: AbortSignal): Promise<never> {
+async function watch(options: RepairOptions, deps: RepairDeps, signal: AbortSignal): Promise<never> {
   const { status, clock, log, meter, scope } = deps
   const conditions = createConditions(['store/damaged'], {
     log,
     gauge: conditionGauge(meter),
     changed: status.setRepairConditions,
   })
-  const forwardChunks = forwardDamagedChunks(directory, scope)
+  const forwardChunks = forwardDamagedChunks(options, scope)
   let wasMarked = false
   for (let reportedUntilMs = 0; ; await clock.sleep(POLL_INTERVAL_MS, signal)) {
-    const damage = damageIn(directory)
+    const damage = damageIn(options)
     // A writer that finds damage while it opens its store replaces it at once, so a marker must last to count.
     if (damage !== undefined && wasMarked) deps.onDamage(damage)
     wasMarked = damage !== undefined
     const reasons = status.isReady() ? (ifPossible(forwardChunks) ?? []) : []
-    for (const path of directory.stores) {
+    for (const path of storesIn(options)) {
       const reason = repairReason(path, 'refilling')
       if (reason === undefined) continue
       reasons.push(reason)
-      if (status.isReady() && !awaitsState(path, directory, deps)) ifPossible(() => finishRepair(path))
+      await advanceRepair(path, options, deps)
     }
     if (reasons.length > 0) reportedUntilMs = clock.nowMs() + REPORTED_MS
     conditions.set('store/damaged', clock.nowMs() < reportedUntilMs, {
@@ -105,12 +111,27 @@ async function watch(directory: ScrubThreadData, deps: RepairDeps, signal: Abort
   }
 }
 
-/** Reports whether a store is part of a copy of the state that the replica wants, and does not have yet. */
-function awaitsState(path: string, directory: Directory, { meter, status }: RepairDeps): boolean {
+/** Deletes a store's damaged files once a source is replacing them, and ends its repair once it is complete. */
+async function advanceRepair(path: string, options: RepairOptions, deps: RepairDeps): Promise<void> {
+  const { status } = deps
+  const copied = copiedShare(path, options, deps)
+  // Only a source opens an empty store, or asks for space in it.
+  const hasSource = copied > 0 && (status.sequence() > 0 || status.conditions().includes('store/disk-low'))
+  // Only an untrimmed feed has the state history of an archive, and only an operator may discard it.
+  const isArchive = options.horizon.kind === 'all' && path === join(options.dataPath, 'store')
+  if (hasSource && (!isArchive || status.feedRetention()?.first === 0))
+    await Promise.allSettled(setAsideFiles(path).map((file) => rm(file)))
+  if (status.isReady() && copied === 1 && setAsideFiles(path).length === 0)
+    ifPossible(() => finishRepair(path))
+}
+
+/** Returns the progress of the copy of the state, or 1 if this store is not part of one that the replica wants. */
+function copiedShare(path: string, directory: Directory, { meter, status }: RepairDeps): number {
   const copy = syncedStatePath(directory)
-  if (path !== copy && path !== importPaths(directory).verified) return false
-  const isCopied = meter.threadTotal('drover_replica_state_sync_progress_ratio') === 1
-  return existsSync(dataFile(copy)) && !isCopied && status.baseProgress() === undefined
+  if (path !== copy && path !== importPaths(directory).verified) return 1
+  if (!status.isReady()) return 0
+  if (!existsSync(dataFile(copy)) || status.baseProgress() !== undefined) return 1
+  return meter.threadTotal('drover_replica_state_sync_progress_ratio') ?? 0
 }
 
 async function runScrub(data: ScrubThreadData, deps: RepairDeps, signal: AbortSignal): Promise<void> {

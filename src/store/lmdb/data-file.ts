@@ -53,8 +53,8 @@ export async function flushDataFile(directory: string): Promise<void> {
 const BLOCK_BYTES = 512
 
 /** Returns the disk space that the sparse data file occupies, in bytes, or 0 if it does not exist. */
-export function bytesOnDisk(directory: string): number {
-  return (statSync(dataFile(directory), { throwIfNoEntry: false })?.blocks ?? 0) * BLOCK_BYTES
+export function bytesOnDisk(directory: string, file = dataFile(directory)): number {
+  return (statSync(file, { throwIfNoEntry: false })?.blocks ?? 0) * BLOCK_BYTES
 }
 
 /** Calls `use` with a descriptor of the file or directory at `path`. */

@@ -8,16 +8,11 @@
  *
  * Each step is a rename, so a repair continues after a kill or a power cut.
  */
-import { existsSync, fsyncSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { existsSync, fsyncSync, globSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { lockDirectory } from '#io/node/disk/directory-lock.ts'
-import { freeDiskBytes } from '#io/node/disk/free-space.ts'
 import { bytesOnDisk, damaged, dataFile, discardStore, PAGE_BYTES, withFile } from './data-file.ts'
 import { ifPossible } from '#io/node/disk/if-possible.ts'
-
-const SET_ASIDE_FILE = 'damaged.mdb'
-/** The damaged file is kept until the repair ends, unless it takes more than this share of the free space. */
-const KEPT_SHARE_MAX = 0.1
 
 /** Records that the store in the directory `path` is damaged. On a full disk, the empty marker is enough. */
 export function markDamaged(path: string, reason: string): void {
@@ -47,8 +42,9 @@ export function setAsideIfDamaged(path: string): void {
   if (repairReason(path, 'damaged') === undefined) return
   const unlock = lockDirectory(path, { code: 'store/locked', what: 'store' })
   try {
-    const [data, kept] = [dataFile(path), join(path, SET_ASIDE_FILE)]
-    if (existsSync(data) && bytesOnDisk(path) <= KEPT_SHARE_MAX * freeDiskBytes(path)) renameSync(data, kept)
+    const data = dataFile(path)
+    // Named by its inode, so that it cannot replace the file of an earlier repair.
+    if (existsSync(data)) renameSync(data, join(path, `damaged-${statSync(data, { bigint: true }).ino}.mdb`))
     discardStore(path)
     renameSync(join(path, 'damaged'), join(path, 'refilling'))
     withFile(path, 'r', fsyncSync) // a marker that came back after a power cut would cost the new store
@@ -57,8 +53,17 @@ export function setAsideIfDamaged(path: string): void {
   }
 }
 
-/** Ends the repair of a store that is complete again, and deletes its damaged file. */
+/** Lists the damaged files that have been set aside in a store's directory. */
+export function setAsideFiles(path: string): string[] {
+  return globSync('damaged-*.mdb', { cwd: path }).map((name) => join(path, name))
+}
+
+/** Returns the disk space that `setAsideFiles` occupy, in bytes. */
+export function setAsideBytes(path: string): number {
+  return setAsideFiles(path).reduce((sum, file) => sum + bytesOnDisk(path, file), 0)
+}
+
+/** Ends the repair of a store that is complete again. */
 export function finishRepair(path: string): void {
-  rmSync(join(path, SET_ASIDE_FILE), { force: true })
   renameSync(join(path, 'refilling'), join(path, 'repaired'))
 }

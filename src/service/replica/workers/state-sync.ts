@@ -29,6 +29,7 @@ import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { createStateResponder } from '#link/codec/state-sync.ts'
 import { type StateSyncDeps, startStateSync } from '#replica/state-sync/state-sync.ts'
 import { serveRelayed } from '#replica/state-sync/serve/relay.ts'
+import { setAsideBytes } from '#store/lmdb/set-aside.ts'
 import { openStore } from '#store/open-store.ts'
 import { createSharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
@@ -46,7 +47,9 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
   let store: Store | undefined
   /** Returns the part of a local store's file that its next trie will fill. */
   let trieSpace = (): number => 0
-  const reusableBytes = (): number => (copy?.reusableBytes?.() ?? 0) + trieSpace()
+  // A damaged copy is deleted as soon as the first range of the new one has arrived.
+  const reusableBytes = (): number =>
+    (copy?.reusableBytes?.() ?? 0) + trieSpace() + setAsideBytes(syncedStatePath(options))
   const deps = {
     dump: verifiedDump(options),
     space: createSpaceClaim(syncedStatePath(options), floorOf('stateCopy', options), reusableBytes),
