@@ -9,7 +9,7 @@ import { installCommittedWasm } from '#runtime/wasm.ts'
 import { progressBar, startProgress, timeLeft } from '#runtime/progress.ts'
 import { openLocalChunks } from '#service/snapshot/locations.ts'
 import { createProgressCallback } from '#service/snapshot/progress.ts'
-import { markSyncedStateWrong, openSyncedStateReader } from './synced-state.ts'
+import { openSyncedStateReader } from './synced-state.ts'
 import { toHex } from '#lib/bytes.ts'
 import { floorOf, floorOptions } from '#io/storage/disk-floor.ts'
 import { Fault } from '#lib/fault.ts'
@@ -79,7 +79,6 @@ export async function checkStore(values: OptionValues<typeof checkOptions>): Pro
     : store.hasPartialState()
       ? inSnapshot(store, (snapshot) => checkSyncedState(snapshot, copy, deps))
       : reading(kv, (tx) => checkState(tx, deps))
-  if (result.kind === 'differs') markSyncedStateWrong(values, store)
   const hasTrieToCheck = result.kind === 'equal' && store.hasPartialState()
   const difference = hasTrieToCheck
     ? inSnapshot(store, (snapshot) => checkSnapshotTrie(snapshot, result.root, deps))

@@ -15,9 +15,6 @@ import type { VerifiedDump } from '#replica/state-sync/import/import-source.ts'
 import { type StateSyncOptions, syncsFromNode } from '#replica/state-sync/options.ts'
 import { parseEnode } from '#devp2p/enode.ts'
 import { readSyncMarker } from '#store/base-state/sync-marker.ts'
-import { FIRST_KEY, isEnd } from '#store/base-state/entries.ts'
-import { markDamaged, repairReason } from '#store/lmdb/set-aside.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
 
 type DataDirOptions = Pick<ReplicaOptions, 'dataPath'>
 
@@ -120,15 +117,4 @@ export function openSyncedStateReader(
   return existsSync(dataFile(syncedStatePath(options)))
     ? openSyncedState(options, 'reader', scope)
     : undefined
-}
-
-/**
- * Has the synced state replaced, because a command has found that the state does not match its root. It does so only
- * once: if a new copy has not helped, the wrong value is elsewhere.
- */
-export function markSyncedStateWrong(options: DataDirOptions, store: Pick<Store, 'snapshot'>): void {
-  const path = syncedStatePath(options)
-  const reason = 'the synced state does not match the state root'
-  const isComplete = isEnd(inSnapshot(store, (view) => view.stateSyncMarker())?.next ?? FIRST_KEY)
-  if (isComplete && repairReason(path, 'repaired') !== reason) markDamaged(path, reason)
 }

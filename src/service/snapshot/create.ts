@@ -15,7 +15,7 @@ import { holdReplica } from './hold.ts'
 import { replayAsMaster } from './master.ts'
 import { openLocalChunks, usesSnapshots } from './locations.ts'
 import { printLine, formatSize, formatDuration } from './progress.ts'
-import { markSyncedStateWrong, openSyncedStateReader } from '#service/replica/synced-state.ts'
+import { openSyncedStateReader } from '#service/replica/synced-state.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { openWatched } from '#service/repair/open-refillable.ts'
 import { openScratch } from '#store/lmdb/scratch.ts'
@@ -138,10 +138,6 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
     holdHistory: holdReplica(values.dataPath, scope),
     feed,
     checkpointAt: feed && (await prepareCheckpoint(values, store, { ...task, feed })),
-  }).catch((error: unknown) => {
-    if (error instanceof Fault && error.code === 'snapshot/unproven' && error.detail['part'] === 'state')
-      markSyncedStateWrong(values, store)
-    throw error
   })
   const { history = [] } = snapshot
   const blobs = allBlobsOf(snapshot)

@@ -88,7 +88,5 @@ function provenValue(row: Row): Uint8Array {
 }
 
 function unproven(reason: string): Fault {
-  return new Fault('snapshot/unproven', `snapshot state does not match its block: ${reason}`, {
-    part: 'state',
-  })
+  return new Fault('snapshot/unproven', `snapshot state does not match its block: ${reason}`)
 }

@@ -8,6 +8,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import test from 'node:test'
 import { fetchStatus } from '#service/dashboard/gateway-status.ts'
+import { damageIn } from '#service/repair/repair.ts'
 import { syncedStatePath } from '#service/replica/synced-state.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { equalBytes, fromHex, toHex } from '#lib/bytes.ts'
@@ -135,6 +136,8 @@ test('an attached replica with --trie', { ...needs('geth'), timeout: scaled(600_
     const code = fromHex((await result(twin, ...readCode)) as string)
     copy.write((tx) => replaceParts(tx, 'code', keccak256(code), code.with(0, 0)))
     await copy.close()
+    await assert.rejects(drover('check', '--datadir', r1.dataPath), /check\/mismatch/)
+    assert.equal(damageIn(r1), undefined, 'only the trie discards a copy whose pages are intact')
     // Without a source, the copy cannot be replaced, so the kill is certain to interrupt the repair.
     r1 = await pool.replica('r1', '--trie', '--state=sync', '--state-sync-enode', NO_NODE, ...FAST)
     await untilReported((permille = 0) => permille < 1_000, 'trie/mismatch')
