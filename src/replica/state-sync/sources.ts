@@ -103,10 +103,11 @@ export function createSources(options: SourceOptions, deps: SourceDeps): () => S
     const { attempts } = inSnapshot(deps.store, (snapshot) => snapshot.repairMarker())
     const replicas = [...new Set([...stateFrom, ...(state?.full ?? [])])].map(member)
     // A wrong copy probably came from the first replica. The next one comes with a node's proofs, or from another.
-    if (attempts > 0 && replicas.length > 0) {
-      const first = attempts % replicas.length
-      const proven = syncsFromNode(options) ? nodes() : []
-      return [...dump, ...proven, ...replicas.slice(first), ...replicas.slice(0, first)]
+    // Nodes are used whatever `--state` says, because all replicas may have discarded the same wrong copy.
+    if (attempts > 0) {
+      const first = attempts % Math.max(1, replicas.length)
+      const all = [...dump, ...nodes(), ...replicas.slice(first), ...replicas.slice(0, first)]
+      return orNone(all, 'no master or replica has been discovered')
     }
     const sources = [...dump, ...stateFrom.map(member)]
     if (syncsFromNode(options) && !state?.isFollowing)
