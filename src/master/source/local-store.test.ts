@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { aborted } from '#lib/abort.ts'
+import { Fault } from '#lib/fault.ts'
 import { openScope } from '#lib/scope.ts'
 import type { Clock } from '#io/clock.ts'
 import { silent } from '#io/logger.ts'
@@ -15,7 +16,7 @@ async function countsFor(behaviour: {
   readonly isBehind: boolean
   readonly isProgressing: boolean
   readonly isHalted?: boolean
-  readonly isCrashing?: boolean
+  readonly error?: Error
   readonly isMarkedDamaged?: boolean
   readonly isBlocked?: boolean
   /** Free disk space, as a share of the floor. */
@@ -36,7 +37,7 @@ async function countsFor(behaviour: {
     remove: async () => counts.removals++,
     start() {
       counts.starts++
-      if (behaviour.isCrashing) throw new Error('the thread has crashed')
+      if (behaviour.error) throw behaviour.error
       const status = { isOpen: true, isCaughtUp: true, isHalted: behaviour.isHalted ?? false, filled: 1 }
       return {
         poll: () => ({ ...status, progress: behaviour.isProgressing ? clock.nowMs() : 7 }),
@@ -97,7 +98,7 @@ test('LocalStore deletes a store only well below the level at which spools stop'
 })
 
 test('LocalStore keeps a store from genesis through faults for which it replaces any other', async () => {
-  for (const fault of [{ free: 0.1 }, { isHalted: true }, { isCrashing: true }])
+  for (const fault of [{ free: 0.1 }, { isHalted: true }, { error: new Fault('feed/too-old', 'trimmed') }])
     for (const isFromGenesis of [false, true]) {
       const { removals } = await countsFor({ isBehind: true, isProgressing: true, isFromGenesis, ...fault })
       assert.equal(removals === 0, isFromGenesis, JSON.stringify(fault))
@@ -108,8 +109,19 @@ test('LocalStore keeps the other files of a store when one is damaged, however o
   const counts = await countsFor({
     isBehind: true,
     isProgressing: true,
-    isCrashing: true,
+    error: new Fault('store/damaged', 'a bad page'),
     isMarkedDamaged: true,
   })
   assert.deepEqual([counts.starts > 3, counts.removals], [true, 0])
+})
+
+test('LocalStore replaces a store with a wrong state once, and never one whose threads fail', async () => {
+  for (const [error, removals] of [
+    [new Fault('replica/wrong-state', 'a wrong root'), 1],
+    [new Fault('thread/failed', 'out of memory'), 0],
+    [new Error('an assertion'), 0],
+  ] as const) {
+    const counts = await countsFor({ isBehind: true, isProgressing: true, error })
+    assert.deepEqual([counts.starts > 3, counts.removals], [true, removals], error.message)
+  }
 })

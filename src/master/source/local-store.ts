@@ -19,8 +19,6 @@ import { RestartPolicy } from '#lib/restart-policy.ts'
 const POLL_INTERVAL_MS = 250
 /** A store that has run for an hour before it fails counts as having failed for the first time. */
 const RESTART = { minMs: 1_000, maxMs: 600_000, stableMs: 3_600_000 }
-/** A store is replaced after this many unexplained failures in a row, because corrupt rows cause them. */
-const FAILURES_MAX = 3
 /** A store that lags for less than this is not reported. */
 const BEHIND_MS_MAX = 30_000
 /** How long a store may stay at a bad frame after the cluster has left it behind. */
@@ -130,6 +128,8 @@ export class LocalStore {
   /** What the last store that was deleted for lack of space suggests that the next one needs. */
   #requiredBytes = 0
   #hasLackedRoom = false
+  /** How often a store has stopped with a wrong state since one was last ready. */
+  #wrongStates = 0
 
   constructor(host: LocalStoreHost, { clock, log, isFromGenesis, nodeServesState }: StoreSetup) {
     this.#isFromGenesis = isFromGenesis
@@ -173,24 +173,27 @@ export class LocalStore {
     deps.metrics.localProving.set(0)
     const restarts = new RestartPolicy(RESTART)
     try {
-      for (let crashes = 0; ; ) {
+      for (;;) {
         restarts.started(this.#clock.nowMs())
         const error = await this.#runUntilFailure(deps, signal)
-        const { failures, pauseMs } = restarts.failed(this.#clock.nowMs())
-        if (failures === 1) crashes = 0
-        const code = faultCode(error)
+        const { pauseMs } = restarts.failed(this.#clock.nowMs())
         if (hasDiverged(error, deps)) return this.#log.warn(DEV_STATE_CHANGED, { reason: messageOf(error) })
-        if (code === undefined || code === 'thread/failed') crashes++
-        if (this.#host.isMarkedDamaged?.()) crashes = 0
-        else if (UNUSABLE.has(code) || (crashes === FAILURES_MAX && !this.#isFromGenesis)) {
-          crashes = 0
-          await this.#remove(messageOf(error))
-        }
+        if (this.#needsReplacing(faultCode(error))) await this.#remove(messageOf(error))
         await this.#clock.sleep(pauseMs, signal)
       }
     } finally {
       this.#phase = 'off'
     }
+  }
+
+  /** Counts a failure, and returns whether deleting the whole store can help. */
+  #needsReplacing(code: string | undefined): boolean {
+    if (this.#host.isMarkedDamaged?.()) return false
+    // If a new store is wrong too, so are its sources.
+    if (code === 'replica/wrong-state') return ++this.#wrongStates === 1
+    // Only a snapshot can help, and that replaces the store by itself.
+    if (code === 'feed/too-old' && this.#isFromGenesis) return false
+    return UNUSABLE.has(code)
   }
 
   /** Starts the store as soon as possible, and returns the error with which it has stopped. */
@@ -305,6 +308,7 @@ export class LocalStore {
     if (phase === before) return
     this.#phase = phase
     this.#sinceMs = this.#clock.nowMs()
+    if (phase === 'ready') this.#wrongStates = 0
     if (phase !== 'ready' && before !== 'ready') return
     if (phase === 'ready') this.#log.info('proving blocks on the local store')
     else this.#log.info('not proving blocks on the local store', { reason })

@@ -147,9 +147,11 @@ function startStore(
     poll() {
       scope.signal.throwIfAborted()
       const conditions: readonly string[] = status.conditions()
-      // New copies of the state have not helped, so the whole store is replaced.
       if (conditions.includes('replica/wrong-state'))
-        throw new Fault('store/damaged', 'a value that a block wrote does not match the state root')
+        throw new Fault(
+          'replica/wrong-state',
+          'no copy of the state matches the state root: if this recurs, give this master a correct source and restart it',
+        )
       return {
         isOpen: hasStarted && status.sequence() > 0,
         isCaughtUp: status.isReady(),
