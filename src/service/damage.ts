@@ -6,10 +6,10 @@ import { resolve } from 'node:path'
 import { Fault, faultCode } from '#lib/fault.ts'
 import type { ProcessPort } from '#runtime/port.ts'
 import type { Runtime } from '#runtime/runtime.ts'
+import { pauseAfterPass } from '#service/repair/scrub-schedule.ts'
 
 /** The pause after each read of a scrub, which limits it to about 1 MiB/s. */
 const READ_PAUSE_MS = 250
-const PASS_PAUSE_MS = 60_000
 /** The pause before damaged files are read again. */
 const RETRY_MS = 5_000
 
@@ -64,7 +64,8 @@ export class DamageMonitor {
     const { clock, scope, log } = this.#runtime
     this.#scrubbed = files
     scope.spawn('scrub', async (signal) => {
-      for (; ; await clock.sleep(this.#damage ? RETRY_MS : PASS_PAUSE_MS, signal)) {
+      for (;;) {
+        const startedMs = clock.nowMs()
         try {
           await files.verify(() => clock.sleep(READ_PAUSE_MS, signal))
           this.#set(undefined)
@@ -77,6 +78,7 @@ export class DamageMonitor {
             files.repair?.()
           } else log.warn('cannot verify files; retrying', { error: error.message })
         }
+        await clock.sleep(this.#damage ? RETRY_MS : pauseAfterPass(clock.nowMs() - startedMs), signal)
       }
     })
   }

@@ -29,6 +29,7 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { probeAfterCrashes } from './crash-loop.ts'
 import { openRefillable, openWatched } from './open-refillable.ts'
 import { startRepair, storesIn } from './repair.ts'
+import { type Pass, repeatPasses } from './scrub-schedule.ts'
 import { scanStore, scanStoreAt, scrub } from './scrub.ts'
 
 const WRITER = { mode: 'writer', durable: true } as const
@@ -92,6 +93,32 @@ test('scrub continues an interrupted pass, and starts over without a valid curso
   assert.equal(total, 2 * 2_048_000)
 })
 
+test('a scan lets go of a store that has been deleted', async (t) => {
+  const path = await fill(newDirectory(t))
+  const steps = scanStoreAt({ path, mode: 'reader', durable: true })
+  await steps.next()
+  rmSync(dataFile(path))
+  assert.deepEqual(await Array.fromAsync(steps), [])
+})
+
+test('passes share one rate, and one that fails is reported until its retry succeeds', async () => {
+  await using scope = openScope('test')
+  const clock = createVirtualClock()
+  const outcomes: string[] = []
+  let [megabytes, attempts] = [0, 0]
+  const large: Pass = async (pace) => {
+    for (let i = 0; i < 40; i++, megabytes++) await pace(1e6)
+  }
+  const failsOnce: Pass = async () => assert.ok(attempts++ > 0)
+  const log = { ...silent, recordJob: (_: string, outcome: string) => void outcomes.push(outcome) }
+  repeatPasses([large, large, failsOnce], { clock, log, scope })
+  await clock.advance(0)
+  await clock.advance(10_100)
+  assert.equal(megabytes, 40)
+  await clock.advance(100_000)
+  assert.deepEqual([megabytes, outcomes], [80, ['failed', 'failed', 'failed', 'succeeded']])
+})
+
 test('openRefillable replaces a store that is marked or cannot be opened, but not one that is in use', async (t) => {
   const path = newDirectory(t)
   for (const length of [undefined, 0, 5_000, 12_288]) {
@@ -128,7 +155,7 @@ for (const [what, horizon, first] of [
     let copied = 0
     const meter = { ...noopMeter, threadTotal: () => copied } as unknown as Runtime['meter']
     await startRepair(
-      { dataPath, horizon },
+      { dataPath, horizon, id: 'r1', logLevel: 'error', logFormat: 'text' },
       { log: silent, clock, meter, scope, status, onDamage: assert.fail },
     )
     await Promise.all(stores.map(fill))

@@ -39,7 +39,7 @@ const REPORTED_MS = 30_000
 const SCRUB_DELAY_MS = 20_000
 
 type Directory = { readonly dataPath: string }
-type RepairOptions = Pick<ReplicaOptions, 'dataPath' | 'horizon'> & Partial<FloorOptions>
+type RepairOptions = Omit<ScrubThreadData, 'stores'> & Pick<ReplicaOptions, 'horizon'> & Partial<FloorOptions>
 
 interface RepairDeps extends Pick<Runtime, 'log' | 'clock' | 'meter' | 'scope'> {
   readonly status: SharedStatus
@@ -54,7 +54,7 @@ interface RepairDeps extends Pick<Runtime, 'log' | 'clock' | 'meter' | 'scope'> 
  * @throws Fault store/locked, store/disk-low
  */
 export async function startRepair(options: RepairOptions, deps: RepairDeps): Promise<void> {
-  const directory = { dataPath: options.dataPath, stores: storesIn(options) }
+  const directory = { ...options, stores: storesIn(options) }
   for (const path of directory.stores)
     await addChecksums({ path, floorBytes: floorOf('blocks', options) }, deps.log, deps.scope.signal)
   directory.stores.forEach(markIfTruncated)

@@ -2,13 +2,14 @@
  * The scrub: reads a whole store or chunk directory, so that damage is found even if nobody else reads it. The reads
  * themselves check and report it. A cursor in the same directory lets a pass continue after a restart.
  */
-import { readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fromHex, releaseIfLong, toHex } from '#lib/bytes.ts'
 import type { Fault } from '#lib/fault.ts'
 import { type KeyValue, reading, type Table, TABLES } from '#io/storage/key-value.ts'
 import { collectFault, type Repository } from '#snapshot/repository/repository.ts'
 import { ifPossible } from '#io/node/disk/if-possible.ts'
+import { dataFile } from '#store/lmdb/data-file.ts'
 import type { LmdbOptions } from '#store/lmdb/key-value.ts'
 import { openWatched } from './open-refillable.ts'
 
@@ -50,7 +51,10 @@ export async function scrub(
 export async function* scanStoreAt(options: LmdbOptions, cursor = ''): AsyncGenerator<Step> {
   const kv = openWatched({ floorBytes: 0, ...options })
   try {
-    yield* scanStore(kv, cursor)
+    for (const step of scanStore(kv, cursor)) {
+      yield step
+      if (!existsSync(dataFile(options.path))) return // a deleted file keeps its space while it is open
+    }
   } finally {
     await kv.close()
   }
