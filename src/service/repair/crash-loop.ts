@@ -3,7 +3,7 @@
  *
  * A process cannot tell how its predecessor ended, so a file counts the runs in a row that ended early and without a
  * shutdown. From the third on, a child process reads each store before the start. A store is marked as damaged only
- * if that child crashes too, so kills and power cuts cost some time, but never a healthy store.
+ * if that crashes twice too, so kills and power cuts cost some time, but never a healthy store.
  */
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -41,15 +41,19 @@ export async function probeAfterCrashes(
   })
   if (crashes < CRASHES_MIN || freeDiskBytes(dataPath) < FREE_BYTES_MIN) return
   log.info('checking the stores, because the last runs ended without a shutdown', { runs: crashes })
-  const probe = async (path: string): Promise<void> => {
+  const probe = async (path: string): Promise<string | undefined> => {
     const timeout = Math.min(PROBE.maxMs, crashes * PROBE.msPerCrash)
     const child = fork(ENTRY, [path], { timeout, killSignal: 'SIGKILL' })
     // Node itself aborts at its start if it lacks memory or threads.
     let hasStarted = false
     child.on('message', () => (hasStarted = true))
     const [, signal] = await once(child, 'close')
-    if (hasStarted && CRASH_SIGNALS.includes(signal))
-      markDamaged(path, `reading the store in ${path} ends the process with ${signal}`)
+    return hasStarted && CRASH_SIGNALS.includes(signal) ? signal : undefined
   }
-  await Promise.all(stores.filter((path) => existsSync(dataFile(path))).map(probe))
+  const check = async (path: string): Promise<void> => {
+    // One crash may have another cause, such as a failed allocation.
+    const signal = (await probe(path)) && (await probe(path))
+    if (signal) markDamaged(path, `reading the store in ${path} ends the process with ${signal}`)
+  }
+  await Promise.all(stores.filter((path) => existsSync(dataFile(path))).map(check))
 }

@@ -68,7 +68,9 @@ export function exitOnDamage(): (reason: string) => void {
 function exitIfRequested(reason: string): void {
   const found = getEnvironmentData(SHARED_KEY) as Int32Array | undefined
   if (found === undefined) return
-  reportFatal(new Fault('store/damaged', `${reason}. This replica exits, and does so at its next start`))
+  reportFatal(
+    new Fault('store/damaged', `${reason}. This replica exits, and repairs the store at its next start`),
+  )
   if (isMainThread) exit()
   Atomics.store(found, 0, 1)
   Atomics.notify(found, 0)

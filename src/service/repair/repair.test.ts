@@ -223,7 +223,7 @@ test('after exitOnDamage, no thread can catch damage', async (t) => {
 
 test('after repeated crashes, only a store whose reader crashes is marked', async (t) => {
   const dataPath = newDirectory(t)
-  const names = ['healthy', 'SIGKILL', 'early', 'SIGBUS', 'SIGABRT']
+  const names = ['healthy', 'SIGKILL', 'early', 'once', 'SIGBUS', 'SIGABRT']
   const stores = await Promise.all(names.map((name) => fill(join(dataPath, name))))
   // The probe sends itself the signal in its store's name.
   const preload = join(dataPath, 'crash.cjs')
@@ -232,7 +232,9 @@ test('after repeated crashes, only a store whose reader crashes is marked', asyn
     `const [name, { send }] = [require('node:path').basename(process.argv[2]), process]
     process.chdir(__dirname)
     if (name === 'early') process.kill(process.pid, 'SIGABRT')
-    if (name.startsWith('SIG')) process.send = (message) => send.call(process, message, () => process.kill(process.pid, name))`,
+    const isFirst = name === 'once' && require('node:fs').mkdirSync('crashed', { recursive: true })
+    const signal = isFirst ? 'SIGABRT' : name
+    if (signal.startsWith('SIG')) process.send = (message) => send.call(process, message, () => process.kill(process.pid, signal))`,
   )
   process.execArgv.push(`--require=${preload}`)
   t.after(() => process.execArgv.pop())
@@ -243,7 +245,7 @@ test('after repeated crashes, only a store whose reader crashes is marked', asyn
   assert.deepEqual([readFileSync(runs, 'utf8'), stores.some(isMarked)], ['3', false])
   writeFileSync(runs, '100')
   await start()
-  assert.deepEqual(stores.map(isMarked), [false, false, false, true, true])
+  assert.deepEqual(stores.map(isMarked), [false, false, false, false, true, true])
   await scope.close()
   assert.ok(!existsSync(runs))
 })
