@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { noopMeter } from '#io/meter.ts'
+import { noopMeter } from '#sim/world/meter.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { Runtime } from '#runtime/runtime.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
@@ -98,7 +98,7 @@ test('a scan lets go of a store that has been deleted', async (t) => {
   const steps = scanStoreAt({ path, mode: 'reader', durable: true })
   await steps.next()
   rmSync(dataFile(path))
-  assert.deepEqual(await Array.fromAsync(steps), [])
+  assert.ok((await steps.next()).done)
 })
 
 test('passes share one rate, and one that fails is reported until its retry succeeds', async () => {
