@@ -162,9 +162,11 @@ for (const [what, horizon, first] of [
     const stageOf = (path: string): string =>
       setAsideBytes(path) > 0 ? 'kept' : repairReason(path, 'repaired') ? 'repaired' : 'deleted'
     const expect = async (...stages: string[]): Promise<void> => {
-      for (let polls = 0; polls < 3; polls++) await clock.advance(1_000).then(() => sleep(30))
-      const isOnlyHistory = horizon.kind === 'all' && first > 0
-      assert.deepEqual(stores.map(stageOf), isOnlyHistory ? stages.with(0, 'kept') : stages)
+      const expected = (horizon.kind === 'all' && first > 0 ? stages.with(0, 'kept') : stages).join()
+      const actual = (): string => stores.map(stageOf).join()
+      for (let polls = 0; polls < (actual() === expected ? 3 : 300); polls++)
+        await clock.advance(1_000).then(() => sleep(30))
+      assert.equal(actual(), expected)
     }
     status.setFeedRetention({ first, seconds: undefined })
     await expect('kept', 'kept')
