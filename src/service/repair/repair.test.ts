@@ -4,19 +4,32 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, truncateSync, writeFileS
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { noopMeter } from '#sim/world/meter.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { Runtime } from '#runtime/runtime.ts'
+import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import { silent } from '#io/logger.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { reading, type Table, TABLES } from '#io/storage/key-value.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { openScope } from '#lib/scope.ts'
+import { SHORTEST_WINDOW } from '#replica/sync/follow/state-history.ts'
 import { checkStore } from '#service/replica/check.ts'
 import { u32 } from '#store/codec/bytes.ts'
 import { dataFile } from '#store/lmdb/data-file.ts'
-import { finishRepair, markDamaged, repairReason, setAsideIfDamaged } from '#store/lmdb/set-aside.ts'
+import {
+  markDamaged,
+  repairReason,
+  setAsideBytes,
+  setAsideFiles,
+  setAsideIfDamaged,
+} from '#store/lmdb/set-aside.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { probeAfterCrashes } from './crash-loop.ts'
 import { openRefillable, openWatched } from './open-refillable.ts'
-import { storesIn } from './repair.ts'
+import { startRepair, storesIn } from './repair.ts'
+import { type Pass, repeatPasses } from './scrub-schedule.ts'
 import { scanStore, scanStoreAt, scrub } from './scrub.ts'
 
 const WRITER = { mode: 'writer', durable: true } as const
@@ -80,10 +93,37 @@ test('scrub continues an interrupted pass, and starts over without a valid curso
   assert.equal(total, 2 * 2_048_000)
 })
 
+test('a scan lets go of a store that has been deleted', async (t) => {
+  const path = await fill(newDirectory(t))
+  const steps = scanStoreAt({ path, mode: 'reader', durable: true })
+  await steps.next()
+  rmSync(dataFile(path))
+  assert.ok((await steps.next()).done)
+})
+
+test('passes share one rate, and one that fails is reported until its retry succeeds', async () => {
+  await using scope = openScope('test')
+  const clock = createVirtualClock()
+  const outcomes: string[] = []
+  let [megabytes, attempts] = [0, 0]
+  const large: Pass = async (pace) => {
+    for (let i = 0; i < 40; i++, megabytes++) await pace(1e6)
+  }
+  const failsOnce: Pass = async () => assert.ok(attempts++ > 0)
+  const log = { ...silent, recordJob: (_: string, outcome: string) => void outcomes.push(outcome) }
+  repeatPasses([large, large, failsOnce], { clock, log, scope })
+  await clock.advance(0)
+  await clock.advance(10_100)
+  assert.equal(megabytes, 40)
+  await clock.advance(100_000)
+  assert.deepEqual([megabytes, outcomes], [80, ['failed', 'failed', 'failed', 'succeeded']])
+})
+
 test('openRefillable replaces a store that is marked or cannot be opened, but not one that is in use', async (t) => {
   const path = newDirectory(t)
   for (const length of [undefined, 0, 5_000, 12_288]) {
     await fill(path)
+    const earlier = setAsideFiles(path).length
     if (length === undefined) markDamaged(path, 'a reason')
     else truncateSync(dataFile(path), length)
     const kv = openRefillable({ path, ...WRITER })
@@ -91,14 +131,56 @@ test('openRefillable replaces a store that is marked or cannot be opened, but no
       reading(kv, (tx) => tx.get('meta', KEY)),
       undefined,
     )
-    assert.ok(existsSync(join(path, 'damaged.mdb')))
-    finishRepair(path)
-    assert.ok(!existsSync(join(path, 'damaged.mdb')))
+    assert.equal(setAsideFiles(path).length, earlier + 1)
     markDamaged(path, 'a reason')
     assert.throws(() => setAsideIfDamaged(path), { code: 'store/locked' })
     await kv.close()
   }
 })
+
+for (const [what, horizon, first] of [
+  ['a replica', SHORTEST_WINDOW, 9],
+  ['an archive on a whole feed', { kind: 'all' }, 0],
+  ['an archive on a trimmed feed', { kind: 'all' }, 9],
+] as const)
+  test(`${what} deletes a damaged file only once a source replaces its contents`, async (t) => {
+    const dataPath = newDirectory(t)
+    const stores = await Promise.all(storesIn({ dataPath }).slice(0, 2).map(fill))
+    for (const path of stores) markDamaged(path, 'a reason')
+    await using scope = openScope('test')
+    const [clock, status] = [
+      createVirtualClock(),
+      createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
+    ]
+    let copied = 0
+    const meter = { ...noopMeter, threadTotal: () => copied } as unknown as Runtime['meter']
+    await startRepair(
+      { dataPath, horizon, id: 'r1', logLevel: 'error', logFormat: 'text' },
+      { log: silent, clock, meter, scope, status, onDamage: assert.fail },
+    )
+    await Promise.all(stores.map(fill))
+    const stageOf = (path: string): string =>
+      setAsideBytes(path) > 0 ? 'kept' : repairReason(path, 'repaired') ? 'repaired' : 'deleted'
+    const expect = async (...stages: string[]): Promise<void> => {
+      const expected = (horizon.kind === 'all' && first > 0 ? stages.with(0, 'kept') : stages).join()
+      const actual = (): string => stores.map(stageOf).join()
+      for (let polls = 0; polls < (actual() === expected ? 3 : 300); polls++)
+        await clock.advance(1_000).then(() => sleep(30))
+      assert.equal(actual(), expected)
+    }
+    status.setFeedRetention({ first, seconds: undefined })
+    await expect('kept', 'kept')
+    status.setConditions(['store/disk-low'])
+    await expect('deleted', 'kept')
+    status.setConditions([])
+    status.setSequence(1)
+    status.setReady()
+    await expect('repaired', 'kept')
+    copied = 0.01
+    await expect('repaired', 'deleted')
+    copied = 1
+    await expect('repaired', 'repaired')
+  })
 
 test('a reader of a file that has been set aside does not mark its successor', async (t) => {
   const path = await fill(newDirectory(t))
@@ -143,7 +225,7 @@ test('after exitOnDamage, no thread can catch damage', async (t) => {
 
 test('after repeated crashes, only a store whose reader crashes is marked', async (t) => {
   const dataPath = newDirectory(t)
-  const names = ['healthy', 'SIGKILL', 'early', 'SIGBUS', 'SIGABRT']
+  const names = ['healthy', 'SIGKILL', 'early', 'once', 'SIGBUS', 'SIGABRT']
   const stores = await Promise.all(names.map((name) => fill(join(dataPath, name))))
   // The probe sends itself the signal in its store's name.
   const preload = join(dataPath, 'crash.cjs')
@@ -152,7 +234,9 @@ test('after repeated crashes, only a store whose reader crashes is marked', asyn
     `const [name, { send }] = [require('node:path').basename(process.argv[2]), process]
     process.chdir(__dirname)
     if (name === 'early') process.kill(process.pid, 'SIGABRT')
-    if (name.startsWith('SIG')) process.send = (message) => send.call(process, message, () => process.kill(process.pid, name))`,
+    const isFirst = name === 'once' && require('node:fs').mkdirSync('crashed', { recursive: true })
+    const signal = isFirst ? 'SIGABRT' : name
+    if (signal.startsWith('SIG')) process.send = (message) => send.call(process, message, () => process.kill(process.pid, signal))`,
   )
   process.execArgv.push(`--require=${preload}`)
   t.after(() => process.execArgv.pop())
@@ -163,7 +247,7 @@ test('after repeated crashes, only a store whose reader crashes is marked', asyn
   assert.deepEqual([readFileSync(runs, 'utf8'), stores.some(isMarked)], ['3', false])
   writeFileSync(runs, '100')
   await start()
-  assert.deepEqual(stores.map(isMarked), [false, false, false, true, true])
+  assert.deepEqual(stores.map(isMarked), [false, false, false, false, true, true])
   await scope.close()
   assert.ok(!existsSync(runs))
 })
