@@ -263,7 +263,9 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   const feed = { ...deps, readBack }
   // Other masters have proven these blocks.
   const fromFeed = async (own: BlockRef, upTo: number): Promise<BlockRef> => {
-    if (!readBack.canonical().some(({ number }) => number > own.number && number <= upTo)) return own
+    const blocks = readBack.canonical().filter(({ number }) => number > own.number && number <= upTo)
+    if (blocks.length === 0) return own
+    if (blocks.some(({ hash }) => readBack.trust().levelOf(hash) === 'healed')) prover.onSkip(own.number)
     const head = await chain.open(readBack, deps.executor, upTo)
     deps.metrics.blocksImported.add(Math.max(0, head.number - own.number))
     return head

@@ -25,6 +25,7 @@ import { fetchBlockWithoutRules } from '#master/client/fetch-without-rules.ts'
 import type { ExecutorClient } from '#master/execute/messages.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
+import { WAITS_FOR_STATE } from '#master/prove/decide.ts'
 import type { ChainSource } from '#master/source/chain-source.ts'
 import { createNodeCache, diffStatesUpTo, type NodeSource } from '#master/source/changes/diff-states.ts'
 import { snapNodes } from '#master/source/changes/snap-nodes.ts'
@@ -46,6 +47,8 @@ const STALE_PIVOT_FACTOR = 1.5
 const DUTY_CYCLE_PERCENT = 50
 /** Blocks in one step, after which the master attends to fences and to its peers again. */
 const STEP_BLOCKS_MAX = 128
+/** Where to look for a block that a store has in common with the feed and the node. */
+const ANCESTOR_DEPTHS = [0, 1, 2, 4, 16, 64]
 
 export interface HealerDeps {
   readonly client: ExecutionClient
@@ -60,10 +63,9 @@ export interface HealerDeps {
   readonly metrics: Pick<MasterMetrics, 'healedKeys'>
 }
 
-/** The newest block that the feed and the node have in common, and the heads of both. */
+/** The newest block that the feed and the node have in common, and the node's head. */
 interface Position {
   readonly parent: BlockRef
-  readonly feedHead: BlockRef
   readonly nodeHead: number
 }
 
@@ -92,12 +94,12 @@ export class Healer {
    */
   async step(signal: AbortSignal): Promise<void> {
     const { readBack, publisher, onSkip, log } = this.#deps
-    const at = { block: readBack.heads()?.head as BlockRef, revision: readBack.trust().revision() }
-    const { root, head } = await this.#readTrie({ ...at, wanted: [] })
-    const position = await this.#locate(at.block)
-    const { parent, feedHead, nodeHead } = position
+    const feedHead = readBack.heads()?.head as BlockRef
+    const { head, ...at } = await this.#findState(feedHead)
+    const position = await this.#locate(feedHead)
+    const { parent, nodeHead } = position
     const isAhead = head > feedHead.number
-    if (isAhead && sameBlock(parent, feedHead) && (await this.#republish({ ...at, root }, head, signal)))
+    if (isAhead && sameBlock(parent, at.block) && (await this.#republish(at, head, signal)) > feedHead.number)
       return
     const child = await this.#fetchHeader(parent.number + 1)
     // If masters must agree, the first frame of a block decides whether it ends the gap.
@@ -107,7 +109,7 @@ export class Healer {
     const leaves = proposed === 'healed' || child.number === nodeHead ? Infinity : this.#leaves
     const applies = sameBlock(parent, feedHead) && !isAhead
     const leavesMax = applies ? leaves : 1 // one leaf shows that the node serves its trie
-    const { accounts, isComplete } = await this.#diff({ ...at, root }, { pivot, leavesMax }, signal)
+    const { accounts, isComplete } = await this.#diff(at, { pivot, leavesMax }, signal)
     onSkip(parent.number)
     let last = parent
     // After a reorg the difference does not apply, and the stores must first move to the node's branch. One that is
@@ -127,29 +129,57 @@ export class Healer {
   }
 
   /**
-   * Publishes blocks that the feed has lost (decision 94) with their own changes, as far as the store has their
-   * states. Returns whether there were any.
+   * Finds a member's trie at the feed's head. If the feed has lost a reorg, a store that is ahead of it may be on
+   * another branch, and the trie at a common ancestor is used instead.
    */
-  async #republish(from: StoredState, storeHead: number, signal: AbortSignal): Promise<boolean> {
-    const { readBack, publisher } = this.#deps
+  async #findState(feedHead: BlockRef): Promise<StoredState & Pick<TrieNodes, 'head'>> {
+    const { readBack } = this.#deps
+    const revision = readBack.trust().revision()
+    const read = async (block: BlockRef) => {
+      const { root, head } = await this.#readTrie({ block, revision, wanted: [] })
+      return { block, revision, root, head }
+    }
+    try {
+      return await read(feedHead)
+    } catch (error) {
+      if (!WAITS_FOR_STATE.includes(faultCode(error) ?? '')) throw error
+      const parent = (await this.#locate(feedHead).catch(ignoreFault))?.parent ?? feedHead
+      for (const block of readBack.canonical().toReversed()) {
+        if (block.number >= feedHead.number || !ANCESTOR_DEPTHS.includes(parent.number - block.number))
+          continue
+        const found = await read(block).catch(ignoreFault)
+        if (found === undefined) continue
+        if (found.head > feedHead.number) return found
+        break // the store is merely behind
+      }
+      throw error
+    }
+  }
+
+  /**
+   * Publishes blocks that the feed has lost (decision 94) with their own changes, as far as the store has their
+   * states. Returns the number of the block that it has reached.
+   */
+  async #republish(from: StoredState, storeHead: number, signal: AbortSignal): Promise<number> {
+    const { readBack, publisher, onSkip, log } = this.#deps
     const { number } = from.block
-    if (number <= readBack.trust().healingTo()) return false
-    if (!equalBytes(from.root, (await this.#fetchHeader(number)).stateRoot)) return false
+    if (number <= readBack.trust().healingTo()) return number
+    if (!equalBytes(from.root, (await this.#fetchHeader(number)).stateRoot)) return number
     let at = from
     while (at.block.number < storeHead) {
       const pivot = await this.#fetchHeader(at.block.number + 1)
       const next = { ...at, block: refOf(pivot), root: pivot.stateRoot }
-      const stored = await this.#readTrie({ ...next, wanted: [] }).catch((error: unknown) => {
-        if (error instanceof Fault) return undefined
-        throw error
-      })
+      const stored = await this.#readTrie({ ...next, wanted: [] }).catch(ignoreFault)
       if (stored === undefined || !equalBytes(stored.root, next.root)) break
       const { accounts } = await this.#diff(at, { pivot, leavesMax: Infinity, isStored: true }, signal)
+      onSkip(at.block.number)
       await this.#publishChild(at.block, accounts, pivot)
       at = next
     }
+    if (at === from) return number
     await publisher.flushed()
-    return at !== from
+    log.info('republished blocks that the feed has lost', { from: number + 1, to: at.block.number })
+    return at.block.number
   }
 
   async #locate(feedHead: BlockRef): Promise<Position> {
@@ -159,7 +189,7 @@ export class Healer {
     for (const parent of nodeHead > feedHead.number ? readBack.canonical().toReversed() : []) {
       const found = parent.number < floor ? undefined : await fetchRef(client, parent.number)
       if (found === undefined) break
-      if (found.hash === parent.hash) return { parent, feedHead, nodeHead }
+      if (found.hash === parent.hash) return { parent, nodeHead }
     }
     throw new Fault('master/client-error', `the node has no blocks that follow ${describeBlock(feedHead)}`)
   }
@@ -261,4 +291,9 @@ export class Healer {
     await clock.sleep(pauseAfter(clock.nowMs() - startedMs, DUTY_CYCLE_PERCENT))
     return response
   }
+}
+
+function ignoreFault(error: unknown): undefined {
+  if (error instanceof Fault) return undefined
+  throw error
 }

@@ -25,6 +25,8 @@ const BEHIND_MS_MAX = 30_000
 const HALTED_MS_MAX = 600_000
 /** A store that is behind and neither reads nor commits anything for this long is restarted. */
 export const STALLED_MS_MAX = 300_000
+/** Time for a store to rejoin a feed that has lost its tail, if the feed has regained those blocks. */
+const REJOIN_MS_MAX = 3_000
 /** Time for the store's threads to stop, which includes a sync of the store. */
 const STOP_MS_MAX = 60_000
 
@@ -74,6 +76,8 @@ export interface RunningStore {
     readonly isCaughtUp: boolean
     /** True while it cannot apply a frame. */
     readonly isHalted: boolean
+    /** True while it waits for records that the feed has lost. */
+    readonly isAheadOfFeed?: boolean
     /** Why it is not being filled or proven now, if there is a reason. */
     readonly problem?: string | undefined
     /** The fraction of the state from before the feed that it has. */
@@ -259,13 +263,15 @@ export class LocalStore {
   async #watch(running: RunningStore, deps: LocalStoreDeps, signal: AbortSignal): Promise<never> {
     let last = { progress: -1, atMs: 0 }
     for (; ; await this.#clock.sleep(POLL_INTERVAL_MS, signal)) {
-      const { isOpen, isCaughtUp, isHalted, problem, filled, progress } = running.poll()
+      const { isOpen, isCaughtUp, isHalted, isAheadOfFeed, problem, filled, progress } = running.poll()
       if (progress !== last.progress) last = { progress, atMs: this.#clock.nowMs() }
       if (this.#host.spareBytes(this.isRequired() ? 'blocks' : 'localStore') < 0)
         throw new Fault('store/disk-low', 'free disk space is below --min-free-disk')
       deps.metrics.localStoreFilled.set(filled)
       if (!isOpen) continue
-      this.#isProgressing = filled > 0 || !isCaughtUp
+      // Such a store is not filled until the lost blocks are published, so they must not wait for it.
+      const awaitsMaster = isAheadOfFeed && this.#clock.nowMs() - last.atMs > REJOIN_MS_MAX
+      this.#isProgressing = !awaitsMaster && (filled > 0 || !isCaughtUp)
       const found = await deps.executor.request('checkStore', undefined)
       if (this.#failure !== undefined) throw this.#failure
       if (found === undefined) this.#setPhase('ready', '')

@@ -156,6 +156,7 @@ function startStore(
         isOpen: hasStarted && status.sequence() > 0,
         isCaughtUp: status.isReady(),
         isHalted: conditions.includes('replica/bad-frame'),
+        isAheadOfFeed: conditions.includes('feed/truncated'),
         problem: conditions.find((code) => OBSTACLES.test(code)),
         filled: filled(),
         progress: status.applied() + status.sequence(),

@@ -54,12 +54,13 @@ async function replicaOf({ chain, log }: Feed) {
     heads: () => inSnapshot(store, ({ heads }) => heads),
     tables: () => comparable(dumpTables(kv)),
     /** Returns whether the records that are on the feed now suffice. */
-    async rejoin(feed: RecordLog): Promise<boolean> {
+    async rejoin(feed: RecordLog, { hasTrie = false } = {}): Promise<boolean> {
       assert.ok(await isAheadOfFeed(store, feed))
       const tail = async function* (from: number) {
         yield await recordsOf(feed, from)
       }
-      await rejoinFeed(OPTIONS, { ...deps, feed: { ...feed, tail }, onRecords() {} }, signal)
+      const own = { ...store, keepsTrie: () => hasTrie }
+      await rejoinFeed(OPTIONS, { ...deps, store: own, feed: { ...feed, tail }, onRecords() {} }, signal)
       return !(await isAheadOfFeed(store, feed))
     },
   }
@@ -120,6 +121,23 @@ test('a store waits for the feed to finalize as much, and never leaves its final
     await publish(rest, 'm2', frames, finalized)
     assert.equal(await (await replicaOf(feed)).rejoin(rest.log), false)
   }
+})
+
+test('a store does not wait for finality if a master may be healing a gap from its trie', async () => {
+  const { feed, young } = await feedWithGap()
+  const { next: length } = await feed.log.bounds()
+  const frames = slotBlocks(young, 2, 2)
+  await publish(feed, 'm2', frames, frames[0])
+  for (const level of ['root', 'healed'] as const)
+    for (const hasTrie of [false, true]) {
+      const [replica, rest] = [await replicaOf(feed), await truncated(feed, length)]
+      await publish(
+        rest,
+        'm3',
+        frames.map((frame) => ({ ...frame, level })),
+      )
+      assert.equal(await replica.rejoin(rest.log, { hasTrie }), hasTrie && level === 'healed')
+    }
 })
 
 test('a store rejoins a trimmed feed from a checkpoint, if it has one in common', async () => {

@@ -8,6 +8,7 @@
  * Invariant: nothing is written before that commit, so an interrupted attempt is simply repeated.
  */
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
+import { isHealFrame } from '#chain/block/frame.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import type { CompleteFrame, FeedEffect } from '#feed/fork-choice/effects.ts'
 import {
@@ -85,11 +86,14 @@ class Replay {
   #voidFrom: number | undefined
   /** True if the feed has another state at the store's floor, because either has that block in a gap. */
   #hasOtherFloor = false
+  /** True if a master may need this store to publish the blocks that finalize: it is its own, or heals from its trie. */
+  #isNeeded: boolean
 
   constructor(options: Options, deps: Deps, from: FeedCheckpoint | undefined) {
     const { machine, sideChain, heads } = (this.#stored = readStartingPoint(deps.store))
     this.#options = options
     this.#deps = deps
+    this.#isNeeded = options.isLocalStore === true
     this.#storedChain = new Set(machine.canonical().map(({ hash }) => hash))
     this.#floor = sideBlocksRetainedAbove((machine.heads() as FeedHeads).floor.number, heads.head.number)
     this.#voidFrom = machine.voidFrom()
@@ -117,9 +121,7 @@ class Replay {
     const { head, finalized } = this.#machine.heads() as FeedHeads
     if (this.#hasOtherFloor) return this.#resetAfterGap(head, record)
     const lead = head.number - this.#stored.heads.head.number
-    // A master may need its store to publish the blocks that finalize.
-    const awaitsFinality =
-      finalized.number < this.#stored.heads.finalized.number && !this.#options.isLocalStore
+    const awaitsFinality = finalized.number < this.#stored.heads.finalized.number && !this.#isNeeded
     if (lead < (awaitsFinality ? FINALITY_WAIT_BLOCKS : 0)) return false
     if (this.#machine.voidFrom() === undefined && this.#commit(record)) return true
     if (lead > RETAINED_BLOCKS) throw replaced('has a chain that this store cannot follow')
@@ -182,6 +184,7 @@ class Replay {
   #addFrame(frame: CompleteFrame): void {
     const { sideChain } = this.#stored
     const { block, producer, level } = frame
+    this.#isNeeded ||= isHealFrame(level) && this.#deps.store.keepsTrie()
     if (this.#has(block) && !this.#hasStateAfter(frame)) {
       this.#storedChain.delete(block.hash)
       if (block.number > this.#floor) this.#voidFrom = block.number
