@@ -1,7 +1,7 @@
 /**
- * Checker for P3 and P5 in the `power` scenario, where the feed reuses positions. It compares with the chain itself:
- * - no gateway serves a lower head, safe or finalized block than an earlier response had, unless the chain has
- *   left that block;
+ * Checker for P3 and P5 under power cuts, after which the feed reuses positions. It compares with the chain itself:
+ * - no gateway serves a lower head, safe or finalized block than an earlier response had, unless a node's
+ *   chain has left that block;
  * - no master deletes its local store.
  */
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
@@ -15,23 +15,24 @@ const TAGS = ['head', 'safe', 'finalized'] as const
 export function createNoStepBackChecker({ world, consensus, cluster }: CheckerDeps): Checker {
   const tracks = TAGS.map((tag) => ({
     tag,
-    tip: consensus.canonical()[tag],
+    tips: cluster.clients.map((_, node) => consensus.view(node)[tag]),
     left: new Set<BuiltBlock>(),
     /** When each block was first received. */
     served: new Map<BuiltBlock, number>(),
   }))
-  consensus.onUpdate(() => {
+  consensus.onUpdate((node) => {
+    const view = consensus.view(node)
     for (const track of tracks) {
-      const tip = consensus.canonical()[track.tag]
+      const [last, tip] = [track.tips[node] as BuiltBlock, view[track.tag]]
       // A safe block that a reorg removes gives way to the finalized one, until a master has polled the next.
-      const isVoid = track.tag === 'safe' && !isOnChain(consensus.canonical().head, track.tip)
+      const isVoid = track.tag === 'safe' && !isOnChain(view.head, last)
       for (
-        let block: BuiltBlock | undefined = track.tip;
+        let block: BuiltBlock | undefined = last;
         block && (isVoid || !isOnChain(tip, block));
         block = block.parent
       )
         track.left.add(block)
-      track.tip = tip
+      track.tips[node] = tip
     }
   })
   for (const { local, process } of cluster.masters)

@@ -20,10 +20,15 @@ import { noopMeter } from '#sim/world/meter.ts'
 import { noCompression } from '#sim/storage/no-compression.ts'
 import type { StoreIdentity } from '#store/identity.ts'
 import { openStore } from '#store/open-store.ts'
+import { inSnapshot } from '#store/store.ts'
+import type { KeyValue } from '#io/storage/key-value.ts'
 import { comparable, type Dump, dumpTables } from '#store/testing/dump.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
+
+/** Tables whose rows do not depend on the block at which a store has started. */
+const INDEPENDENT_OF_START: readonly string[] = ['accounts', 'storage', 'headers', 'bodies', 'receipts']
 
 export function createNothingLostChecker(
   { world, cluster, consensus }: CheckerDeps,
@@ -41,9 +46,6 @@ export function createNothingLostChecker(
     cluster.isAttached &&
     consensus.canonical().head.forked?.change === 'deletion' &&
     (table === 'history' || table === 'changes')
-  /** A block that the feed has lost may be proven in another way the second time, and a store keeps the first frame. */
-  const withoutSource = (table: string, rows: readonly string[]): readonly string[] =>
-    table === 'bodies' && cluster.losesPower ? rows.map((row) => row.replace(/(?<=0000 0x..)../, '')) : rows
   return {
     onResponse({ exchange, items }) {
       for (const [i, query] of exchange.queries.entries()) {
@@ -63,21 +65,36 @@ export function createNothingLostChecker(
       const [first] = cluster.replicas
       const identity = first && openStore(first.disk.kv, { compress: noCompression }).identity()
       if (identity === undefined) return fail('a replica has no store')
-      const rebuild = (trie: boolean): ReturnType<typeof comparable> | undefined =>
+      const rebuild = (trie: boolean): KeyValue | undefined =>
         cluster.replicas.some((replica) => replica.trie === trie)
-          ? comparable(
-              rebuildFromFeed(records, identity, { genesis, trie, horizonBlocks: cluster.horizonBlocks }),
-            )
+          ? rebuildFromFeed(records, identity, { genesis, trie, horizonBlocks: cluster.horizonBlocks })
           : undefined
       const [plain, proven] = [rebuild(false), rebuild(true)]
+      // A block that the feed has lost may be proven in another way the second time, and a store keeps the first frame:
+      // its source, whether it had rules, and its preimages.
+      let lost: readonly Dump[] | undefined
+      const wasLost = (table: keyof Dump, row: string): boolean =>
+        (table === 'headers' || table === 'bodies' || table === 'changes') &&
+        (lost ??= cluster.monitor
+          .lostFeeds()
+          .filter(({ length }) => length > 0)
+          .map((feed) =>
+            rebuildFromFeed(feed, identity, { genesis, trie: false, horizonBlocks: cluster.horizonBlocks }),
+          )
+          .map(dumpTables)).some((dump) => dump[table].includes(row))
       for (const { process, disk, trie } of cluster.replicas) {
         const own = comparable(dumpTables(disk.kv))
-        const fresh = (trie ? proven : plain) as typeof own
+        const rebuilt = (trie ? proven : plain) as KeyValue
+        const fresh = comparable(dumpTables(rebuilt))
+        // When it rejoins the feed, a store is spared a reset to a block that it has, and is reset if it cannot undo a gap.
+        const hasOtherStart = cluster.monitor.lostFeeds().length > 0 && startOf(disk.kv) !== startOf(rebuilt)
         for (const table of Object.keys(fresh) as (keyof typeof fresh)[]) {
           if (mayDiffer(table)) continue
+          if (hasOtherStart && !INDEPENDENT_OF_START.includes(table)) continue
           const difference = firstDifference(
-            withoutSource(table, mayHaveExtraRows(table) ? commonRows(own[table], fresh[table]) : own[table]),
-            withoutSource(table, fresh[table]),
+            mayHaveExtraRows(table) || hasOtherStart ? commonRows(own[table], fresh[table]) : own[table],
+            hasOtherStart ? commonRows(fresh[table], own[table]) : fresh[table],
+            (row) => wasLost(table, row),
           )
           if (difference !== undefined) return fail(`${process.name}: table ${table} ${difference}`)
         }
@@ -88,14 +105,27 @@ export function createNothingLostChecker(
 
 /** Returns the rows of `own` whose keys are also in `fresh`. */
 function commonRows(own: readonly string[], fresh: readonly string[]): readonly string[] {
-  const keyOf = (row: string): string => row.slice(0, row.indexOf(' '))
   const keys = new Set(fresh.map(keyOf))
   return own.filter((row) => keys.has(keyOf(row)))
 }
 
-function firstDifference(own: readonly string[], fresh: readonly string[]): string | undefined {
+function startOf(kv: KeyValue): number {
+  return inSnapshot(openStore(kv, { compress: noCompression }), (snapshot) => snapshot.first().number)
+}
+
+function keyOf(row: string): string {
+  return row.slice(0, row.indexOf(' '))
+}
+
+function firstDifference(
+  own: readonly string[],
+  fresh: readonly string[],
+  isAllowed: (row: string) => boolean,
+): string | undefined {
+  const matches = (row = '', expected = ''): boolean =>
+    row === expected || (keyOf(row) === keyOf(expected) && isAllowed(row))
   const i = Array.from({ length: Math.max(own.length, fresh.length) }).findIndex(
-    (_, at) => own[at] !== fresh[at],
+    (_, at) => !matches(own[at], fresh[at]),
   )
   if (i < 0) return undefined
   return `differs at row ${i} (${own.length} rows, expected ${fresh.length}): got ${own[i] ?? 'nothing'}, expected ${fresh[i] ?? 'nothing'}`
@@ -105,7 +135,7 @@ function rebuildFromFeed(
   records: readonly LogRecord[],
   identity: StoreIdentity,
   { genesis, trie, horizonBlocks }: { genesis: Genesis; trie: boolean; horizonBlocks: number },
-): Dump {
+): KeyValue {
   const kv = memoryKeyValue()
   const store = openStore(kv, { compress: noCompression, trie })
   const [firstRecord] = records
@@ -161,6 +191,6 @@ function rebuildFromFeed(
     applier.flush()
     if (applier.wasReset()) continue // the feed continues after a gap
     while (applier.compact()) continue
-    return dumpTables(kv)
+    return kv
   }
 }

@@ -37,6 +37,8 @@ interface Commit {
   readonly atMs: number
   /** How often the feed had lost its tail by then. */
   readonly losses: number
+  /** How often the replica had lost power by then. */
+  readonly crashes: number
   /** One past the position of the last record that the replica has applied. */
   readonly position: number
   readonly head: BuiltBlock
@@ -79,6 +81,7 @@ export function createOneHeadChecker(
         replica,
         atMs: world.scheduler.nowMs(),
         losses: cluster.monitor.lostFeeds().length,
+        crashes: cluster.replicas.find(({ process }) => process.name === replica)?.disk.crashes() ?? 0,
         position,
         head,
         safe,
@@ -92,17 +95,29 @@ export function createOneHeadChecker(
           .map((records) => (records.length > 0 ? replayForkChoice(records, consensus.block) : undefined)),
         decisions,
       ]
-      for (const commit of commits) {
-        // A store stays at a lost position until it has rejoined the feed.
-        const known = feeds.slice(0, commit.losses + 1).filter((feed) => feed !== undefined)
-        const failures: string[] = []
-        for (const feed of known) checkCommit(commit, feed, (what) => failures.push(what))
-        if (failures.length === known.length) fail(failures.at(-1) as string)
-      }
       const { readableMs } = cluster.monitor
-      if (!cluster.losesPower) checkHolds(commits, decisions, readableMs, fail)
+      const last = new Map<string, Commit>()
+      for (const commit of commits) {
+        const before = last.get(commit.replica)
+        last.set(commit.replica, commit)
+        // A store stays at a lost position until it has rejoined the feed.
+        let failure = `${commit.replica} applied a record of an empty feed`
+        const isExplained = feeds.slice(0, commit.losses + 1).some((feed, losses) => {
+          if (feed === undefined) return false
+          const failures: string[] = []
+          const note = (what: string): void => void failures.push(what)
+          checkCommit(commit, feed, note)
+          // A power cut between two commits takes the store back to its checkpoint, which is no reorg.
+          if (failures.length === 0 && before?.crashes === commit.crashes)
+            checkHold([before, commit], feed, (position) => readableMs(position, losses), note)
+          failure = failures[0] ?? failure
+          return failures.length === 0
+        })
+        if (!isExplained) fail(failure)
+      }
       checkFinalized(observations, fail)
-      if (followsNode) return
+      // If the feed has reused positions, no-step-back.ts checks the order.
+      if (followsNode || feeds.length > 1) return
       const positions = checkHistory(observations, decisions, fail)
       checkRevealed(observations, decisions, fail)
       checkSafe(observations, positions, decisions, readableMs, fail)
@@ -146,24 +161,19 @@ function checkCommit(
  * Checks that the hold period passes between the record that selects a lower head and the replica's commit of
  * it.
  */
-function checkHolds(
-  commits: readonly Commit[],
+function checkHold(
+  [before, commit]: readonly [Commit, Commit],
   decisions: Decisions,
   readableMs: (position: number) => number | undefined,
   fail: Fail,
 ): void {
-  const last = new Map<string, Commit>()
-  for (const commit of commits) {
-    const before = last.get(commit.replica)
-    last.set(commit.replica, commit)
-    if (before === undefined || commit.head.number >= before.head.number) continue
-    const heldFrom = firstLower(decisions, before, commit)
-    const since = readableMs(heldFrom)
-    if (since !== undefined && commit.atMs - since < HOLD_MS_MIN)
-      fail(
-        `${commit.replica} steps down from block ${before.head.number} to ${commit.head.number} only ${(commit.atMs - since).toFixed(0)} ms after it was decided`,
-      )
-  }
+  if (commit.head.number >= before.head.number) return
+  const heldFrom = firstLower(decisions, before, commit)
+  const since = readableMs(heldFrom)
+  if (since !== undefined && commit.atMs - since < HOLD_MS_MIN)
+    fail(
+      `${commit.replica} steps down from block ${before.head.number} to ${commit.head.number} only ${(commit.atMs - since).toFixed(0)} ms after it was decided`,
+    )
 }
 
 /** Checks that no request is served at a head from before the first decision that includes a revealed block. */

@@ -41,8 +41,8 @@ export interface FeedMonitor {
   wasOpened(): boolean
   /** Returns the feed as it was before each loss of its tail. */
   lostFeeds(): readonly (readonly LogRecord[])[]
-  /** Returns the simulated time at which the record at this position became readable. */
-  readableMs(position: number): number | undefined
+  /** Returns the simulated time at which the record at this position became readable, by default after all losses. */
+  readableMs(position: number, losses?: number): number | undefined
 }
 
 export function createFeedMonitor(world: World): FeedMonitor {
@@ -53,6 +53,7 @@ export function createFeedMonitor(world: World): FeedMonitor {
   let ackedNext = 0
   const written: LogRecord[] = []
   const lostFeeds: LogRecord[][] = []
+  const lostSyncedMs: number[][] = []
   let isLossExpected = false
   let wasOpened = false
   const readableNext = (atMs: number): number => 1 + syncedMs.findLastIndex((ms) => ms <= atMs)
@@ -110,6 +111,7 @@ export function createFeedMonitor(world: World): FeedMonitor {
       isLossExpected = false
       world.trace.line('feed', `has lost positions ${next} to ${written.length - 1}`)
       lostFeeds.push(Object.assign([...records], written).flat())
+      lostSyncedMs.push([...syncedMs])
       for (const list of [records, written, syncedMs]) list.splice(next)
       for (const position of first.keys()) if (position >= next) first.delete(position)
       ackedNext = Math.min(ackedNext, next)
@@ -118,6 +120,6 @@ export function createFeedMonitor(world: World): FeedMonitor {
     },
     wasOpened: () => wasOpened,
     lostFeeds: () => lostFeeds,
-    readableMs: (position) => syncedMs[position],
+    readableMs: (position, losses = Infinity) => (lostSyncedMs[losses] ?? syncedMs)[position],
   }
 }

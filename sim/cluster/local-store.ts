@@ -168,6 +168,7 @@ function startStore(incarnation: Incarnation, deps: LocalStoreDeps): RunningStor
     horizon: { kind: 'blocks', blocks: deps.horizonBlocks },
     staleAfterMs: 300_000,
     verify: 'digest',
+    isLocalStore: true,
     commitRowsMax: COMMIT_ROWS_MAX,
   } as const
   const followDeps = {
@@ -203,6 +204,7 @@ function startStore(incarnation: Incarnation, deps: LocalStoreDeps): RunningStor
         isOpen: sharedStatus.sequence() > 0,
         isCaughtUp: sharedStatus.isReady(),
         isHalted: sharedStatus.conditions().includes('replica/bad-frame'),
+        isAheadOfFeed: sharedStatus.conditions().includes('feed/truncated'),
         filled: 1,
         progress: sharedStatus.applied() + sharedStatus.sequence(),
       }

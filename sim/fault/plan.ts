@@ -12,7 +12,7 @@ import type { SimProcess } from '#sim/world/process.ts'
 import type { World } from '#sim/world/world.ts'
 import { type FaultName, FAULTS, type Probabilities } from './probabilities.ts'
 import type { ForkPlan } from './unknown-fork.ts'
-import { startPowerCuts } from './power-cuts.ts'
+import { type PowerCuts, preparePowerCuts } from './power-cuts.ts'
 import { readLocalStore } from '#sim/cluster/local-store.ts'
 
 export interface FaultPlan {
@@ -37,7 +37,8 @@ export function createFaultPlan(probabilities: Probabilities, deps: Deps): Fault
   const { world } = deps
   const randoms = new Map(FAULTS.map((fault) => [fault, world.random.child(`fault ${fault}`)]))
   let isOver = false
-  const effects = effectsOf(deps, () => isOver)
+  const power = deps.cluster.losesPower ? preparePowerCuts(deps, () => isOver) : undefined
+  const effects = effectsOf(deps, () => isOver, power)
 
   const tick = (): void => {
     if (isOver) return
@@ -51,7 +52,7 @@ export function createFaultPlan(probabilities: Probabilities, deps: Deps): Fault
   return {
     start() {
       world.scheduler.after(TICK_MS, undefined, tick)
-      if (deps.cluster.losesPower) startPowerCuts(deps, () => isOver)
+      if (probabilities.gap === 0) power?.start()
       deps.forkPlan?.start(deps, () => isOver)
     },
     heal() {
@@ -65,10 +66,10 @@ export function createFaultPlan(probabilities: Probabilities, deps: Deps): Fault
 
 type Effects = Readonly<Partial<Record<FaultName, (random: Prng) => void>>>
 
-function effectsOf(deps: Deps, isOver: () => boolean): Effects {
+function effectsOf(deps: Deps, isOver: () => boolean, power: PowerCuts | undefined): Effects {
   return {
     ...processFaults(deps, isOver),
-    ...collectiveFaults(deps),
+    ...collectiveFaults(deps, power),
     ...networkFaults(deps),
     ...diskFaults(deps, isOver),
     ...clientFaults(deps),
@@ -165,7 +166,10 @@ function processFaults({ world, network, cluster }: Deps, isOver: () => boolean)
 }
 
 /** Faults that hit several processes at once. They begin once the cluster has served a head. */
-function collectiveFaults({ world: { scheduler, seed }, network, cluster }: Deps): Effects {
+function collectiveFaults(
+  { world: { scheduler, seed }, network, cluster }: Deps,
+  power: PowerCuts | undefined,
+): Effects {
   let nextMs = 0
   const during = (ms: number, everyMs: number, begin: () => () => void): void => {
     if (scheduler.nowMs() < nextMs || cluster.runningGateway()?.isReady() !== true) return
@@ -211,8 +215,16 @@ function collectiveFaults({ world: { scheduler, seed }, network, cluster }: Deps
     // Long enough for the nodes to prune the state at the end of the feed, unless blocks are slow.
     masterOutage: (random) => during(random.between(2_000, 4_500), 7_000, () => killAll(masters)),
     gap(random) {
+      if (scheduler.nowMs() < (power?.gapFromMs ?? 0)) return
       if (cluster.masters.every(({ local }) => local === undefined || readLocalStore(local)?.keepsTrie()))
-        during(random.between(2_200, 3_000), Infinity, () => killAll(masters))
+        during(random.between(2_200, 3_000), Infinity, () => {
+          const restart = killAll(masters)
+          power?.onMastersDown(random)
+          return () => {
+            power?.onMastersUp()
+            restart()
+          }
+        })
     },
     throttle: () => during(400, 1_000 - TICK_MS, () => pauseAll(cluster.processes)),
   }

@@ -172,7 +172,7 @@ function createSimulation(options: ScenarioOptions, world: World) {
   const hasHosts = ['hosts', 'status'].includes(options.scenario)
   const hasZones = options.scenario === 'zones' || hasHosts
   const hasStalls = options.scenario === 'stalls'
-  const losesPower = options.scenario === 'power'
+  const losesPower = options.scenario === 'power' || (options.scenario === 'gaps' && world.seed % 2 === 1)
   const isDeep = options.scenario === 'deep-reorgs'
   const consensus = new Consensus(
     {
@@ -201,7 +201,7 @@ function createSimulation(options: ScenarioOptions, world: World) {
       gateways:
         options.scenario === 'gateways' || hasZones
           ? 3
-          : hasStalls || losesPower
+          : hasStalls || options.scenario === 'power'
             ? world.random.child('gateways').pick([1, 3])
             : 1,
       losesPower,

@@ -18,6 +18,7 @@ export interface StoreDisk {
   open(incarnation: Incarnation, faults: StoreFaults, random: Prng): KeyValue
   /** Discards the commits since the last checkpoint. The process must have been killed. */
   crash(): void
+  crashes(): number
   /** Calls `listener` after each commit. */
   onCommit(listener: () => void): void
 }
@@ -37,9 +38,14 @@ export function createStoreDisk(): StoreDisk {
   const kv = memoryKeyValue()
   const listeners: (() => void)[] = []
   let commits = 0
+  let crashes = 0
   return {
     kv,
-    crash: () => kv.loseUnsynced(),
+    crash() {
+      crashes++
+      kv.loseUnsynced()
+    },
+    crashes: () => crashes,
     onCommit: (listener) => void listeners.push(listener),
     open(incarnation, faults, random) {
       kv.sync()

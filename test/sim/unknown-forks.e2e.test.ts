@@ -14,3 +14,9 @@ test('gaps are healed although masters race, die half-way or must agree', async 
   const output = await simulate('--seeds', `${seeds}`, '--from', '3', '--scenario', 'gaps')
   assert.match(output, new RegExp(`^${seeds} seeds from 3, 0 failed.* gaps healed`, 'm'))
 })
+
+test('blocks that the feed has lost and the node has pruned are republished from a trie', async () => {
+  const output = await simulate('--seed', '67', '--scenario', 'gaps')
+  assert.match(output, /republished blocks that the feed has lost[^]*all checks passed/)
+  assert.doesNotMatch(output, /resetting the store/)
+})
