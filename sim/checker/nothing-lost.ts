@@ -88,13 +88,18 @@ export function createNothingLostChecker(
         const fresh = comparable(dumpTables(rebuilt))
         // When it rejoins the feed, a store is spared a reset to a block that it has, and is reset if it cannot undo a gap.
         const hasOtherStart = cluster.monitor.lostFeeds().length > 0 && startOf(disk.kv) !== startOf(rebuilt)
+        /** A start block has no frame, so its header lacks what a frame without rules adds. */
+        const isBareHeader = (table: string, row: string): boolean =>
+          hasOtherStart &&
+          table === 'headers' &&
+          Number(row.slice(0, 10)) === Math.max(startOf(disk.kv), startOf(rebuilt))
         for (const table of Object.keys(fresh) as (keyof typeof fresh)[]) {
           if (mayDiffer(table)) continue
           if (hasOtherStart && !INDEPENDENT_OF_START.includes(table)) continue
           const difference = firstDifference(
             mayHaveExtraRows(table) || hasOtherStart ? commonRows(own[table], fresh[table]) : own[table],
             hasOtherStart ? commonRows(fresh[table], own[table]) : fresh[table],
-            (row) => wasLost(table, row),
+            (row) => isBareHeader(table, row) || wasLost(table, row),
           )
           if (difference !== undefined) return fail(`${process.name}: table ${table} ${difference}`)
         }
