@@ -5,7 +5,7 @@
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Part } from '#chain/part.ts'
 import type { Prng } from '#lib/prng.ts'
-import type { DecidedHead } from '#chain/block/decided-head.ts'
+import type { DecidedHead, Rollbacks } from '#chain/block/decided-head.ts'
 
 const FINAL_DEPTH = 6
 const SAFE_DEPTH = 2
@@ -21,6 +21,7 @@ export interface SimFeed {
   /** Records after the head's that its replicas have not applied, as while they hold back a lower head. */
   unapplied?: number
   holds?: Part
+  rollbacks?: Rollbacks
 }
 
 export class SimChain {

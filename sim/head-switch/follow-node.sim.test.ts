@@ -12,6 +12,7 @@ const drive = createDriver()
 async function setup(seed = 1) {
   const world = createWorld(seed, 'short')
   const harness = new GroupHarness(world, { leaseMs: 1_000 })
+  harness.store.isCompacted = false // C9 must hold without C10
   const feed = harness.addFeed()
   /** Produces a block and sends requests each second. Returns from where each running gateway has the newest block. */
   const run = async (seconds: number): Promise<string> => {

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { NO_ROLLBACKS } from '#chain/block/decided-head.ts'
 import { SWITCHED } from '#gateway/group/store.ts'
 import type { GroupSettings } from '#gateway/group/options.ts'
 import { indexOf } from '#gateway/head/leases/messages.ts'
@@ -58,8 +59,19 @@ async function setup(settings: Partial<GroupSettings> = {}, coordinatorSettings 
   return { world, harness, coordinator, second, third, feeds, pass, done, run, isAtTip, isolate, stored }
 }
 
-test('new blocks and read leases cause no control store writes', async () => {
+test('the floor follows the served head with at most one write per lease duration', async () => {
+  const { harness, run, pass, stored } = await setup()
+  const before = await stored()
+  await run(5)
+  await pass(20 * LEASE_MS)
+  const { revision, record } = await stored()
+  assert.ok(revision <= before.revision + 6)
+  assert.deepEqual(record?.floor, harness.lastServed)
+})
+
+test('new blocks and read leases cause no writes to a control store that is not compacted', async () => {
   const { harness, run, stored, isAtTip } = await setup()
+  harness.store.isCompacted = false
   const { revision } = await stored()
   await run(5)
   assert.equal((await stored()).revision, revision)
@@ -288,12 +300,25 @@ test('a feed switch waits for a gateway that is not connected to the target feed
 })
 
 test('the group returns to a feed that has regained the served blocks at earlier positions', async () => {
-  const { harness, feeds, run, isAtTip } = await setup({ failoverMs: 0 })
+  const { world, harness, feeds, run, isAtTip } = await setup({ failoverMs: 0 })
   await run(6)
   feeds[0].head = harness.chain.headAt(1)
   await run(3)
+  assert.match(world.trace.lines().join(), /resuming gateway group/)
   assert.ok(harness.gateways.every(isAtTip))
   assert.equal(harness.lastServed && switchesOf(harness.lastServed), 1)
+})
+
+test('the group leaves too high a head once its only replica has gone back and read on', async () => {
+  const { harness, feeds, run, pass, isAtTip } = await setup({ failoverMs: 0 })
+  const { head } = feeds[0]
+  feeds[0].rollbacks = NO_ROLLBACKS
+  feeds[0].head = { ...head, position: head.position + 1, head: { ...head.head, number: 9_000 } }
+  await pass(3 * LEASE_MS)
+  assert.equal(harness.lastServed?.head.number, 9_000)
+  harness.lastServed = undefined // an exception to P3
+  await run(2)
+  assert.ok(harness.gateways.every(isAtTip))
 })
 
 test('a feed that has lost the served blocks for good is served only after a forced switch', async () => {
@@ -313,8 +338,8 @@ test('a feed that has lost the served blocks for good is served only after a for
 })
 
 /** Starts a group of two, in which only the second gateway saves the served head. */
-async function setupWithSavedHead() {
-  const group = await setup({ failoverMs: 0 })
+async function setupWithSavedHead(settings: Partial<GroupSettings> = {}) {
+  const group = await setup({ failoverMs: 0, ...settings })
   const { second, third, run, pass } = group
   const act = async (action: 'start' | 'stop' | 'kill', ...gateways: HarnessGateway[]): Promise<void> => {
     for (const { process } of gateways) process[action]('loses power')
@@ -331,6 +356,7 @@ for (const end of ['the feed regains it', 'a switch is forced'])
   test(`a gateway that starts late serves nothing below its saved head until ${end}`, async () => {
     const { harness, coordinator, second, feeds, run, done, pass, act } = await setupWithSavedHead()
     const { head } = feeds[0]
+    harness.store.isCompacted = false // so the floor stays behind
     await run(6)
     await act('kill', coordinator, second)
     feeds[0].head = head
@@ -347,6 +373,38 @@ for (const end of ['the feed regains it', 'a switch is forced'])
     await pass(2 * LEASE_MS)
     assert.deepEqual((await done(harness.request(second)))?.head, feeds[0].head.head)
   })
+
+for (const consistency of ['strict', 'session'] as const)
+  test(`a ${consistency} group that restarts without its disks serves nothing below the floor`, async () => {
+    const { harness, coordinator, second, feeds, run, pass, act, isAtTip } = await setupWithSavedHead({
+      consistency,
+    })
+    const { head } = feeds[0]
+    await run(6)
+    await pass(1.2 * LEASE_MS)
+    const served = harness.lastServed?.head
+    await act('kill', coordinator, second)
+    feeds[0].head = head
+    coordinator.disk = undefined
+    await act('start', coordinator)
+    assert.deepEqual(coordinator.group?.served()?.head, served)
+    await run(3)
+    assert.ok(isAtTip(coordinator))
+  })
+
+test('a gateway that restarts serves nothing below the head that it served without a lease', async () => {
+  const { second, feeds, run, act, isolate, isAtTip } = await setupWithSavedHead({ consistency: 'session' })
+  isolate(second)
+  await run(4)
+  const { head } = feeds[0]
+  await run(4)
+  assert.ok(isAtTip(second))
+  await act('kill', second)
+  second.disk?.crash()
+  feeds[0].head = head
+  await act('start', second)
+  assert.ok(isAtTip(second))
+})
 
 test('a head that was saved before the control store was recreated does not take the group back', async () => {
   const { harness, coordinator, second, run, done, act, isAtTip, world } = await setupWithSavedHead()

@@ -262,6 +262,7 @@ export class GroupHarness {
         group: name,
         role: 'replica',
         holds: feed.holds,
+        rollbacks: feed.rollbacks,
         applied: head.position + 1,
         head,
         routable: true,

@@ -22,6 +22,7 @@ export class SimStore {
   delayMsMax = 2
   /** Until this time the store has no leader, and holds all requests. */
   electsUntilMs = 0
+  isCompacted = true
   readonly #items = new Map<string, Item>()
   readonly #world: World
   readonly #random: Prng
@@ -40,6 +41,7 @@ export class SimStore {
   client(incarnation: Incarnation): GroupStore {
     const items = this.#items
     return {
+      isCompacted: () => this.isCompacted,
       list: (prefix) =>
         this.#call(incarnation, () => ({
           revision: this.#revision,

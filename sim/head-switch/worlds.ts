@@ -27,6 +27,7 @@ async function runGateways(
 ): Promise<Readonly<Record<string, number>>> {
   const { random, scheduler } = world
   const harness = new GroupHarness(world, { gateways: random.pick([2, 3, 3, 4]) })
+  harness.store.isCompacted = world.random.child('compaction').chance(0.5)
   const every = (ms: number, work: () => unknown): void =>
     void scheduler.after(2 * ms * random.unit(), undefined, () => {
       work()

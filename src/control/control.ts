@@ -30,6 +30,8 @@ export interface Control {
    * @throws Fault control/too-old: list again, and watch from that revision
    */
   watch(prefix: string, after: number, signal: AbortSignal): AsyncIterable<readonly Change[]>
+  /** Returns false while old revisions pile up, so that regular writes would fill the store. Absent if they never do. */
+  isCompacted?(): boolean
   close(): void
 }
 

@@ -292,9 +292,9 @@ function createCluster({ options, deps, monitoring: { metrics, conditions }, sco
     durableHead: deps.durableHead,
     learn: feedMoves.notify,
     moved: newHeads.notify,
+    hashAt: (address, at, number) =>
+      readHash({ replica: links.get(address), masters: masters.ordered() }, at, number),
   }
-  const hashAt: GatewayGroupDeps['hashAt'] = (address, at, number) =>
-    readHash({ replica: links.get(address), masters: masters.ordered() }, at, number)
   const group =
     sharing &&
     new GatewayGroup(
@@ -306,7 +306,6 @@ function createCluster({ options, deps, monitoring: { metrics, conditions }, sco
         random,
         control: sharing.control,
         hardState: sharing.hardState,
-        hashAt,
       },
       scope,
     )

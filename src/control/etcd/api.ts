@@ -30,7 +30,7 @@ export interface EtcdResponse {
 
 /** gRPC status codes. */
 export const [NOT_FOUND, UNAVAILABLE] = [5, 14]
-const EXHAUSTED = 8
+const [EXHAUSTED, OUT_OF_RANGE] = [8, 11]
 const [CANCELLED, UNKNOWN, DEADLINE, INTERNAL] = [1, 2, 4, 13]
 const TRANSIENT_CODES = [CANCELLED, UNKNOWN, DEADLINE, EXHAUSTED, INTERNAL, UNAVAILABLE]
 
@@ -76,7 +76,7 @@ export class EtcdApi {
   /**
    * Makes one attempt at a call. A distant member gets more time than `timeoutMs`.
    *
-   * @returns the response, or undefined if the call refers to a lease that has ended.
+   * @returns the response, or undefined if the call refers to a lease that has ended, or to a compacted revision.
    * @throws Fault net/*, control/no-leader, control/full, control/etcd
    */
   async call(path: string, body: object, timeoutMs: number): Promise<EtcdResponse | undefined> {
@@ -140,6 +140,7 @@ function parseResponse(document: unknown, address: string): EtcdResponse | undef
   if (response.header !== undefined) return response
   const { code = 0, message = 'unexpected response, expected the format of etcd 3.6' } = response
   if (code === NOT_FOUND && message.includes('lease')) return undefined
+  if (code === OUT_OF_RANGE && message.includes('compacted')) return undefined
   const description = `etcd at ${address} returned an error: ${message}`
   if (message.includes('space exceeded')) throw new Fault('control/full', description)
   throw TRANSIENT_CODES.includes(code)

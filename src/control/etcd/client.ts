@@ -9,6 +9,8 @@ import { createSession, throwIfFull } from '#control/client/session.ts'
 import { Fault } from '#lib/fault.ts'
 import { byKey, type Control, type Item, type Listing, type ReadConsistency } from '#control/control.ts'
 import { EtcdApi, type EtcdDeps, type EtcdKeyValue, fromEtcd, rangeOf, toEtcd } from './api.ts'
+import type { Logger } from '#io/logger.ts'
+import { trackCompaction } from './compaction.ts'
 import { watchEtcd } from './watch.ts'
 import { etcdEngine, grantOnce } from './writes.ts'
 
@@ -18,7 +20,7 @@ import { etcdEngine, grantOnce } from './writes.ts'
  */
 export function openEtcdControl(
   options: RetryTimeouts & { readonly addresses: readonly string[]; readonly namespace: string },
-  deps: RetryDeps & EtcdDeps,
+  deps: RetryDeps & EtcdDeps & { readonly log?: Logger },
 ): Control {
   const api = new EtcdApi(options, deps)
   const prefixes = { keys: `${options.namespace}/keys/`, sessions: `${options.namespace}/sessions/` }
@@ -30,6 +32,7 @@ export function openEtcdControl(
     value: fromEtcd(pair.value),
     revision: Number(pair.mod_revision),
   })
+  const isCompactedAt = trackCompaction(prefixes.keys, { ...deps, api })
   let atLeast = 0
   const trackRevision = (revision: number | string = 0): number =>
     (atLeast = Math.max(atLeast, Number(revision)))
@@ -88,6 +91,7 @@ export function openEtcdControl(
         yield events.map(({ type, kv }) => (type === 'DELETE' ? { ...itemOf(kv), value: null } : itemOf(kv)))
       }
     },
+    isCompacted: () => isCompactedAt(atLeast),
     close: () => api.close(),
   }
 }

@@ -60,8 +60,8 @@ export interface ServableFeed {
 }
 
 /**
- * A gateway group's record in the control store: its term, coordinator, voters and members. It is not written for
- * each block, nor to renew a term.
+ * A gateway group's record in the control store: its term, coordinator, voters and members. No head switch
+ * waits for it to be written, and a term needs no renewal.
  */
 export interface HeadRecord extends Term, Election {
   /** The step of the term's round in which `voters` last changed. Absent in a record of an earlier build. */

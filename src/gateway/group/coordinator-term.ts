@@ -53,6 +53,7 @@ export class CoordinatorTerm {
   #missed: { readonly index: number; readonly sinceMs: number } | undefined
   #isOutranked = false
   #ticks = 0
+  #floorDueMs = -Infinity
 
   constructor(term: HeadRecord, settings: CoordinatorTermSettings, deps: CoordinatorTermDeps) {
     this.state = createCoordinator(term, settings.leaseDurationMs, { ...settings, nowMs: deps.clock.nowMs() })
@@ -112,15 +113,21 @@ export class CoordinatorTerm {
    * answered.
    *
    * @param graceMs see `Followers.chooseVoters`
+   * @param isCompacted false if the store keeps its old revisions, so that regular writes would fill it
    */
-  prepareWrite(graceMs: number): Pick<HeadRecord, 'members' | 'floor' | 'voters' | 'votersStep'> {
+  prepareWrite(
+    graceMs: number,
+    isCompacted: boolean,
+  ): Pick<HeadRecord, 'members' | 'floor' | 'voters' | 'votersStep'> {
     const { state, followers } = this
     followers.chooseVoters(graceMs)
     this.#updateAuthority()
     const { writing, voters } = followers.authority
     if (writing !== undefined || JSON.stringify(voters) !== JSON.stringify(this.#written.voters))
       this.#written = { voters: writing ?? voters, votersStep: state.round.step }
-    this.step({ kind: 'read' })
+    const nowMs = this.#deps.clock.nowMs()
+    this.step({ kind: 'read', isFloorDue: isCompacted && nowMs >= this.#floorDueMs })
+    if (state.writing !== undefined) this.#floorDueMs = nowMs + state.leaseDurationMs
     return { ...(state.writing ?? state.ledger), ...this.#written }
   }
 

@@ -4,7 +4,7 @@
  * positions. The served head is paused while a replica of the other feed is queried
  * to check that its chain contains the served blocks.
  */
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import type { BlockRef } from '#chain/block/block-ref.ts'
 import { SWITCHED, type SwitchOrder } from './store.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
@@ -13,6 +13,7 @@ import type { Scope } from '#lib/scope.ts'
 import { type Coordinator, type CoordinatorInput, lastKnown } from '#gateway/head/leases/coordinator.ts'
 import { type GroupHead, switchesOf } from '#gateway/head/leases/messages.ts'
 import { type Objection, objectionByNumbers, objectionTo } from '#gateway/head/leases/succession.ts'
+import type { HeadDeps } from '#gateway/head/head.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { ServableFeed } from './codec.ts'
 import { type Feeds, parseFeedName } from './feeds.ts'
@@ -35,13 +36,8 @@ const OBJECTION_MESSAGES = {
   conflict: 'does not have the served finalized block: it follows another chain',
 } satisfies Record<Objection, string>
 
-export interface FeedSwitcherDeps {
+export interface FeedSwitcherDeps extends Pick<HeadDeps, 'hashAt'> {
   readonly feeds: Feeds
-  /**
-   * Reads a block hash on the chain of `at` from the replica at `address`, or else from a node. Resolves to undefined
-   * if it is not returned in time.
-   */
-  readonly hashAt: (address: string, at: GroupHead, number: number) => Promise<BlockHash | undefined>
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
@@ -238,11 +234,9 @@ export class FeedSwitcher {
     this.#attempt = undefined
     take(attempt)
     if (this.#state.writing?.floor !== to) return // the served head has moved meanwhile
-    log.warn('switching gateway group to another feed', {
-      from: this.#state.ledger.floor.feed,
-      to: to.feed,
-      block: to.head.number,
-    })
+    const [from, block] = [this.#state.ledger.floor.feed, to.head.number]
+    if (from === to.feed) log.warn('resuming gateway group at the end of its feed', { feed: from, block })
+    else log.warn('switching gateway group to another feed', { from, to: to.feed, block })
     metrics.feedSwitches.add(1)
     this.#waitsSinceMs = -Infinity
     this.#behind = undefined

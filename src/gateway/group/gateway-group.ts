@@ -42,11 +42,10 @@ import type { GroupSettings } from './options.ts'
 import { createLocalHead } from '#gateway/head/local-head.ts'
 import { ReadLease } from './read-lease.ts'
 import { shortenId } from './short-id.ts'
-import type { FeedSwitcherDeps } from './feed-switcher.ts'
 
 const NAME_CHARACTERS_MAX = 48
 
-export interface GatewayGroupDeps extends HeadDeps, GroupConnectionsDeps, Pick<FeedSwitcherDeps, 'hashAt'> {
+export interface GatewayGroupDeps extends HeadDeps, GroupConnectionsDeps {
   readonly control: GroupStore
   readonly hardState?: HardStateFile | undefined
 }
@@ -111,6 +110,8 @@ export class GatewayGroup implements Head {
   #isCutOff = false
   /** True if the coordinator's last head was below the one that the previous incarnation saved. */
   #isAheadOfGroup = false
+  /** The newest head to serve without a lease that is on disk. */
+  #savedOwn: GroupHead | undefined
   #limits: GroupLimits | undefined
   #storeFailure: Fault | undefined
   #dialFailure: Fault | undefined
@@ -531,6 +532,7 @@ export class GatewayGroup implements Head {
     const before = this.#current.head
     const head = this.#settings.consistency === 'session' ? this.#headOfSession() : this.#lease.head()
     if (head === undefined) return false
+    if (before === undefined) this.#current.finality.expect(this.#restored() ?? this.#election?.record?.floor)
     if (before === undefined || switchesOf(before) !== switchesOf(head))
       for (const move of this.#feeds.moves(head.feed)) this.#learn(move, head)
     const holders = this.#feeds.holders(head)
@@ -546,16 +548,24 @@ export class GatewayGroup implements Head {
   #headOfSession(): MarkedHead | undefined {
     const before = this.#current.head
     const leased = this.#lease.head()
-    if (!this.#isCutOff) return before?.isOwn && !(leased && hasReached(leased, before)) ? before : leased
+    if (!this.#isCutOff) {
+      this.#savedOwn = undefined
+      return before?.isOwn && !(leased && hasReached(leased, before)) ? before : leased
+    }
     const own = this.#own()
-    const last = before ?? this.#deps.durableHead?.restored(own?.feed)
-    const isShort =
-      own &&
-      last &&
-      (own.finalized.number < last.finalized.number ||
-        fallsShortOf(withinFeed(last), own, this.#feeds.rollbacksAt(own)))
-    const head: MarkedHead | undefined =
-      own && (last === undefined || (hasReached(own, last) && isLater(own, last) && !isShort)) ? own : last
+    const { durableHead } = this.#deps
+    const floor = own && this.#election?.record?.floor
+    const last = before ?? (floor ? latest(floor, this.#restored(floor)) : durableHead?.restored(own?.feed))
+    const mayFollow = (next: GroupHead): boolean =>
+      last === undefined ||
+      (hasReached(next, last) &&
+        isLater(next, last) &&
+        next.finalized.number >= last.finalized.number &&
+        !fallsShortOf(withinFeed(last), next, this.#feeds.rollbacksAt(next)))
+    const isMoving = own !== undefined && mayFollow(own)
+    if (isMoving) durableHead?.save(own, () => (this.#savedOwn = own))
+    const next = durableHead ? this.#savedOwn : own
+    const head: MarkedHead | undefined = next && mayFollow(next) ? next : isMoving ? before : last
     return head === undefined || head.isOwn ? head : { ...head, isOwn: true }
   }
 

@@ -387,7 +387,8 @@ export class LeaderElection {
     const { order } = stored
     const hasInherited = this.#deps.clock.nowMs() < lead.state.inheritedUntilMs
     const leaseMsMax = hasInherited ? record.leaseMsMax : this.#settings.leaseDurationMs
-    const next = { ...record, ...lead.prepareWrite(this.#graceMs()), leaseMsMax, isDoubted: false }
+    const changes = lead.prepareWrite(this.#graceMs(), this.#deps.control.isCompacted?.() ?? true)
+    const next = { ...record, ...changes, leaseMsMax, isDoubted: false }
     if (record.isDoubted) this.#deps.route.dialDoubters(record)
     if (lead.isWriting() || JSON.stringify(next) !== JSON.stringify(stored.record)) {
       if (!(await stored.writeRecord(next)) || lead !== this.lead) return

@@ -39,7 +39,7 @@ const orderShape = v.strictObject({
 })
 
 /** The subset of the control store that gateways use. They need neither its leases nor its watches. */
-export type GroupStore = Pick<Control, 'list' | 'write'>
+export type GroupStore = Pick<Control, 'list' | 'write' | 'isCompacted'>
 
 export interface StoredGroup {
   readonly record: HeadRecord | undefined

@@ -13,6 +13,7 @@ import {
   type HeadInput,
   type StallReason,
   holders,
+  rollbacksOf,
   type ServedHead,
   servedHead,
   step,
@@ -113,7 +114,7 @@ export function createFeedView(nonce: number, deps: FeedViewDeps, changed: () =>
     held: () => held,
     replicas: (load) => ({
       head: servedHead(state),
-      rollbacks: state.rollbacks,
+      rollbacks: rollbacksOf(state),
       hold: (head) => holdersOf(state, head).length > 0,
       isDisputed: held?.reason === STALL_MESSAGES.disputed,
       load,

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { type DecidedHead, NO_ROLLBACKS } from '#chain/block/decided-head.ts'
 import type { Clock } from '#io/clock.ts'
 import { createConditions } from '#telemetry/conditions.ts'
 import { type Logger, silent } from '#io/logger.ts'
@@ -10,7 +11,7 @@ import { createGatewayMetrics, GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
 import { block, headAt } from '#gateway/testing/stub-replica.ts'
 import { WITHOUT_NODES } from '#gateway/testing/without-nodes.ts'
 
-function rig(clock: Clock, log: Logger = silent) {
+function rig(clock: Clock, log: Logger = silent, hashAt = WITHOUT_NODES.hashAt) {
   const givenUp: string[] = []
   const meter = createMeterRegistry()
   const metrics = createGatewayMetrics(meter)
@@ -20,6 +21,7 @@ function rig(clock: Clock, log: Logger = silent) {
     metrics,
     conditions: createConditions(GATEWAY_CONDITIONS, { log, gauge: metrics.condition }),
     ...WITHOUT_NODES,
+    hashAt,
     requestFeedEnd: () => {},
     giveUp: (address) => givenUp.push(address),
     moved: () => {},
@@ -178,5 +180,55 @@ test('a gateway returns to a feed that has lost its tail, unless that has finali
     head.take({ kind: 'feedEnd', nonce: 2, next: 4 })
     head.take({ kind: 'tick' })
     assert.equal(head.served()?.head.number, branch === 0 ? 106 : 105)
+  }
+})
+
+function statusOf(id: string, head: DecidedHead, isAheadOfFeed = false) {
+  const rest = { applied: head.position + 1, routable: true, rollbacks: NO_ROLLBACKS }
+  return { kind: 'status', id, group: id, role: 'replica', head, isAheadOfFeed, ...rest } as const
+}
+
+const tooHigh = (position: number) => headAt(position, block(900 + position))
+const outvoted = [statusOf('r2', headAt(5)), statusOf('r3', headAt(5))]
+const goesBack = [statusOf('r1', headAt(6)), statusOf('r1', headAt(7))]
+
+for (const [story, inputs, served] of [
+  ['is outvoted and reads on', [...outvoted, statusOf('r1', tooHigh(6))], 108],
+  ['goes back and reads on', goesBack, 108],
+  ['is outvoted and reads no further', outvoted, 905],
+  ['finds that the feed has lost it', [...outvoted, statusOf('r1', tooHigh(6), true)], 905],
+  ['restarts lower', [{ kind: 'lost', id: 'r1' }, ...goesBack], 905],
+  [
+    'goes back after another has confirmed it',
+    [statusOf('r4', tooHigh(5)), { kind: 'lost', id: 'r4' }, ...goesBack],
+    905,
+  ],
+] as const)
+  test(`the high head of a sole replica ${served === 905 ? 'stays' : 'is left'} if that replica ${story}`, () => {
+    const { head } = rig(createVirtualClock())
+    head.take(statusOf('r1', tooHigh(5)))
+    head.take({ kind: 'feedEnd', nonce: 1, next: 6 })
+    assert.equal(head.served()?.head.number, 905)
+    for (const input of [...inputs, statusOf('r2', headAt(8)), statusOf('r3', headAt(8))]) head.take(input)
+    assert.equal(head.served()?.head.number, served)
+  })
+
+test('a gateway reports replicas that come back on a chain without its finalized block', async () => {
+  for (const branch of [0, 1]) {
+    const [clock, codes] = [createVirtualClock(), [] as unknown[]]
+    let reads = 0
+    const { head } = rig(
+      clock,
+      { ...silent, error: (_, fields) => void codes.push(fields?.['code']) },
+      async (_address, _at, number) => (++reads === 1 ? undefined : block(number, branch).hash),
+    )
+    head.take(statusOf('r1', headAt(5)))
+    head.take({ kind: 'feedEnd', nonce: 1, next: 6 })
+    head.take({ kind: 'lost', id: 'r1' })
+    for (const at of [6, 7, 8]) {
+      head.take(statusOf('r1', { ...headAt(at, block(100 + at, branch)), finalized: block(80 + at, branch) }))
+      await clock.advance(1)
+    }
+    assert.deepEqual([reads, codes], [2, branch === 0 ? [] : ['gateway/finality-reverted']])
   }
 })

@@ -17,6 +17,7 @@ import { createWaitQueue, type WaitQueue } from './waits.ts'
 import { createLocalHead } from './local-head.ts'
 import { FollowNode, type FollowPolicy, type NodesView, type ReplicasView } from './machine/follow-node.ts'
 import type { DurableHead } from './durable-head.ts'
+import { FinalityCheck, type FinalityCheckDeps } from './finality-check.ts'
 import { indexOf, withinFeed } from './leases/messages.ts'
 import { objectionByNumbers } from './leases/succession.ts'
 
@@ -70,7 +71,7 @@ export interface Head extends HeadView {
 /** `read` is about this feed. */
 export type NodeReports = NodesView & { readonly feed: string | undefined }
 
-export interface HeadDeps extends FeedViewDeps {
+export interface HeadDeps extends FeedViewDeps, FinalityCheckDeps {
   readonly followNode: FollowPolicy
   /** Undefined if the gateway has no directory to write to. */
   readonly durableHead?: DurableHead | undefined
@@ -109,6 +110,7 @@ export function createHead(nonce: number, deps: HeadDeps): Head {
   const first = (replicas: ReplicasView): DecidedHead | undefined => {
     const restored = deps.durableHead?.restored(feed)
     const known = restored && withinFeed(restored)
+    current.finality.expect(known)
     const head = follow.first(known, replicas, true)
     return head && known && !isNodeHead(head) ? next(known, replicas) : head
   }
@@ -176,9 +178,11 @@ export class CurrentHead<H extends DecidedHead = DecidedHead> {
   head: H | undefined
   holders: readonly string[] = []
   readonly outages = new Outages()
+  readonly finality: FinalityCheck
   readonly #deps: HeadDeps
 
   constructor(deps: HeadDeps) {
+    this.finality = new FinalityCheck(deps)
     this.#deps = deps
   }
 
@@ -191,6 +195,7 @@ export class CurrentHead<H extends DecidedHead = DecidedHead> {
     const before = this.head
     const holders = streams.map(([address]) => address)
     if (head === before && areEqual(holders, this.holders)) return false
+    if (before && !holders.some((one) => this.holders.includes(one))) this.finality.expect(before)
     this.head = head
     if (!areEqual(holders, this.holders)) this.holders = holders
     this.outages.update(streams, clock.nowMs())
@@ -198,6 +203,7 @@ export class CurrentHead<H extends DecidedHead = DecidedHead> {
     if (before !== undefined && sameHead(head, before)) return true
     countMove(metrics, log, before?.head, head.head)
     moved(head)
+    this.finality.check(head, holders[0])
     return true
   }
 

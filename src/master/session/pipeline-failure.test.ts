@@ -24,3 +24,11 @@ test('masters exit at least 30 s apart and within one round, whenever each has f
 test('a single master waits for no turn', () => {
   assert.equal(restartDelayMs('m1', ['m1'], { wallMs: 1e9, minMs: 0 }), 0)
 })
+
+test('after a lost tail, one master exits soon, and each of the others a full turn later', () => {
+  const ids = ['m2', 'm3', 'm1']
+  assert.deepEqual(
+    ids.map((id) => restartDelayMs(id, ids, { wallMs: 1e9, minMs: 0, isTruncated: true })),
+    [35_000, 65_000, 5_000],
+  )
+})

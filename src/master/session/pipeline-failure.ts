@@ -7,8 +7,8 @@ import { masterLimits } from '#master/limits.ts'
 import { type Session, setPhase } from './session.ts'
 
 const TURN_MS = masterLimits.restartTurnMs.value
-/** A restart is certain to cure a truncated feed, and the nodes are pruning the states of the lost blocks meanwhile. */
-const TRUNCATED_TURN_MS = 5_000
+/** A master that has lost power together with the feed gets this long to start, before the first of the others exits. */
+const FIRST_TURN_MS = 5_000
 /** After these faults, a master must not act as a member of its cluster at all. */
 const EXCLUDING =
   /^(options\/|handshake\/|store\/(foreign|locked)|master\/(fenced|duplicate-id|foreign-|quorum-mismatch|old-schema))/
@@ -20,18 +20,18 @@ export function mayOutlive({ options }: Session, error: unknown): boolean {
 
 /**
  * Returns the time until a master's next turn to restart, of at least `minMs`. Turns go by the wall clock, because the
- * masters may have lost the feed, which is all that connects them.
+ * masters may have lost the feed, which is all that connects them. They all find a truncated feed when it returns, so
+ * their turns then count from now: the nodes are pruning the states of the lost blocks until the first has restarted.
  */
 export function restartDelayMs(
   id: string,
   masters: readonly string[],
-  { wallMs, minMs, turnMs = TURN_MS }: Record<'wallMs' | 'minMs', number> & { readonly turnMs?: number },
+  { wallMs, minMs, isTruncated }: Record<'wallMs' | 'minMs', number> & { readonly isTruncated?: boolean },
 ): number {
   const order = [...new Set([id, ...masters])].sort()
-  const roundMs = order.length * turnMs
-  return order.length === 1
-    ? minMs
-    : minMs + roundMs - ((wallMs + minMs - order.indexOf(id) * turnMs) % roundMs)
+  if (order.length === 1) return minMs
+  const [offsetMs, roundMs] = [order.indexOf(id) * TURN_MS, order.length * TURN_MS]
+  return minMs + (isTruncated ? FIRST_TURN_MS + offsetMs : roundMs - ((wallMs + minMs - offsetMs) % roundMs))
 }
 
 /** Reports the failure, and resolves when the master should exit or the signal is aborted. */
@@ -45,8 +45,7 @@ export async function forwardUntilRestart(
   // Another restart is unlikely to cure a fault that has kept this run from reaching the node's head.
   const mayRecur = session.processedHead === undefined && faultCode(error) !== 'feed/replaced' && !isTruncated
   const minMs = mayRecur ? masterLimits.restartBackoffMs.value : 0
-  const turnMs = isTruncated ? TRUNCATED_TURN_MS : TURN_MS
-  const delayMs = restartDelayMs(session.options.id, masters, { wallMs: clock.wallMs(), minMs, turnMs })
+  const delayMs = restartDelayMs(session.options.id, masters, { wallMs: clock.wallMs(), minMs, isTruncated })
   session.heartbeatNow = session.onFinality = session.clusterHead = () => undefined
   setPhase(session, 'syncing')
   session.conditions.set('master/pipeline-failed', true, {

@@ -57,7 +57,7 @@ export function openControl(
   const deps = { clock: createClock(), random: createRandom(), peers }
   const tls = readEtcdTls(settings, scheme)
   if (scheme !== undefined)
-    return openEtcdControl({ ...options, namespace }, { ...deps, gateway: createEtcdGateway(tls) })
+    return openEtcdControl({ ...options, namespace }, { ...deps, log, gateway: createEtcdGateway(tls) })
   installCommittedWasm() // the handshake needs its hash functions
   const call = {
     role: 'operator',

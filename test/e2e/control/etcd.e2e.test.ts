@@ -15,6 +15,8 @@ import { needs } from '#test/support/prerequisites.ts'
 import { startSilentProxy } from '#test/support/silent-proxy.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { postJson, startControlRig } from './rig.ts'
+import { EtcdApi } from '#control/etcd/api.ts'
+import { trackCompaction } from '#control/etcd/compaction.ts'
 
 const WAIT_MS = 60_000
 
@@ -86,6 +88,25 @@ test('the Control interface works on a real etcd', needs('etcd'), async (t) => {
     await roundTrip('first')
     stop.abort()
     await watch.return?.()
+  })
+  await t.test('trackCompaction allows regular writes only once old revisions are gone', async (t) => {
+    const { port } = await rig.leader()
+    const clock = createClock()
+    const api = new EtcdApi(
+      { addresses: [`127.0.0.1:${port}`], namespace: 'test' },
+      { clock, gateway: createEtcdGateway(undefined) },
+    )
+    t.after(() => api.close())
+    const { revision } = await control.list('none')
+    const warned = Promise.withResolvers<string>()
+    const before = trackCompaction('key', { api, clock, log: { ...silent, warn: warned.resolve } }, 4)
+    assert.equal(before(revision), false)
+    assert.match(await warned.promise, /auto-compaction/)
+    assert.equal(before(revision), false)
+    await postJson(port, '/v3/kv/compaction', { revision: revision - 1 })
+    const after = trackCompaction('key', { api, clock }, 4)
+    for (let i = 0; i < 500 && !after(revision); i++) await clock.sleep(20)
+    assert.deepEqual([after(revision), after(revision + 2), api.failovers], [true, false, 0])
   })
   await t.test('a watch from a compacted revision is rejected', async () => {
     await postJson((await rig.leader()).port, '/v3/kv/compaction', {

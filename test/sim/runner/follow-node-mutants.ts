@@ -59,8 +59,8 @@ export const followNodeMutants: readonly (Mutant | TestedMutant)[] = [
   inTest(GROUP_TEST, 'does not return to the end', [
     'the record does not say that the group follows',
     COORDINATOR,
-    ' && isNodeHead(floor) === isNodeHead(ledger.floor)',
-    '',
+    'isNodeHead(floor) !== isNodeHead(ledger.floor)',
+    'false',
   ]),
   inTest(GROUP_TEST, 'load of all gateways', [
     "one gateway's load stands for all",

@@ -1,5 +1,5 @@
 /**
- * State machine of the coordinator for one term (rules C1 to C8 and T0 to T3 in README.md). It issues read
+ * State machine of the coordinator for one term (rules C1 to C10 and T0 to T3 in README.md). It issues read
  * leases on a single head, and switches to the next head only after every lease was returned or has expired.
  * Inputs are always recorded, but nothing is sent or decided without authority. All times are readings of the
  * coordinator's monotonic clock.
@@ -120,8 +120,10 @@ export type CoordinatorInput =
    * not blamed on other gateways.
    */
   | { readonly kind: 'tick'; readonly timeoutTicks: number }
-  /** The control store has answered a read, or has confirmed the pending write. */
-  | { readonly kind: 'read' | 'recorded' }
+  /** The control store has answered a read. `isFloorDue` makes a later served head enough for a write (C10). */
+  | { readonly kind: 'read'; readonly isFloorDue?: boolean }
+  /** The control store has confirmed the pending write. */
+  | { readonly kind: 'recorded' }
 
 export interface Send {
   readonly to: string
@@ -206,7 +208,7 @@ export function stepCoordinator(view: Coordinator, input: CoordinatorInput, nowM
     ...finishHeadSwitch(view, nowMs),
   ]
   // A gateway gets no lease while its removal is pending, so no write starts while the control store is down.
-  if (input.kind === 'read') view.writing ??= nextLedger(view, nowMs)
+  if (input.kind === 'read') view.writing ??= nextLedger(view, nowMs, input.isFloorDue)
   return sends
 }
 
@@ -416,7 +418,7 @@ function enter(view: Coordinator, phase: Coordinator['phase']): void {
  * C1 and C6: adds the gateways that request leases and removes those that have left. Returns undefined if
  * nothing changes.
  */
-function nextLedger(view: Coordinator, nowMs: number): Ledger | undefined {
+function nextLedger(view: Coordinator, nowMs: number, isFloorDue = false): Ledger | undefined {
   const { phase, gateways, ledger, leaseDurationMs } = view
   // A record that was lost or restored may predate a feed switch.
   if (switchesOf(lastKnown(view)) > switchesOf(ledger.floor)) return { ...ledger, floor: lastKnown(view) }
@@ -427,6 +429,7 @@ function nextLedger(view: Coordinator, nowMs: number): Ledger | undefined {
   const hasSameMembers =
     gateways.size === ledger.members.length && ledger.members.every((id) => gateways.has(id))
   // C9: a successor must know that the end of the feed is no bound.
-  if (hasSameMembers && isNodeHead(floor) === isNodeHead(ledger.floor)) return undefined
+  const isFloorStale = isFloorDue ? floor !== ledger.floor : isNodeHead(floor) !== isNodeHead(ledger.floor)
+  if (hasSameMembers && !isFloorStale) return undefined
   return { members: [...gateways.keys()], floor }
 }

@@ -33,6 +33,7 @@ import {
   recordStatus,
   votersAt,
 } from './streams.ts'
+import { type SoleClaim, trackSoleClaim, withOverruled } from './sole-claim.ts'
 
 /** Retry interval for requesting the end of the feed. */
 export const FEED_END_RETRY_MS = 500
@@ -80,6 +81,7 @@ export interface ServedHead extends Streams {
   startEnd: number | undefined
   /** As reported by the replicas that had the served head when it was chosen. */
   rollbacks?: Rollbacks | undefined
+  soleClaim?: SoleClaim | undefined
   requestedMs: number
   /** When the head last moved, or became free to move. A stall is timed from then. */
   movedMs: number
@@ -123,7 +125,12 @@ export function hasLostHead(view: ServedHead, served: DecidedHead): boolean {
   const isEarlier = own.position < served.position
   // A node head may have the position of a record that decided nothing.
   if (isNodeHead(served)) return isEarlier && (view.startEnd as number) <= served.position
-  return isEarlier || fallsShortOf(served, own, view.rollbacks)
+  return isEarlier || fallsShortOf(served, own, rollbacksOf(view))
+}
+
+/** Returns what explains a served head that is lower than an earlier one. */
+export function rollbacksOf(view: ServedHead): Rollbacks | undefined {
+  return withOverruled(view.rollbacks, view.soleClaim)
 }
 
 /** Returns the ids of the streams that can serve the served head; none while no head is served. */
@@ -166,6 +173,9 @@ export function step(view: ServedHead, input: HeadInput): HeadEffect[] {
   requestFeedEnd(view, nowMs, effects)
   const heads = countClaims(view, nowMs, effects)
   propose(view, heads, nowMs, effects)
+  const served = servedHead(view)
+  const isNew = effects.some(({ kind }) => kind === 'serve')
+  view.soleClaim = served && trackSoleClaim(view, view.soleClaim, { head: served, isNew })
   detectStall(view, heads, nowMs, effects)
   arm(view, heads, nowMs, effects)
   return effects
