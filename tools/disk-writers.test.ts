@@ -20,7 +20,6 @@ const DIRECT = {
     'telemetry/node/line-file.ts',
   ],
   'they write a marker or a hint, which may be lost': [
-    'service/repair/crash-loop.ts',
     'service/repair/scrub.ts',
     'service/snapshot/locations.ts',
     'store/lmdb/set-aside.ts',

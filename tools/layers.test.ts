@@ -52,7 +52,6 @@ const WITHOUT_CHANNEL = {
     'runtime/worker-entry',
     'service/master/import',
     'service/repair/open-refillable',
-    'service/repair/workers/probe',
     'service/snapshot/forked-run',
     'service/snapshot/scheduled-run',
   ],

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
-import { existsSync, mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import fs, { existsSync, mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
+import { syncBuiltinESMExports } from 'node:module'
+import { constants, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -10,23 +11,22 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { Runtime } from '#runtime/runtime.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import { silent } from '#io/logger.ts'
-import { createClock } from '#io/node/clock/clock.ts'
 import { reading, type Table, TABLES } from '#io/storage/key-value.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { openScope } from '#lib/scope.ts'
 import { SHORTEST_WINDOW } from '#replica/sync/follow/state-history.ts'
 import { checkStore } from '#service/replica/check.ts'
 import { u32 } from '#store/codec/bytes.ts'
-import { dataFile } from '#store/lmdb/data-file.ts'
+import { dataFile, META_PAGES, PAGE_BYTES } from '#store/lmdb/data-file.ts'
 import {
   markDamaged,
+  markIfUnreadable,
   repairReason,
   setAsideBytes,
   setAsideFiles,
   setAsideIfDamaged,
 } from '#store/lmdb/set-aside.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
-import { probeAfterCrashes } from './crash-loop.ts'
 import { openRefillable, openWatched } from './open-refillable.ts'
 import { startRepair, storesIn } from './repair.ts'
 import { type Pass, repeatPasses } from './scrub-schedule.ts'
@@ -223,31 +223,49 @@ test('after exitOnDamage, no thread can catch damage', async (t) => {
   }
 })
 
-test('after repeated crashes, only a store whose reader crashes is marked', async (t) => {
-  const dataPath = newDirectory(t)
-  const names = ['healthy', 'SIGKILL', 'early', 'once', 'SIGBUS', 'SIGABRT']
-  const stores = await Promise.all(names.map((name) => fill(join(dataPath, name))))
-  // The probe sends itself the signal in its store's name.
-  const preload = join(dataPath, 'crash.cjs')
-  writeFileSync(
-    preload,
-    `const [name, { send }] = [require('node:path').basename(process.argv[2]), process]
-    process.chdir(__dirname)
-    if (name === 'early') process.kill(process.pid, 'SIGABRT')
-    const isFirst = name === 'once' && require('node:fs').mkdirSync('crashed', { recursive: true })
-    const signal = isFirst ? 'SIGABRT' : name
-    if (signal.startsWith('SIG')) process.send = (message) => send.call(process, message, () => process.kill(process.pid, signal))`,
-  )
-  process.execArgv.push(`--require=${preload}`)
-  t.after(() => process.execArgv.pop())
-  const [scope, runs] = [openScope('test'), join(dataPath, 'unfinished-runs')]
-  t.after(() => scope.close())
-  const start = () => probeAfterCrashes({ dataPath, stores }, { log: silent, clock: createClock(), scope })
-  for (let i = 0; i < 3; i++) await start()
-  assert.deepEqual([readFileSync(runs, 'utf8'), stores.some(isMarked)], ['3', false])
-  writeFileSync(runs, '100')
-  await start()
-  assert.deepEqual(stores.map(isMarked), [false, false, false, false, true, true])
-  await scope.close()
-  assert.ok(!existsSync(runs))
+const IO_ERROR = Object.assign(new Error('EIO'), { errno: -constants.errno.EIO, syscall: 'read' })
+
+/** Fails the reads of the page at `offset` in every file, so many times. */
+function failReads(t: TestContext, offset: number, times = Number.POSITIVE_INFINITY): Disposable {
+  const { readSync } = fs
+  t.mock.method(fs, 'readSync', (...args: [number, Buffer, number, number, number]) => {
+    if (Math.floor(args[4] / PAGE_BYTES) === Math.floor(offset / PAGE_BYTES) && times-- > 0) throw IO_ERROR
+    return readSync(...args)
+  })
+  syncBuiltinESMExports()
+  return { [Symbol.dispose]: () => (t.mock.restoreAll(), syncBuiltinESMExports()) }
+}
+
+test('after SIGBUS, only the store that has raised it is marked, and only if that page is unreadable', async (t) => {
+  for (const isUnreadable of [true, false]) {
+    const stores = await Promise.all([newDirectory(t), newDirectory(t)].map(fill))
+    const file = dataFile(stores[1] as string)
+    const intact = readFileSync(file)
+    const offset = intact.indexOf('<logs>')
+    // A page beyond the end of a file raises the same signal as one that the disk cannot read.
+    const script = `import { truncateSync } from 'node:fs'
+      import { openWatched } from '${import.meta.resolve('./open-refillable.ts')}'
+      const [, tx] = ${JSON.stringify(stores)}.map((path) => openWatched({ path, mode: 'reader', durable: true }).read())
+      tx.get('logs', Uint8Array.of(0))
+      truncateSync('${file}', ${2 * PAGE_BYTES})
+      tx.get('logs', Uint8Array.of(0))`
+    assert.equal(spawnSync(process.execPath, ['--input-type=module', '-e', script]).signal, 'SIGBUS')
+    writeFileSync(file, intact)
+    using _ = failReads(t, isUnreadable ? offset : offset + PAGE_BYTES)
+    stores.forEach(markIfUnreadable)
+    assert.deepEqual([stores.map(isMarked), existsSync(`${file}.bus-error`)], [[false, isUnreadable], false])
+  }
+})
+
+test('an unreadable meta page marks its store, unless the error passes or the whole disk fails', async (t) => {
+  for (const offset of META_PAGES)
+    for (const fault of ['sector', 'once', 'disk']) {
+      const path = await fill(newDirectory(t))
+      // Unsynced writes still reach the page cache.
+      if (fault === 'disk') t.mock.method(fs, 'fsyncSync', () => assert.fail(IO_ERROR))
+      using _ = failReads(t, offset, fault === 'once' ? 1 : undefined)
+      if (fault === 'disk') assert.throws(() => markIfUnreadable(path), IO_ERROR)
+      else markIfUnreadable(path)
+      assert.equal(isMarked(path), fault === 'sector', fault)
+    }
 })

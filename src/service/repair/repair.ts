@@ -20,13 +20,13 @@ import { dataFile } from '#store/lmdb/data-file.ts'
 import {
   finishRepair,
   markIfTruncated,
+  markIfUnreadable,
   repairReason,
   setAsideFiles,
   setAsideIfDamaged,
 } from '#store/lmdb/set-aside.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { createConditions } from '#telemetry/conditions.ts'
-import { probeAfterCrashes } from './crash-loop.ts'
 import { ifPossible } from '#io/node/disk/if-possible.ts'
 import type { ScrubThreadData } from './workers/scrub.ts'
 import { floorOf, type FloorOptions } from '#io/storage/disk-floor.ts'
@@ -55,13 +55,14 @@ interface RepairDeps extends Pick<Runtime, 'log' | 'clock' | 'meter' | 'scope'> 
  */
 export async function startRepair(options: RepairOptions, deps: RepairDeps): Promise<void> {
   const directory = { ...options, stores: storesIn(options) }
-  for (const path of directory.stores)
-    await addChecksums({ path, floorBytes: floorOf('blocks', options) }, deps.log, deps.scope.signal)
-  directory.stores.forEach(markIfTruncated)
-  directory.stores.forEach(setAsideIfDamaged)
-  await probeAfterCrashes(directory, deps)
+  for (const path of directory.stores) {
+    markIfTruncated(path)
+    markIfUnreadable(path)
+    if (repairReason(path, 'damaged') === undefined)
+      await addChecksums({ path, floorBytes: floorOf('blocks', options) }, deps.log, deps.scope.signal)
+    setAsideIfDamaged(path)
+  }
   deps.scope.signal.throwIfAborted()
-  directory.stores.forEach(setAsideIfDamaged)
   deps.scope.spawn('watch for damage', (signal) => watch(options, deps, signal))
   deps.scope.spawn('scrub', (signal) => runScrub(directory, deps, signal))
 }

@@ -8,11 +8,34 @@
  *
  * Each step is a rename, so a repair continues after a kill or a power cut.
  */
-import { existsSync, fsyncSync, globSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import {
+  existsSync,
+  fsyncSync,
+  globSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
+import { constants } from 'node:os'
+import { basename, join } from 'node:path'
 import { lockDirectory } from '#io/node/disk/directory-lock.ts'
-import { bytesOnDisk, damaged, dataFile, discardStore, PAGE_BYTES, withFile } from './data-file.ts'
+import {
+  bytesOnDisk,
+  damaged,
+  dataFile,
+  discardStore,
+  lockFile,
+  META_PAGES,
+  PAGE_BYTES,
+  readAt,
+  withFile,
+} from './data-file.ts'
 import { ifPossible } from '#io/node/disk/if-possible.ts'
+
+/** The last is Linux's EUCLEAN. File systems return it, or EBADMSG, if their own records of a file are damaged. */
+const UNREADABLE = [constants.errno.EIO, constants.errno.EBADMSG, 117]
 
 /** Records that the store in the directory `path` is damaged. On a full disk, the empty marker is enough. */
 export function markDamaged(path: string, reason: string): void {
@@ -23,6 +46,37 @@ export function markDamaged(path: string, reason: string): void {
 export function markIfTruncated(path: string): void {
   const { size = Number.POSITIVE_INFINITY } = statSync(dataFile(path), { throwIfNoEntry: false }) ?? {}
   if (size < 2 * PAGE_BYTES) markDamaged(path, damaged(path, 'its file is truncated').message)
+}
+
+/**
+ * Marks a store if the disk cannot read its meta pages, or the page at which SIGBUS has last ended a process
+ * (vendor/lmdb/bus-errors.h). No thread of this process may have the store open.
+ *
+ * @throws the error of a write if the whole disk is failing, because the store may then be intact
+ */
+export function markIfUnreadable(path: string): void {
+  for (const file of [dataFile(path), lockFile(path)]) {
+    const hint = `${file}.bus-error`
+    const recorded = ifPossible(() => readFileSync(hint))
+    const offsets = file === dataFile(path) ? [...META_PAGES] : []
+    if (recorded?.length === 8) offsets.push(recorded.readUIntLE(0, 6))
+    for (const offset of offsets.filter((at) => isUnreadable(file, at))) {
+      writeFileSync(hint, recorded ?? Uint8Array.of(0), { flush: true }) // shows that the disk works
+      if (isUnreadable(file, offset))
+        markDamaged(path, damaged(path, `the disk cannot read byte ${offset} of ${basename(file)}`).message)
+    }
+    ifPossible(() => rmSync(hint))
+  }
+}
+
+function isUnreadable(path: string, offset: number): boolean {
+  try {
+    withFile(path, 'r', (file) => readAt(file, offset, 1))
+    return false
+  } catch (error) {
+    // Opening the store reports any other error.
+    return UNREADABLE.includes(-((error as NodeJS.ErrnoException).errno ?? 0))
+  }
 }
 
 /** Returns the reason for a store's repair if it is at this stage, or else undefined. */
