@@ -21,6 +21,7 @@ const DIRECT = {
   ],
   'they write a marker or a hint, which may be lost': [
     'service/repair/scrub.ts',
+    'service/repair/wrong-state.ts',
     'service/snapshot/locations.ts',
     'store/lmdb/set-aside.ts',
   ],

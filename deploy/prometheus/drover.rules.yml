@@ -278,7 +278,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: the copy of the state does not match the state root: state is fetched from the node until the copy is repaired"
+          summary: "{{ $labels.instance }}: the copy of the state does not match the state root: other replicas or the node serve state until it is repaired"
           description: The replica copies the state again; if it is based on a snapshot, create a new one from another replica.
           runbook: docs/operations/runbooks.md#drovertriemismatch
       - alert: DroverReplicaWrongState
@@ -288,7 +288,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }}: the store does not match the state root, and no new copy of the state has helped: this replica is out of service"
-          description: Fence the master that published a wrong delta, or give the replica a correct source of state and remove its data directory.
+          description: The store is rebuilt once; if this persists, fence the master that published a wrong delta or give the replica a correct source of state, and remove its data directory.
           runbook: docs/operations/runbooks.md#droverreplicawrongstate
       - alert: DroverBackfillStalled
         expr: drover_replica_condition{code="backfill/stalled"} == 1

@@ -118,7 +118,7 @@ export const CONDITIONS = {
   },
   'trie/mismatch': {
     message:
-      'the copy of the state does not match the state root: state is fetched from the node until the copy is repaired',
+      'the copy of the state does not match the state root: other replicas or the node serve state until it is repaired',
     resolved: 'the copy of the state is no longer known to be wrong',
     remedy:
       'the replica copies the state again; if it is based on a snapshot, create a new one from another replica',
@@ -130,7 +130,7 @@ export const CONDITIONS = {
       'the store does not match the state root, and no new copy of the state has helped: this replica is out of service',
     resolved: 'the store matches the state root again',
     remedy:
-      'fence the master that published a wrong delta, or give the replica a correct source of state and remove its data directory',
+      'the store is rebuilt once; if this persists, fence the master that published a wrong delta or give the replica a correct source of state, and remove its data directory',
     ready: 'unready',
     level: 'error',
   },

@@ -9,6 +9,7 @@ import { hasApplied, type StateSyncMarker } from '#store/base-state/sync-marker.
 import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
+import { isTrusted } from '#store/base-state/repair-marker.ts'
 
 /**
  * Runs `read` on a store snapshot for which the synced state is valid.
@@ -35,7 +36,7 @@ export function withSyncedState<T>(
  * @throws Fault state-sync/not-ready
  */
 export function requireTrusted(snapshot: Snapshot): void {
-  if (snapshot.repairMarker().verdict !== 'trusted')
+  if (!isTrusted(snapshot.repairMarker()))
     throw notReady('replica has found its state to be wrong, and has not repaired it yet')
 }
 

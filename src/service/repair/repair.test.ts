@@ -19,6 +19,7 @@ import { checkStore } from '#service/replica/check.ts'
 import { u32 } from '#store/codec/bytes.ts'
 import { dataFile, META_PAGES, PAGE_BYTES } from '#store/lmdb/data-file.ts'
 import {
+  finishRepair,
   markDamaged,
   markIfUnreadable,
   repairReason,
@@ -31,6 +32,7 @@ import { openRefillable, openWatched } from './open-refillable.ts'
 import { startRepair, storesIn } from './repair.ts'
 import { type Pass, repeatPasses } from './scrub-schedule.ts'
 import { scanStore, scanStoreAt, scrub } from './scrub.ts'
+import { acceptReplacement, replaceWrongStore } from './wrong-state.ts'
 
 const WRITER = { mode: 'writer', durable: true } as const
 const KEY = Uint8Array.of(0)
@@ -220,6 +222,18 @@ test('after exitOnDamage, no thread can catch damage', async (t) => {
     const { signal, stdout, stderr } = spawnSync(process.execPath, [script], { encoding: 'utf8' })
     assert.match(stderr, /\[store\/damaged\]/)
     assert.deepEqual([signal, stdout, isMarked(path)], ['SIGKILL', '', true])
+  }
+})
+
+test('a wrong store is replaced, but its replacement only once that has been verified', async (t) => {
+  const path = await fill(newDirectory(t))
+  const isReplaced = (): boolean => (replaceWrongStore(path), isMarked(path))
+  for (const isRefilled of [false, true, false]) {
+    assert.ok(isReplaced())
+    await fill(path)
+    if (isRefilled) finishRepair(path)
+    assert.ok(!isReplaced())
+    acceptReplacement(path)
   }
 })
 

@@ -12,6 +12,7 @@ import { removedFrame } from '#store/progress/removed-blocks.ts'
 import { commonAncestorNumber, readPlan } from '#store/progress/commit-plan.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
+import { isTrusted } from '#store/base-state/repair-marker.ts'
 
 export interface PinnedBlock {
   readonly point: JoinPoint
@@ -68,7 +69,7 @@ function pointOf(view: Snapshot): JoinPoint {
     throw notReady(
       'replica does not have the full state: let state sync finish (--state sync or --state-from)',
     )
-  if (view.repairMarker().verdict !== 'trusted')
+  if (!isTrusted(view.repairMarker()))
     throw notReady("replica's state does not match its state root: wait until it has been repaired")
   const point = view.joinPoint()
   if (point === undefined) throw notReady('store has too many non-canonical blocks')

@@ -22,6 +22,14 @@ export interface RepairMarker {
   readonly copyNumberMin: number
 }
 
+/**
+ * Reports whether the store's state may be served. A root does not say which value is wrong, so after a mismatch none
+ * is served until the root matches again, not even on a new base.
+ */
+export function isTrusted({ verdict, attempts }: RepairMarker): boolean {
+  return verdict === 'trusted' && attempts === 0
+}
+
 export function readRepairMarker(tx: Pick<ReadTx, 'get'>): RepairMarker {
   const row = tx.get('meta', REPAIR_KEY)
   if (row === undefined) return { verdict: 'trusted', attempts: 0, copyNumberMin: 0 }
@@ -32,7 +40,8 @@ export function readRepairMarker(tx: Pick<ReadTx, 'get'>): RepairMarker {
 export function updateRepairMarker(tx: WriteTx, status: Status, change: Partial<RepairMarker>): void {
   const before = readRepairMarker(tx)
   const after = { ...before, ...change }
-  if (after.verdict !== before.verdict) status.repairedAt = status.heads.head.number
+  if (after.verdict !== before.verdict || isTrusted(after) !== isTrusted(before))
+    status.repairedAt = status.heads.head.number
   putMarker(tx, after)
 }
 

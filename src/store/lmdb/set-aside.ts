@@ -39,7 +39,7 @@ const UNREADABLE = [constants.errno.EIO, constants.errno.EBADMSG, 117]
 
 /** Records that the store in the directory `path` is damaged. On a full disk, the empty marker is enough. */
 export function markDamaged(path: string, reason: string): void {
-  ifPossible(() => writeFileSync(join(path, 'damaged'), reason, { flag: 'wx' }))
+  ifPossible(() => writeFileSync(join(path, 'damaged'), reason, { flag: 'wx', flush: true }))
 }
 
 /** Marks a store that lacks its meta pages, which readers take for one that is just being created. */

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import test from 'node:test'
+import test, { mock } from 'node:test'
 import '#test/support/wasm.ts'
 import { refOf } from '#chain/block/frame.ts'
 import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
@@ -21,14 +21,20 @@ import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 import { runCall } from './run-call.ts'
+import type { RepairMarker } from '#store/base-state/repair-marker.ts'
 
 const SHANGHAI = configAtFork('shanghai', 31_337)
 
 /** A replica with five blocks. It returns what happens to a call: `answered`, or the reason for forwarding it. */
-function replica(withoutRules: readonly number[], json: object = SHANGHAI) {
+function replica(
+  withoutRules: readonly number[],
+  json: object = SHANGHAI,
+  marker: Partial<RepairMarker> = {},
+) {
   const [chain, methods] = [createChainBuilder(), createMethods('test')]
   const store = openStore(memoryKeyValue(), { compress: stored })
   store.initialise(chain.identity, chain.genesis)
+  store.commit((writer) => writer.repair(marker))
   const frames = [1, 2, 3, 4, 5].map(() => chain.next({ logs: [[]] }))
   for (const [i, frame] of frames.entries())
     store.commit((writer) =>
@@ -36,10 +42,15 @@ function replica(withoutRules: readonly number[], json: object = SHANGHAI) {
     )
   const last = frames.at(-1)?.block ?? assert.fail()
   const head = refOf(last.header)
+  const stateReads = mock.fn()
   const attempt = (method: string, params: readonly unknown[]) =>
     inSnapshot(store, (snapshot) => {
       const context: RpcContext = {
-        snapshot,
+        snapshot: {
+          ...snapshot,
+          stateAt: (number) => (stateReads(), snapshot.stateAt(number)),
+          valueAt: (number, key) => (stateReads(), snapshot.valueAt(number, key)),
+        },
         head: { position: 5, head, safe: head, finalized: refOf(chain.genesis.header) },
         announcedNumber: head.number,
         config: parseChainConfig(json),
@@ -58,7 +69,7 @@ function replica(withoutRules: readonly number[], json: object = SHANGHAI) {
     const { item, errorCode } = attempt(method, params)
     return item.kind === 'forward' ? item.reason : `answered${errorCode ?? ''}`
   }
-  return { attempt, outcome, last }
+  return { attempt, outcome, last, stateReads }
 }
 
 const WHO = toHex(makeAddress(1))
@@ -121,6 +132,24 @@ test('at a block without rules, exactly the methods that run code or apply a fee
     const params = given.map((value) => named.get(value) ?? value)
     assert.equal(without.outcome(method, ...params), expected, method)
     assert.notEqual(withRules.outcome(method, ...params), 'no_rules', method)
+  }
+})
+
+test('no method reads state from a mismatch until the root matches, and the others are still served', () => {
+  for (const marker of [{ verdict: 'wrongBase' }, { verdict: 'wrongRows' }, { attempts: 2 }] as const) {
+    const [wrong, right] = [replica([], SHANGHAI, marker), replica([])]
+    const named = new Map<unknown, unknown>([
+      [HASH, right.last.header.hash],
+      [TRANSACTION, toHex(right.last.transactions[0]?.hash ?? assert.fail())],
+    ])
+    for (const [method, [, ...given]] of Object.entries(OUTCOMES)) {
+      const params = given.map((value) => named.get(value) ?? value)
+      right.stateReads.mock.resetCalls()
+      const [actual, usual] = [wrong, right].map(({ outcome }) => outcome(method, ...params))
+      assert.equal(wrong.stateReads.mock.callCount(), 0, method)
+      if (usual !== 'answered') continue
+      assert.equal(actual === 'answered', right.stateReads.mock.callCount() === 0, method)
+    }
   }
 })
 

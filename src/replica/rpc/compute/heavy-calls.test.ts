@@ -337,9 +337,9 @@ test('a suspended call gets a share of a thread whose event loop is slow', async
 
 test('a suspended call starts again if a repair or a late fork changes what it may have read', async () => {
   type Replica = ReturnType<typeof replica>
-  const changes: readonly (readonly [(at: Replica) => void, number])[] = [
+  const changes: readonly (readonly [(at: Replica) => void, number | undefined])[] = [
     [({ write }) => write(() => {}), 1],
-    [({ write }) => write((writer) => writer.repair({ verdict: 'wrongBase' })), 2],
+    [({ write }) => write((writer) => writer.repair({ verdict: 'wrongBase' })), undefined],
     [({ write }) => write((writer) => writer.repair({ copyNumberMin: 1 })), 2],
     [({ sharedStatus }) => sharedStatus.incrementForksRevision(), 2],
   ]
@@ -353,7 +353,8 @@ test('a suspended call starts again if a repair or a late fork changes what it m
         change(at)
       }
       const { numbers } = await at.requestAs(isFromGateway ? { head: at.servedHead() } : {}, HEAVY)
-      assert.deepEqual(numbers, [isFromGateway ? 1 : expected])
+      if (expected === undefined) assert.ok(!numbers.some(Number.isInteger), 'wrong state yields no result')
+      else assert.deepEqual(numbers, [isFromGateway ? 1 : expected])
     }
 })
 

@@ -4,7 +4,7 @@ import { type BlockSelector, blockSelector, readParams, required } from '#rpc/de
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
-import { findNumber, headerAt } from '#replica/rpc/view/rpc-context.ts'
+import { findNumber, headerAt, requireTrustedState } from '#replica/rpc/view/rpc-context.ts'
 import { offloadLargeBlock } from './block.ts'
 import { blockDelta } from './block-delta.ts'
 import { storageRange } from './storage-range.ts'
@@ -45,6 +45,7 @@ export const droverMethods = {
     }
     if (snapshot.isInGap(number) || snapshot.isInGap(number - 1))
       throw failed('server', `the changes of block ${number} are not available: it is in a gap of the feed`)
+    requireTrustedState(snapshot)
     offloadLargeBlock(context, number)
     return {
       ...refJson({ number, hash: snapshot.hashAt(number) as BlockRef['hash'] }),

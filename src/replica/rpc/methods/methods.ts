@@ -35,6 +35,7 @@ import { rawMethods } from './raw.ts'
 import { stateMethods } from './state.ts'
 import { traceMethods } from './trace.ts'
 import { transactionMethods } from './transaction.ts'
+import { isTrusted } from '#store/base-state/repair-marker.ts'
 
 type LocalMethod = {
   [M in keyof typeof METHODS]: (typeof METHODS)[M]['where'] extends 'master' | 'filter' ? never : M
@@ -127,9 +128,7 @@ function capabilities({ head, snapshot }: RpcContext): never {
     result: {
       head: { number: quantityText(head.head.number), hash: head.head.hash },
       state:
-        hasAllState && snapshot.repairMarker().verdict === 'trusted'
-          ? from(snapshot.historyFrom)
-          : { disabled: true },
+        hasAllState && isTrusted(snapshot.repairMarker()) ? from(snapshot.historyFrom) : { disabled: true },
       tx: chain,
       logs: chain,
       receipts: chain,

@@ -21,6 +21,7 @@ import {
   missingState,
   notSynced,
   type RpcContext,
+  requireTrustedState,
 } from '#replica/rpc/view/rpc-context.ts'
 import { rulesOfBlock } from '#replica/rpc/view/block-rules.ts'
 import { type TraceSource, withSource } from '#replica/rpc/tracers/parity-sources.ts'
@@ -121,6 +122,7 @@ function parentState(
   { transactions }: ReplayedBlock,
   calls: readonly RawCall[],
 ): StateView {
+  requireTrustedState(snapshot)
   if (!snapshot.hasPartialState) return snapshot.stateAt(head.number)
   const withCode: unknown[] = []
   const withoutCode = client

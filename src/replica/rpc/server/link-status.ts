@@ -12,6 +12,7 @@ import { triePermille } from '#store/trie/trie-status.ts'
 import type { SyncProgress, ReplicaStatus } from '#link/codec/link.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { RpcSettings } from '#rpc/settings.ts'
+import { isTrusted } from '#store/base-state/repair-marker.ts'
 
 /** The log index always lags by a few blocks, which is not worth reporting. */
 const INDEX_LAG_BLOCKS_MAX = 128
@@ -56,9 +57,9 @@ export function linkStatus({
         ? stateSyncProgress(copied)
         : undefined
       : base && { what: 'state', ...base }
-    const { verdict } = snapshot.repairMarker()
+    const repair = snapshot.repairMarker()
     // A stale replica stays available to gateways, which send it requests only while it has the served head.
-    const isServing = sharedStatus.isReady() && verdict !== 'wrongRows'
+    const isServing = sharedStatus.isReady() && repair.verdict !== 'wrongRows'
     const chainFrom = Math.max(snapshot.chainFrom, snapshot.hasPartialState ? snapshot.headersFrom + 1 : 0)
     return {
       kind: 'status',
@@ -80,7 +81,7 @@ export function linkStatus({
       headAgeMs: headAtMs === 0 ? undefined : Math.max(0, Math.floor(clock.wallMs() - headAtMs)),
       hasPartialState: snapshot.hasPartialState,
       syncProgress: [
-        verdict === 'trusted' || state?.permille !== 1_000 ? state : undefined,
+        isTrusted(repair) || state?.permille !== 1_000 ? state : undefined,
         trieProgress(snapshot, sharedStatus),
         history && { what: 'backfill', ...history },
         indexProgress(snapshot, sharedStatus),

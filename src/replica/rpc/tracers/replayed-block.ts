@@ -20,6 +20,7 @@ import {
   stateAt,
   viewAt,
   type BlockState,
+  requireTrustedState,
 } from '#replica/rpc/view/rpc-context.ts'
 import { requireRules, rulesOfBlock } from '#replica/rpc/view/block-rules.ts'
 import { createDeadline } from './deadline.ts'
@@ -66,6 +67,7 @@ export function replayOf(
     snapshot.hasPartialState &&
     parent.number === snapshot.headersFrom &&
     parent.number >= snapshot.historyFrom
+  if (isFirst) requireTrustedState(snapshot)
   const view = isFirst ? snapshot.stateAt(parent.number) : viewAt(context, parent)
   // A witness is requested once for a block, so all of the state that it proves is kept.
   const block = cachedBlock(

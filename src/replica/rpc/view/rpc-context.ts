@@ -32,6 +32,7 @@ import type { ForwardReason } from '#rpc/forward-reasons.ts'
 import type { RpcSettings } from '#rpc/settings.ts'
 import type { RoomCheck } from '#io/memory-guard.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
+import { isTrusted } from '#store/base-state/repair-marker.ts'
 
 /** History seeks per key allowed on an RPC thread. `finalized` on a 200 ms chain needs about 400. */
 export const SEEKS_MAX = 512
@@ -496,7 +497,13 @@ function stateNumber(context: RpcContext, selector: BlockSelector): number {
     throw oldState(number, reason)
   }
   if (snapshot.isInGap(number)) throw oldState(number, 'the node pruned it before a master could read it')
+  requireTrustedState(snapshot)
   return number
+}
+
+/** Forwards a call that reads state while the store does not match its state root. @throws ForwardRequired */
+export function requireTrustedState(snapshot: Snapshot): void {
+  if (!isTrusted(snapshot.repairMarker())) throw notSynced()
 }
 
 /** Resolves the block of a restored snapshot or the start block, whose state is available without its body. */

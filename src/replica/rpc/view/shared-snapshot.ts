@@ -13,6 +13,7 @@ import type { Clock, Timer } from '#io/clock.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Store } from '#store/store.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
+import type { RepairMarker } from '#store/base-state/repair-marker.ts'
 
 /** Age up to which new requests share a snapshot. With SNAPSHOT_MS_MAX it stays under one second. */
 const SHARED_MS_MAX = 250
@@ -69,8 +70,10 @@ function share(snapshot: Snapshot, release: () => void): Shared {
   const headers = new Map<number, Header | undefined>()
   let lastState: { readonly number: number; readonly view: StateView } | undefined
   let lastFlag: { readonly number: number; readonly isWithoutRules: boolean } | undefined
+  let repairMarker: RepairMarker | undefined
   const facade: Snapshot = {
     ...snapshot,
+    repairMarker: () => (repairMarker ??= snapshot.repairMarker()),
     header(number) {
       const known = headers.get(number)
       if (known !== undefined) return known

@@ -2,8 +2,9 @@
  * The trie builder: drives the build of a store's state trie in the background, on the applier's thread,
  * in steps of a few milliseconds between blocks. The store keeps the build's cursor, so a kill costs one step.
  *
- * The root of the finished trie verifies the copy of the state as a whole. If it differs from the header's, readers
- * skip the copy, and it is repaired as a damaged store is: discarded as a whole, and filled again by its sources.
+ * The root of the finished trie verifies the copy of the state as a whole. If it differs from the header's, the replica
+ * serves no state, and the copy is repaired as a damaged store is: discarded as a whole, and filled again by its sources.
+ * If that does not help, so is the store itself.
  */
 import { Fault, messageOf } from '#lib/fault.ts'
 import { isDiskShortage, type SpaceClaim } from '#io/storage/disk-floor.ts'
@@ -17,6 +18,7 @@ import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import { type TrieStatus, triePermille } from '#store/trie/trie-status.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
+import { isTrusted } from '#store/base-state/repair-marker.ts'
 
 const TRIE_CONDITIONS = ['replica/wrong-state', 'trie/mismatch', 'trie/no-state', 'trie/stalled'] as const
 type TrieCondition = (typeof TRIE_CONDITIONS)[number]
@@ -52,6 +54,10 @@ export interface TrieBuilderDeps {
   readonly canWrite: () => boolean
   /** Imports the trie of the store's base snapshot, if it has one. It awaits `pace` before each write. */
   readonly importTrie?: ((pace: () => Promise<void>, signal: AbortSignal) => Promise<void>) | undefined
+  /** Called at every step while only replacing the whole store can help. */
+  readonly onWrongRows?: () => void
+  /** Called when the state has matched its root. */
+  readonly onVerified?: () => void
   readonly space: SpaceClaim
   readonly sharedStatus: Pick<SharedStatus, 'setTrieConditions' | 'setTrieSecondsLeft'>
   readonly condition: LabelledGauge<{ code: TrieCondition[] }>
@@ -160,7 +166,7 @@ class TrieBuilder {
       ...snapshot.repairMarker(),
       copy: snapshot.stateSyncMarker(),
     }))
-    if (verdict === 'wrongRows') return
+    if (verdict === 'wrongRows') return this.#deps.onWrongRows?.()
     // A store that started at genesis has no copy, only its own rows.
     if (!store.hasPartialState() || attempts >= REPAIR_ATTEMPTS_MAX)
       return void commit((writer) => writer.repair({ verdict: 'wrongRows' }))
@@ -231,6 +237,7 @@ class TrieBuilder {
   #trust(block: number): void {
     const { commit, log } = this.#deps
     commit((writer) => writer.repair({ verdict: 'trusted', attempts: 0 }))
+    this.#deps.onVerified?.()
     log.info('state trie complete: its root matches the header', { block })
   }
 
@@ -244,9 +251,9 @@ class TrieBuilder {
   }
 
   #showVerdict(): void {
-    const { verdict } = inSnapshot(this.#deps.store, (snapshot) => snapshot.repairMarker())
-    this.#conditions.set('trie/mismatch', verdict !== 'trusted')
-    this.#conditions.set('replica/wrong-state', verdict === 'wrongRows')
+    const marker = inSnapshot(this.#deps.store, (snapshot) => snapshot.repairMarker())
+    this.#conditions.set('trie/mismatch', !isTrusted(marker))
+    this.#conditions.set('replica/wrong-state', marker.verdict === 'wrongRows')
   }
 }
 

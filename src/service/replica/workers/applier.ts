@@ -48,6 +48,7 @@ import { startSnapshotSync } from '#service/snapshot/replica.ts'
 import type { Applier } from '#replica/sync/follow/applier.ts'
 import type { BaseOptions } from '#snapshot/options.ts'
 import { watchHolds } from '#service/snapshot/hold.ts'
+import { acceptReplacement, distrustReplacement, replaceWrongStore } from '#service/repair/wrong-state.ts'
 
 export interface ApplierThreadData {
   readonly options: ReplicaOptions &
@@ -139,9 +140,13 @@ await runThread('applier', async ({ scope, onCommand }) => {
   const held = watchHolds(options.dataPath, backgroundDeps, scope)
   const restore = startSnapshotSync({ ...options, window }, { ...backgroundDeps, kv, found, held }, scope)
   const canWrite = (): boolean => progress.isReady() && applier?.canCommit() === true
+  // A master replaces the whole directory of its local store instead.
+  const replacement = options.isLocalStore
+    ? {}
+    : { onWrongRows: () => replaceWrongStore(path), onVerified: () => acceptReplacement(path) }
   startTrieBuilder(
     trieOptions,
-    { ...backgroundDeps, kv, found, meter, canWrite, condition: metrics.condition },
+    { ...backgroundDeps, ...replacement, kv, found, meter, canWrite, condition: metrics.condition },
     scope,
   )
   scope.spawn('follow the feed', (signal) =>
@@ -157,7 +162,10 @@ await runThread('applier', async ({ scope, onCommand }) => {
         sharedStatus: progress,
         // A snapshot reads its blocks once it has read the local layer.
         blockWindow: () => (held() === 'base' ? undefined : window),
-        onApplier: (next) => (applier = next),
+        onApplier(next) {
+          applier = next
+          if (options.trie) distrustReplacement(path, store, commit)
+        },
         restore,
         markDamaged: (reason) => markDamaged(path, reason),
         isDiskLow: () => freeDiskBytes(options.dataPath) < floorOf('stateHistory', options),

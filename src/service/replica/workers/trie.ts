@@ -21,6 +21,7 @@ import type { BaseOptions } from '#snapshot/options.ts'
 import type { BaseSources } from '#store/base-state/base-layers.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
+import { isTrusted } from '#store/base-state/repair-marker.ts'
 
 const POLL_INTERVAL_MS = 50
 
@@ -55,8 +56,7 @@ export function startTrieBuilder(
   const { store, sharedStatus, clock } = deps
   scope.spawn('build the state trie', async (signal) => {
     while (sharedStatus.sequence() === 0) await clock.sleep(POLL_INTERVAL_MS, signal)
-    const { verdict } = inSnapshot(store, (snapshot) => snapshot.repairMarker())
-    if (!options.trie && verdict === 'trusted') return
+    if (!options.trie && inSnapshot(store, (snapshot) => isTrusted(snapshot.repairMarker()))) return
     await runTrieBuilder(
       options,
       {

@@ -11,7 +11,7 @@ import { fetchStatus } from '#service/dashboard/gateway-status.ts'
 import { damageIn } from '#service/repair/repair.ts'
 import { syncedStatePath } from '#service/replica/synced-state.ts'
 import { keccak256 } from '#wasm/keccak.ts'
-import { equalBytes, fromHex, toHex } from '#lib/bytes.ts'
+import { concatBytes, equalBytes, fromHex, toHex } from '#lib/bytes.ts'
 import { rewriteCopy } from '#replica/state-sync/testing/rewrite-copy.ts'
 import { compareEntries, NO_SLOT } from '#store/base-state/entries.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
@@ -215,4 +215,38 @@ test('an attached replica with --trie', { ...needs('geth'), timeout: scaled(600_
       [false, true],
     )
   })
+
+  await step(
+    'rebuilds a store with a wrong row, and withholds its state until the root matches',
+    async () => {
+      await r1.process.stop()
+      const kv = openLmdb({ path: join(r1.dataPath, 'store'), mode: 'writer', durable: true })
+      const key = concatBytes(keccak256(fromHex(storer)), keccak256(fromHex(world.storageSlot(3))))
+      kv.write((tx) => tx.put('storage', key, Uint8Array.of(9)))
+      await kv.close()
+      r1 = await pool.replica(
+        'r1',
+        '--trie',
+        '--state=sync',
+        '--state-sync-enode',
+        NO_NODE,
+        '--state-from=127.0.0.1:1',
+        ...FAST,
+      )
+      await untilReported(() => true, 'trie/mismatch')
+      assert.ok(await isForwarded(gateway, ...readSlot))
+      await r1.process.stop()
+      r1 = await pool.replica('r1', '--trie', '--state=sync', ...FAST)
+      await waitFor(
+        'the exit',
+        WAIT_MS,
+        async () => r1.process.log.includes('This replica exits') || undefined,
+      )
+      await r1.process.kill('SIGKILL')
+      r1 = await pool.replica('r1', '--trie', '--state=sync', ...FAST)
+      await untilLogged(r1.process, 'no longer known to be wrong')
+      await untilReported((permille) => permille === 1_000)
+      assert.equal(await isForwarded(gateway, ...readSlot), false)
+    },
+  )
 })
