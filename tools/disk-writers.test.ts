@@ -42,6 +42,7 @@ const DIRECT = {
     'io/node/disk/liveness-socket.ts',
     'io/node/disk/make-directory.ts',
     'io/node/disk/permissions.ts',
+    'io/node/disk/read-uncached.ts',
     'io/node/disk/readable-file.ts',
     'store/lmdb/data-file.ts',
     'store/lmdb/key-value.ts',

@@ -184,7 +184,11 @@ class Log implements SegmentedLog {
     return promise
   }
 
-  async read(from: number, { maxBytes }: { readonly maxBytes: number }): Promise<readonly LogRecord[]> {
+  async read(
+    from: number,
+    { maxBytes, mode }: { readonly maxBytes: number; readonly mode?: 'uncached' },
+  ): Promise<readonly LogRecord[]> {
+    const { disk } = this.#deps
     const { first, next: end } = this.bounds()
     if (from < first) throw tooOld(from, first)
     const segment = this.#segments.findLast((each) => each.first <= from)
@@ -193,7 +197,9 @@ class Log implements SegmentedLog {
     const begin = offsets[from - segment.first] as number
     const last = lastWithin(segment, offsets, from, maxBytes)
     const bytes = await this.#reading(segment, from, () =>
-      readSegment(segment, { offset: begin, length: last - begin }, this.#deps.disk),
+      mode
+        ? disk.read(segment.name, begin, last - begin, mode)
+        : readSegment(segment, { offset: begin, length: last - begin }, disk),
     )
     const out: LogRecord[] = []
     for (let at = 0; at < last - begin; ) {
@@ -213,11 +219,11 @@ class Log implements SegmentedLog {
       const known = this.#damaged.get(segment)
       try {
         await this.#reading(segment, first, async () => {
-          if (!decodeSegmentHead(await disk.read(name, 0, SEGMENT_HEAD_BYTES), checksum))
+          if (!decodeSegmentHead(await disk.read(name, 0, SEGMENT_HEAD_BYTES, 'uncached'), checksum))
             throw damaged(name, 0)
         })
         for (let at = first; at < end; await pause())
-          at += (await this.read(at, { maxBytes: VERIFY_BYTES })).length
+          at += (await this.read(at, { maxBytes: VERIFY_BYTES, mode: 'uncached' })).length
         if (this.#damaged.get(segment) === known) this.#damaged.delete(segment)
       } catch (error) {
         if (faultCode(error) !== 'feed/too-old' && faultCode(error) !== 'feed/damaged') throw error

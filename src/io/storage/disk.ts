@@ -9,15 +9,15 @@ export interface Disk {
   open(name: string): Promise<DiskFile>
   /**
    * Reads `length` bytes at `offset` of a file without keeping it open. Returns fewer only at the end of the
-   * file, and fails if the file does not exist.
+   * file, and fails if the file does not exist. A scrub passes `uncached`, to bypass the page cache.
    */
-  read(name: string, offset: number, length: number): Promise<Uint8Array>
+  read(name: string, offset: number, length: number, mode?: 'uncached'): Promise<Uint8Array>
   remove(name: string): Promise<void>
   /**
    * Replaces a small file atomically and durably: write a temporary file, sync, rename, sync the directory.
    */
   replace(name: string, bytes: Uint8Array): Promise<void>
-  /** Reads a small file. Returns undefined if it does not exist. */
+  /** Reads a small file, bypassing the page cache. Returns undefined if it does not exist. */
   readAll(name: string): Promise<Uint8Array | undefined>
   /** Makes file creations and removals durable. */
   syncDirectory(): Promise<void>

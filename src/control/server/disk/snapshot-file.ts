@@ -59,7 +59,7 @@ export function* rowsOf(chunk: Uint8Array): Generator<[table: number, Row]> {
 
 /** Reads the chunk at `offset`. Returns undefined unless a complete, valid chunk starts there. */
 export async function readChunk(
-  file: DiskFile,
+  file: Pick<DiskFile, 'read'>,
   offset: number,
   checksum: Checksum,
 ): Promise<Uint8Array | undefined> {

@@ -67,7 +67,11 @@ export class Snapshots {
   async verify(): Promise<void> {
     const { manifest } = this
     for (const { name, bytes } of manifest.files) {
-      const end = await this.#scan(name, () => {})
+      const read: DiskFile['read'] = (offset, length) =>
+        this.#deps.disk
+          .read(name, offset, length, 'uncached')
+          .catch((error: unknown) => (manifest === this.manifest ? Promise.reject(error) : new Uint8Array()))
+      const end = await this.#scan(name, () => {}, { read })
       if (manifest !== this.manifest) return // its files may have been deleted
       if (end < bytes) throw damaged(`${name} is damaged at byte ${end}`)
     }
@@ -168,10 +172,14 @@ export class Snapshots {
   }
 
   /** Passes each valid chunk of a file to `onChunk`, and returns the offset after the last one. */
-  #scan(name: string, onChunk: (chunk: Uint8Array) => void): Promise<number> {
+  #scan(
+    name: string,
+    onChunk: (chunk: Uint8Array) => void,
+    reader?: Pick<DiskFile, 'read'>,
+  ): Promise<number> {
     return this.#using(name, async (file) => {
       for (let offset = 0; ; ) {
-        const chunk = await readChunk(file, offset, this.#deps.checksum)
+        const chunk = await readChunk(reader ?? file, offset, this.#deps.checksum)
         if (chunk === undefined) return offset
         onChunk(chunk)
         offset += chunk.length

@@ -36,3 +36,19 @@ test('Disk.replace syncs the file before the rename and the directory after it',
     { isDirectory: true, isNamed: true },
   ])
 })
+
+test('Disk.read returns the same bytes with and without the page cache', async (t) => {
+  const { disk } = await rig(t)
+  const edges = [0, 1, 4_095, 4_096, 4_097, 12_288]
+  for (const size of edges) {
+    const bytes = Uint8Array.from({ length: size }, (_, i) => i % 251)
+    await disk.replace('a', bytes)
+    assert.deepEqual(await disk.readAll('a'), bytes)
+    for (const offset of edges)
+      for (const length of edges)
+        assert.deepEqual(
+          await disk.read('a', offset, length, 'uncached'),
+          await disk.read('a', offset, length),
+        )
+  }
+})

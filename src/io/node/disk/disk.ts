@@ -7,6 +7,7 @@ import { SMALL_FILE_BYTES_MAX } from '#io/storage/disk-floor.ts'
 import type { Disk, DiskFile } from '#io/storage/disk.ts'
 import { readFully } from './read-fully.ts'
 import { makeDirectory } from './make-directory.ts'
+import { readUncached } from './read-uncached.ts'
 
 /**
  * Creates a Disk on `dir`, and creates the directory if it is missing.
@@ -35,8 +36,10 @@ export function createDisk(dir: string, floorBytes = 0): Disk {
       guard(join(dir, name), async () =>
         createFile(await openOrCreate(join(dir, name)), join(dir, name), floorBytes),
       ),
-    read: (name, offset, length) =>
+    read: (name, offset, length, mode) =>
       guard(join(dir, name), async () => {
+        const uncached = mode && (await readUncached(join(dir, name), offset, length))
+        if (uncached) return uncached
         await using handle = await open(join(dir, name), 'r')
         return await readFully(handle, offset, length)
       }),
@@ -57,7 +60,7 @@ export function createDisk(dir: string, floorBytes = 0): Disk {
     },
     async readAll(name) {
       try {
-        return new Uint8Array(await readFile(join(dir, name)))
+        return (await readUncached(join(dir, name))) ?? new Uint8Array(await readFile(join(dir, name)))
       } catch (error) {
         if (codeOf(error) === 'ENOENT') return undefined
         throw toDiskFault(error, join(dir, name))
