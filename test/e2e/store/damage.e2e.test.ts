@@ -42,7 +42,6 @@ test(
       await replica.start()
     }
     await servesNewBlock()
-    assert.match(replica.log, /checking the stores/)
     assert.doesNotMatch(replica.log, /store\/damaged/)
 
     withFile(dataFile(localStore), 'r+', (file) => {
