@@ -61,6 +61,7 @@ test(
       await replica.start()
       await replica.waitForLog(reason)
       await servesNewBlock()
+      await waitFor('the repair', WAIT_MS, () => !existsSync(join(store, 'refilling')) || undefined)
     }
   },
 )
