@@ -20,8 +20,8 @@ const DIRECT = {
     'telemetry/node/line-file.ts',
   ],
   'they write a marker or a hint, which may be lost': [
-    'service/repair/crash-loop.ts',
     'service/repair/scrub.ts',
+    'service/repair/wrong-state.ts',
     'service/snapshot/locations.ts',
     'store/lmdb/set-aside.ts',
   ],
@@ -42,6 +42,7 @@ const DIRECT = {
     'io/node/disk/liveness-socket.ts',
     'io/node/disk/make-directory.ts',
     'io/node/disk/permissions.ts',
+    'io/node/disk/read-uncached.ts',
     'io/node/disk/readable-file.ts',
     'store/lmdb/data-file.ts',
     'store/lmdb/key-value.ts',

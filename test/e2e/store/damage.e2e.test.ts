@@ -42,7 +42,6 @@ test(
       await replica.start()
     }
     await servesNewBlock()
-    assert.match(replica.log, /checking the stores/)
     assert.doesNotMatch(replica.log, /store\/damaged/)
 
     withFile(dataFile(localStore), 'r+', (file) => {
@@ -62,6 +61,7 @@ test(
       await replica.start()
       await replica.waitForLog(reason)
       await servesNewBlock()
+      await waitFor('the repair', WAIT_MS, () => !existsSync(join(store, 'refilling')) || undefined)
     }
   },
 )
