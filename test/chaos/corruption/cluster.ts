@@ -200,10 +200,13 @@ class Cluster {
     const [others, identity] = [othersNow(), identityOf(file)]
     if (isStopped) await victim.process.stop()
     // A fault in a free page is harmless, so another one is drawn.
-    for (let draws = 0; draws === 0 || (identityOf(file) === identity && (await isIntact())); draws++) {
-      assert.ok(draws < 200, 'the damage must be detectable')
-      await damage(file, random, this.#rig)
+    const drawFault = async (): Promise<void> => {
+      for (let draws = 0; identityOf(file) === identity && (await isIntact()); draws++) {
+        assert.ok(draws < 200, 'the damage must be detectable')
+        await damage(file, random, this.#rig)
+      }
     }
+    await drawFault()
     if (isStopped) await victim.process.start().catch(() => {})
     const until = (what: string, check: () => Promise<boolean> | boolean) =>
       waitFor(what, HEAL_MS, async () => {
@@ -218,7 +221,11 @@ class Cluster {
       isObject || folder === 'synced-state'
         ? await this.#pool.replica('peer', '--trie', ...source, ...FAST).catch(() => {})
         : undefined
-    await until('a new file', () => ![identity, undefined].includes(identityOf(file)))
+    await until('a new file', async () => {
+      // A commit can replace a damaged page without reading it, as it does with the older meta page.
+      if (!isObject && !isStopped) await drawFault()
+      return ![identity, undefined].includes(identityOf(file))
+    })
     await until('the condition', () => this.#showsDamage(victim))
     await until(
       'the repair',

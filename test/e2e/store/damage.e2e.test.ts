@@ -57,6 +57,7 @@ test(
       [() => truncateSync(dataFile(store), 3 * PAGE_BYTES), /being replaced.*is damaged/],
     ] as const) {
       damage()
+      await rig.network.block() // otherwise only the next scrub reads the file
       await replica.waitForExit()
       await replica.start()
       await replica.waitForLog(reason)
