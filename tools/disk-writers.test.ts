@@ -31,6 +31,7 @@ const DIRECT = {
     'io/node/disk/directory-lock.ts',
     'store/lmdb/checkpoints.ts',
   ],
+  'it only creates symbolic links': ['service/snapshot/base-volume.ts'],
   "it writes the files of the demo's own anvil": ['dev/watchdog.ts'],
   'they write to a socket, to stderr or to /proc': [
     'runtime/process-title.ts',

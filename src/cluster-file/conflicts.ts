@@ -190,7 +190,7 @@ function claimsOf(process: Process): Claim[] {
   return [
     claim('advertise', `the address ${addressOf(topology, host, role)}`),
     ...(textOf('id') ? [claim('id', `the id ${textOf('id')}`)] : []),
-    ...['datadir', 'control-datadir'].flatMap((flag) =>
+    ...['datadir', 'base-datadir', 'control-datadir'].flatMap((flag) =>
       textOf(flag) ? claim(flag, `${textOf(flag)} on ${where}`) : [],
     ),
     ...port('listen', splitAddress(textOf('listen') ?? '')),

@@ -33,6 +33,13 @@ export const baseOptions = {
     group: 'Snapshots',
     help: 'Restore from a directory, s3://BUCKET/PREFIX, peer:ADDRESS or gossip, tried in order (default with --join: gossip)',
   },
+  basePath: {
+    flag: 'base-datadir',
+    type: 'text',
+    value: 'dir',
+    group: 'Snapshots',
+    help: "Directory for the replica's snapshot, on a volume that may be slow, cloned or read-only (default: inside --datadir)",
+  },
 } as const satisfies OptionTable
 
 export type RepositoryOptions = OptionValues<typeof repositoryOptions>

@@ -67,6 +67,9 @@ replica:
   resources:
     requests: { cpu: "2", memory: 4Gi }
   persistence: { size: 300Gi, storageClass: "" }
+  # A second volume for the replica's snapshot, which may be slower. With a `dataSource`, a new pod serves from a clone at once:
+  # { size: 300Gi, storageClass: gp3, dataSource: { apiGroup: snapshot.storage.k8s.io, kind: VolumeSnapshot, name: drover-base } }
+  basePersistence: {}
 
 gateway:
   count: 3

@@ -8,6 +8,7 @@ import { printLine } from '#service/snapshot/progress.ts'
 import { floorOptions } from '#io/storage/disk-floor.ts'
 import { chooseSnapshot, commonOptions, runOnce, shortId } from '#service/snapshot/task.ts'
 import { restoreReplica } from '#service/snapshot/restore.ts'
+import { baseOptions } from '#snapshot/options.ts'
 
 export const restoreCommand = defineCommand({
   name: 'snapshot restore',
@@ -17,6 +18,7 @@ export const restoreCommand = defineCommand({
   examples: ['drover snapshot restore --snapshots ./snapshots --datadir ./r3'],
   options: {
     dataPath: datadirOption('Data directory of the new replica'),
+    basePath: baseOptions.basePath,
     trie: {
       flag: 'trie',
       type: 'switch',

@@ -100,7 +100,12 @@ export async function runReplica({
       ...(validated ?? validateOptions({ ...values, ...options })),
       found: found?.(),
     }
-    if (replica.snapshots.length > 0 || replica.found?.snapshots || usesSnapshots(replica))
+    if (
+      replica.snapshots.length > 0 ||
+      replica.found?.snapshots ||
+      replica.basePath ||
+      usesSnapshots(replica)
+    )
       lockLocalChunks(replica, scope)
     await startRepair(replica, { ...runtime, status, onDamage: exitOnDamage() })
     const memory = new SharedArrayBuffer(SHARED_MEMORY_BYTES)

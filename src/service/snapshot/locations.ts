@@ -4,7 +4,7 @@
  */
 import { existsSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { hostname } from 'node:os'
-import { join, resolve } from 'node:path'
+import { join, resolve, sep } from 'node:path'
 import { BroadcastChannel } from 'node:worker_threads'
 import { checkLinkAddress } from '#runtime/members.ts'
 import { resolveSecret, type SecretSettings } from '#runtime/secret.ts'
@@ -29,6 +29,7 @@ import { createStateRequester } from '#link/codec/state-sync.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
 import { ifPossible } from '#io/node/disk/if-possible.ts'
 import { replaceFile } from '#io/node/disk/small-file.ts'
+import { isReadOnly, linkDirectory, linkObjects, unlinkDirectory } from './base-volume.ts'
 
 /** Marks a directory as owned by a replica, which deletes all other snapshots from it. */
 const OWNER_MARKER = 'owned-by-replica'
@@ -164,28 +165,38 @@ export function forwardDamagedChunks(owner: Owner, scope: Pick<Scope, 'defer'>):
 }
 
 /**
- * Creates and locks the replica's local chunk directory. It may be a mount point or a symbolic link.
+ * Creates and locks the replica's local chunk directory, which is on the volume of `--base-datadir` if that is writable.
  *
  * @throws Fault options/invalid, store/locked
  */
-export function lockLocalChunks(owner: Owner & Pick<BaseOptions, 'snapshots'>, scope: Scope): void {
-  const path = resolve(localChunksPath(owner))
+export function lockLocalChunks(
+  owner: Owner & Pick<BaseOptions, 'snapshots' | 'basePath'>,
+  scope: Scope,
+): void {
+  const local = resolve(localChunksPath(owner))
+  const volume = resolve(owner.basePath ?? local)
+  const path = isReadOnly(volume) ? local : volume
   try {
+    if (volume.startsWith(local + sep)) throw new Error(`it is inside ${local}`)
+    if (path !== volume) unlinkDirectory(local)
     for (const dir of [owner.dataPath, path]) makeDirectory(dir)
     const isShared = owner.snapshots.some((location) => resolve(location) === path)
     if (isShared || (readdirSync(path).includes('chunks') && !existsSync(join(path, OWNER_MARKER))))
       throw new Error('it is a snapshot repository; each replica needs its own empty directory')
     ifPossible(() => makeDirectory(join(path, DAMAGE_REPORTS)))
     if (!existsSync(join(path, OWNER_MARKER))) replaceFile(join(path, OWNER_MARKER), '')
+    scope.defer(lockDirectory(path, { code: 'store/locked', what: 'snapshot' }))
+    if (path === volume) linkDirectory(volume, local)
+    else linkObjects(volume, local)
   } catch (cause) {
+    if (cause instanceof Fault) throw cause
     throw new Fault(
       'options/invalid',
-      `cannot use ${path} for the replica's snapshot: ${messageOf(cause)}`,
+      `cannot use ${volume} for the replica's snapshot: ${messageOf(cause)}`,
       {},
       { cause },
     )
   }
-  scope.defer(lockDirectory(path, { code: 'store/locked', what: 'snapshot' }))
 }
 
 /**

@@ -3,7 +3,7 @@
  * snapshots. The state sync thread downloads the chunks and serves them to peers.
  */
 import { createZstd } from '#io/node/compress/zstd.ts'
-import { freeDiskBytes } from '#io/node/disk/free-space.ts'
+import { createSpaceClaim, freeDiskBytes } from '#io/node/disk/free-space.ts'
 import { floorOf } from '#io/storage/disk-floor.ts'
 import { openDirectoryFiles } from '#snapshot/storage/directory.ts'
 import { anySignal } from '#lib/abort.ts'
@@ -87,23 +87,26 @@ export function startSnapshotSync(
       position: inSnapshot(store, ({ position }) => position),
     }
     const report = createProgressCallback(scope.signal, { log })
+    const space = createSpaceClaim(options.dataPath, floorOf('snapshot', options))
     const step: typeof report = (...progress) => {
-      all.base.first.space?.check(0)
+      space.check(0)
       return report(...progress)
     }
     const restore = (snapshot: Manifest) => {
       // A base layer needs only its manifest to start. The replica fetches state on demand until the chunks fit.
-      const base = snapshot.hasPlainKeys ? all.base : openLocalChunks(options, 'blocks')
+      const base = openLocalChunks(options, 'blocks')
       return restoreStore(
         snapshot,
         { ...options, holds: options.serve as Part },
-        { ...all, base, repository, step },
+        { ...all, base, repository, space, step },
       )
     }
     const isOptional = defaultsToGossip(options, deps.found)
-    await restoreIfNeeded({ cursor, restore, isOptional, needs: 'state' }, { feed, repository, log }).finally(
-      () => done.abort(),
-    )
+    const local = options.basePath === undefined ? undefined : all.base
+    await restoreIfNeeded(
+      { cursor, local, restore, isOptional, needs: 'state' },
+      { feed, repository, log },
+    ).finally(() => done.abort())
   }
 }
 

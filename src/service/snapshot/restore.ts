@@ -5,12 +5,11 @@ import { printLine } from './progress.ts'
 import { Fault } from '#lib/fault.ts'
 import { floorOf, floorOptions } from '#io/storage/disk-floor.ts'
 import { openRefillable } from '#service/repair/open-refillable.ts'
-import type { KeyValue } from '#io/storage/key-value.ts'
-import type { Repository } from '#snapshot/repository/repository.ts'
+import { createSpaceClaim } from '#io/node/disk/free-space.ts'
 import { fetchChunks } from '#snapshot/restore/fetch.ts'
 import { restoreHistory } from '#snapshot/restore/history.ts'
 import { storeBlocks } from '#snapshot/restore/rebase.ts'
-import { restoreStore } from '#snapshot/restore/restore.ts'
+import { type RestoreDeps, restoreStore } from '#snapshot/restore/restore.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
@@ -22,6 +21,7 @@ export async function restoreReplica(
   snapshot: Manifest,
   values: OptionValues<typeof commonOptions & typeof floorOptions> & {
     readonly dataPath: string
+    readonly basePath: string | undefined
     readonly trie: boolean
   },
   task: SnapshotTask,
@@ -31,7 +31,8 @@ export async function restoreReplica(
   task.scope.defer(() => kv.close())
   if (!snapshot.hasPlainKeys) lockLocalChunks(values, task.scope)
   const base = openLocalChunks(values)
-  const store = await restoreFully(snapshot, values, { ...task, kv, base })
+  const space = createSpaceClaim(path, floorBytes)
+  const store = await restoreFully(snapshot, values, { ...task, kv, base, space })
   if (snapshot.history && locationKind(task.repository.first.address) === 'peer')
     printLine('a peer serves blocks from before the feed only to a running replica with --block-history')
   else await restoreHistory(snapshot, { ...task, store, signal: task.scope.signal })
@@ -45,7 +46,7 @@ export async function restoreReplica(
 export async function restoreFully(
   snapshot: Manifest,
   options: { readonly trie: boolean },
-  task: SnapshotTask & { readonly kv: KeyValue; readonly base: Repository },
+  task: SnapshotTask & Pick<RestoreDeps, 'kv' | 'base' | 'space'>,
 ): Promise<Store> {
   const store = openStore(task.kv, { compress: task.compress })
   const feed = store.identity()?.feed

@@ -9,13 +9,14 @@ import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Compressor } from '#io/compress.ts'
 import type { Logger } from '#io/logger.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
+import type { SpaceClaim } from '#io/storage/disk-floor.ts'
 import { type KeyValue, TABLES } from '#io/storage/key-value.ts'
 import { hasGapAfter, joinCheckFromBounds } from '#snapshot/repository/feed-coverage.ts'
-import type { Repository } from '#snapshot/repository/repository.ts'
+import { collectFault, type Repository } from '#snapshot/repository/repository.ts'
 import { type ProgressCallback, withProgress } from '#snapshot/repository/verify.ts'
 import { decodeJoinPoint } from '#store/base-state/join-point.ts'
 import { initialiseOnSnapshot, fillFromSnapshot } from '#store/chunks/fill-store.ts'
-import { blobsOf, bytesOf, type Manifest, type Run } from '#store/chunks/manifest.ts'
+import { blobsOf, bytesOf, localBlobsOf, type Manifest, type Run } from '#store/chunks/manifest.ts'
 import { TRIE_PARTS } from '#store/chunks/trie-rows.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
@@ -29,6 +30,8 @@ export interface RestoreDeps {
   readonly repository: Repository
   /** The store's local directory of chunks. */
   readonly base: Repository
+  /** The space on the store's volume, if `base` may be on another. */
+  readonly space?: SpaceClaim
   readonly compress: Compressor
   readonly step: ProgressCallback
 }
@@ -49,7 +52,7 @@ export async function restoreStore(
   const whole = decodeJoinPoint(await repository.get(manifest.joinPoint))
   const point = holds === 'all' ? whole : { ...whole, identity: { ...whole.identity, holds } }
   if (manifest.hasPlainKeys) {
-    const { space } = deps.base.first
+    const { space = deps.base.first.space } = deps
     const trieLayers = trie ? TRIE_PARTS.flatMap((part) => manifest.trie?.[part] ?? []) : []
     // A low estimate, because rows take more space in a store than in chunks.
     const bytes = bytesOf([...manifest.layers, ...trieLayers, manifest.blocks].flat())
@@ -69,7 +72,9 @@ export async function restoreStore(
       { compress, trie },
     ).finally(() => space?.hold(0))
   }
-  await deps.base.publish('manifests', manifest)
+  // A cloned volume already has the manifest, and may have no room for a second copy.
+  if (!(await collectFault([], deps.base.manifest('manifests', manifest.id))))
+    await deps.base.publish('manifests', manifest)
   initialiseOnSnapshot(kv, { id: manifest.id, compress }, point)
 }
 
@@ -96,6 +101,8 @@ export interface RestoreTarget {
    * What the process needs from a snapshot. A feed gap invalidates its state, but not a master's checkpoint.
    */
   readonly needs: 'state' | 'checkpoint'
+  /** A volume that may already hold a snapshot. Those that share its oldest layer are preferred to newer ones. */
+  readonly local?: Repository | undefined
   readonly restore: (snapshot: Manifest) => Promise<void>
 }
 
@@ -105,7 +112,7 @@ export interface RestoreTarget {
  * @throws Fault snapshot/* if a suitable snapshot may exist but cannot be read
  */
 export async function restoreIfNeeded(
-  { cursor, needs, restore, isOptional }: RestoreTarget,
+  { cursor, needs, restore, isOptional, local }: RestoreTarget,
   {
     feed,
     repository,
@@ -117,9 +124,7 @@ export async function restoreIfNeeded(
   const { found, faults } = await repository.list('manifests')
   const checkJoin = await joinCheckFromBounds(feed, found)
   const usable = found.filter((one) => (needs === 'state' || one.checkpoint) && checkJoin(one) === undefined)
-  const isStored = usable.length > 1 ? await repository.inventory([]) : () => true
-  // A store never goes back to an older snapshot, so one that lacks a chunk is the last choice.
-  for (const snapshot of new Set([...usable.filter((one) => blobsOf(one).every(isStored)), ...usable])) {
+  for (const snapshot of await byPreference(usable, repository, local)) {
     const facts = { snapshot: snapshot.id, block: describeBlock(snapshot.block) }
     // A feed that started at genesis has no gaps, so it need not be read.
     if (needs === 'state' && !snapshot.hasPlainKeys && (await hasGapAfter(feed, snapshot))) {
@@ -149,4 +154,21 @@ export async function restoreIfNeeded(
     reason: faults[0]?.message,
     locations: repository.locations.map(({ address }) => address),
   })
+}
+
+/** Orders snapshots, given newest first. A store never goes back to an older one, so one that lacks a chunk comes last. */
+async function byPreference(
+  snapshots: readonly Manifest[],
+  repository: Repository,
+  local: Repository | undefined,
+): Promise<Iterable<Manifest>> {
+  if (snapshots.length <= 1) return snapshots
+  const [isStored, isLocal] = await Promise.all([repository.inventory([]), local?.inventory([])])
+  return new Set([
+    ...snapshots.filter(
+      (one) => isLocal && one.layers[0]?.every(isLocal) && localBlobsOf(one).every(isStored),
+    ),
+    ...snapshots.filter((one) => blobsOf(one).every(isStored)),
+    ...snapshots,
+  ])
 }

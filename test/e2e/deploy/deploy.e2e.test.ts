@@ -100,7 +100,14 @@ test('the Helm chart', needs('kubernetes', 'etcd', 'kafka', 'anvil'), async (t) 
         extraVolumes: [{ name: 'node', persistentVolumeClaim: { claimName: 'geth' } }],
         extraVolumeMounts: [{ name: 'node', mountPath: '/run/geth' }],
       },
-      replica: { autoscaling: { enabled: true }, persistence: { storageClass: 'nvme' } },
+      replica: {
+        autoscaling: { enabled: true },
+        persistence: { storageClass: 'nvme' },
+        basePersistence: {
+          size: '1Ti',
+          dataSource: { apiGroup: 'snapshot.storage.k8s.io', kind: 'VolumeSnapshot', name: 'base' },
+        },
+      },
       networkPolicy: { callers: peers },
       serviceMonitor: { enabled: true, labels: { release: 'prometheus' } },
     })
@@ -124,6 +131,8 @@ test('the Helm chart', needs('kubernetes', 'etcd', 'kafka', 'anvil'), async (t) 
     assert.deepEqual([...containers.keys()].sort(), ['gateway', 'master', 'replica', 'retain', 'snapshot'])
     for (const [name, container] of containers)
       assert.equal(JSON.stringify(container).includes('/run/geth'), name === 'master', name)
+    for (const [name, container] of containers)
+      assert.equal(JSON.stringify(container).includes('drover-base'), /replica|snapshot/.test(name), name)
     for (const { resources } of containers.values())
       assert.ok(resources.requests?.cpu && resources.requests.memory)
     for (const name of ['snapshot', 'retain']) {

@@ -3,7 +3,8 @@
  * must serve state from chunks.
  */
 import assert from 'node:assert/strict'
-import { mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
+import { execFileSync, spawnSync } from 'node:child_process'
+import { readdirSync, readFileSync, rmSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import test from 'node:test'
 import { feedOpener } from '#runtime/feed.ts'
@@ -29,6 +30,8 @@ import { scaled, waitFor } from '#test/support/wait.ts'
 import { createStateRequester } from '#link/codec/state-sync.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import { drover, corruptLastByte, untilLogged, WAIT_MS } from './commands.ts'
+
+const CAN_MOUNT = spawnSync('unshare', ['--mount', 'true']).status === 0
 
 test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: scaled(600_000) }, async (t) => {
   const rig = await startAttachedRig({
@@ -93,10 +96,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
     const { layers } = JSON.parse(readFileSync(path(folder, 'manifests', id), 'utf8')) as Manifest
     return path(folder, 'chunks', layers[0]?.[0]?.hash ?? '')
   }
-  const r2 = await replica('r2', '--snapshots', path('snapshots'))
-  // Its base snapshot is on another disk.
-  for (const name of ['r2', 'slow']) mkdirSync(path(name), { recursive: true })
-  symlinkSync(path('slow'), path('r2', 'snapshot'))
+  const r2 = await replica('r2', '--snapshots', path('snapshots'), '--base-datadir', path('slow'))
   const r3 = await replica('r3', '--snapshots', `peer:${pool.linkOf('r2')}`)
   for (let i = 0; i < 16; i++) await rig.network.block()
   await untilStateSynced(r1)
@@ -145,6 +145,26 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
     await Promise.all([added.at(-1)?.start(), r2.process.start(), rig.network.block()])
     await assertAsTwin(r2.url, rig)
   })
+  for (const mode of ['rw', 'ro'])
+    await t.test(
+      `a replica serves from a clone of a running replica's volume, mounted ${mode}`,
+      { skip: !CAN_MOUNT && 'this user may not mount' },
+      async (sub) => {
+        const volume = path(`volume-${mode}`)
+        const { process, url } = await replica(mode, '--base-datadir', volume)
+        await untilLogged(r2.process, 'downloaded all chunks')
+        execFileSync('cp', ['-a', path('slow'), volume])
+        if (mode === 'rw') rmSync(join(volume, 'writer.lock'))
+        execFileSync('mount', ['-o', `bind,${mode}`, volume, volume])
+        sub.after(() => execFileSync('umount', ['--lazy', volume]))
+        await process.start()
+        await rig.network.block()
+        await assertAsTwin(url, rig, /Balance|Storage|Code/)
+        await process.stop()
+        assert.equal(execFileSync('find', [path(mode), '-type', 'f', '-path', '*/chunks/*']).length, 0)
+        assert.match(await drover('check', '--datadir', path(mode)), /match the header's state root/)
+      },
+    )
   await t.test('a replica that holds one part starts on the trimmed feed', async () => {
     for (const [part, methods] of [
       ['state', /Balance|Storage|Code/],

@@ -70,6 +70,9 @@ gateway: { internal: 8610, metrics: 8611 }
 {{- end }}
 {{- $_ := set $own "join" $join }}
 {{- $_ := set $own "replica" (dict "host" "0.0.0.0") }}
+{{- if .Values.replica.basePersistence }}
+  {{- $_ := set $own.replica "baseDatadir" "/var/lib/drover-base" }}
+{{- end }}
 {{- $_ := set $own "gateway" (dict "adminHost" "0.0.0.0") }}
 {{- if .Values.existingTlsSecret }}
   {{- $_ := set $own "tls" (dict "cert" "/run/secrets/tls/tls.crt" "key" "/run/secrets/tls/tls.key" "ca" "/run/secrets/tls/ca.crt") }}
@@ -191,15 +194,22 @@ spec:
         {{- with concat (.root.Values.extraVolumes | default list) (.values.extraVolumes | default list) }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-  {{- with .values.persistence }}
+  {{- if or .values.persistence .values.basePersistence }}
   volumeClaimTemplates:
-    - metadata: { name: data }
+    {{- range $name, $claim := dict "data" .values.persistence "base" .values.basePersistence }}
+    {{- with $claim }}
+    - metadata: { name: {{ $name }} }
       spec:
         accessModes: [ReadWriteOnce]
         {{- with .storageClass }}
         storageClassName: {{ . }}
         {{- end }}
-        resources: { requests: { storage: {{ .size }} } }
+        {{- with .dataSource }}
+        dataSource: {{- toYaml . | nindent 10 }}
+        {{- end }}
+        resources: { requests: { storage: {{ required "a volume needs a size" .size }} } }
+    {{- end }}
+    {{- end }}
   {{- end }}
 {{- end }}
 
@@ -208,6 +218,9 @@ spec:
 - name: {{ .role }}
   args: [{{ .role }}, "--id=$(POD_NAME)", "--advertise=$(POD_IP)"{{ if .servesNobody }}, --serve=none{{ end }}]
   {{- include "drover.container" .root | nindent 2 }}
+    {{- if .values.basePersistence }}
+    - { name: base, mountPath: /var/lib/drover-base }
+    {{- end }}
     {{- with .values.extraVolumeMounts }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
@@ -233,6 +246,9 @@ spec:
   args: [snapshot, create, "--interval={{ .root.Values.config.snapshots.every | default "24h" }}", --metrics-host=0.0.0.0, --metrics-port=8557]
   ports: [{ name: job-metrics, containerPort: 8557 }]
   {{- include "drover.container" .root | nindent 2 }}
+    {{- if .values.basePersistence }}
+    - { name: base, mountPath: /var/lib/drover-base }
+    {{- end }}
   resources: {{- toYaml .root.Values.snapshots.resources | nindent 4 }}
 {{- end }}
 {{- end }}

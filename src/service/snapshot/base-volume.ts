@@ -1,0 +1,77 @@
+/**
+ * Puts a replica's chunk directory on the volume of `--base-datadir`, by means of symbolic links, so that all other code
+ * and commands need only the data directory. No object is opened, because the volume may load its blocks lazily.
+ */
+import {
+  accessSync,
+  constants,
+  existsSync,
+  lstatSync,
+  readdirSync,
+  readlinkSync,
+  realpathSync,
+  rmSync,
+  symlinkSync,
+  unlinkSync,
+} from 'node:fs'
+import { join } from 'node:path'
+import { makeDirectory, syncDirectory } from '#io/node/disk/make-directory.ts'
+
+/** Reports whether a directory exists on a file system that is mounted read-only. */
+export function isReadOnly(path: string): boolean {
+  try {
+    accessSync(path, constants.W_OK)
+    return false
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === 'EROFS'
+  }
+}
+
+/** Makes `local` a link to a writable volume. @throws Error if that would discard a snapshot */
+export function linkDirectory(volume: string, local: string): void {
+  if (existsSync(local) && realpathSync(local) === realpathSync(volume)) return
+  if (!isLink(local) && entriesOf(join(local, 'chunks')).some((entry) => entry.isFile()))
+    throw new Error(`${local} already has a snapshot: move its contents there, or delete it`)
+  unlinkDirectory(local)
+  rmSync(local, { recursive: true, force: true })
+  symlinkSync(volume, local)
+}
+
+/** Removes `local` if it is a link to an earlier volume. */
+export function unlinkDirectory(local: string): void {
+  if (isLink(local)) unlinkSync(local)
+}
+
+/**
+ * Links each object of a read-only volume into `local`, in place of any earlier links. Replacing or deleting an object
+ * then affects only its link.
+ *
+ * @throws Error if the volume has no snapshot
+ */
+export function linkObjects(volume: string, local: string): void {
+  if (entriesOf(join(volume, 'manifests')).length === 0)
+    throw new Error('it is read-only, and has no snapshot')
+  // Manifests come last, because each says that its chunks are present.
+  for (const folder of ['chunks', 'manifests']) {
+    const [from, to] = [join(volume, folder), join(local, folder)]
+    makeDirectory(to)
+    const names = new Set(entriesOf(from).map(({ name }) => name))
+    for (const entry of entriesOf(to)) {
+      const path = join(to, entry.name)
+      const isStale =
+        entry.isSymbolicLink() && !(names.has(entry.name) && readlinkSync(path) === join(from, entry.name))
+      if (isStale) unlinkSync(path)
+      else names.delete(entry.name)
+    }
+    for (const name of names) symlinkSync(join(from, name), join(to, name))
+    syncDirectory(to)
+  }
+}
+
+function isLink(path: string): boolean {
+  return lstatSync(path, { throwIfNoEntry: false })?.isSymbolicLink() ?? false
+}
+
+function entriesOf(path: string) {
+  return existsSync(path) ? readdirSync(path, { withFileTypes: true }) : []
+}
