@@ -15,7 +15,7 @@ const ROOT = join(import.meta.dirname, '..')
 const LOCAL_PATH = /\/(home|root|Users|tmp)\/|\/registry\/src\//
 /** An upgrade of the package therefore fails the check until its module has been rebuilt. */
 const LMDB_SOURCES = [
-  'vendor/lmdb/*.{sh,patch,h}',
+  'vendor/lmdb/*.{sh,patch,h,c}',
   'node_modules/lmdb/src/*',
   'node_modules/lmdb/dependencies/{lmdb/libraries/liblmdb,lz4/lib}/*.{c,h}',
   'node_modules/node-addon-api/*.h',

@@ -11,6 +11,7 @@ import { Fault } from '#lib/fault.ts'
 import type { Pace } from '#lib/pace.ts'
 import type { Compressor } from '#io/compress.ts'
 import { type KeyValue, reading, type ReadTx } from '#io/storage/key-value.ts'
+import { alwaysWarm } from '#io/storage/page-cache.ts'
 import {
   BlockHashes,
   findTransaction,
@@ -121,7 +122,7 @@ export function openStore(
   let part: Part | undefined
   const partIn = (tx: Pick<ReadTx, 'get'>): Part => (part ??= readIdentity(tx)?.holds ?? 'all')
   const cache = new DiffLayerCache()
-  const stateCache = new StateCache()
+  const stateCache = new StateCache(kv.pageCache ?? alwaysWarm())
   const syncedAt = () => sources.copy && reading(sources.copy, readSyncMarker)?.readAt.number
   const writeContext = (tx: Pick<ReadTx, 'get'>): WriteContext => ({
     compress,
@@ -252,15 +253,18 @@ function bindSnapshot(
     const isParent = number >= 0 && number === chainFrom - 1 && status.olderBlocks !== 0
     return isParent ? readHeader(tx, chainFrom)?.parentHash : undefined
   }
+  const { pageCache } = stateCache
   let blocks: DiffLayers | undefined
-  const diffLayers = (): DiffLayers => (blocks ??= cache.at(tx, status))
+  // These two are opened with blocking reads, of pages that are new or that every snapshot reads.
+  const diffLayers = (): DiffLayers => (blocks ??= pageCache.run(undefined, () => cache.at(tx, status)))
   let below: BaseLayers | undefined
-  const baseLayers = (): BaseLayers =>
-    (below ??= new BaseLayers(
+  const baseLayers = (): BaseLayers => (below ??= pageCache.run(undefined, openBaseLayers))
+  const openBaseLayers = (): BaseLayers =>
+    new BaseLayers(
       layers,
       { first, hashAt, isInGap: (number) => isInGap(tx, status, number), prunedBelow: prunedBelow(status) },
       { tx, snapshot: baseMarker() },
-    ))
+    )
   let storedTrie: StoredTrie | undefined
   const trie = (): StoredTrie => (storedTrie ??= readTrie(tx, status))
   const trieFrom = (): number | undefined => {
@@ -370,6 +374,7 @@ function bindSnapshot(
       for (const [number, indexes] of search.candidates(tx, from, to))
         if (!visitSomeLogs(tx, { number, indexes }, (log) => visit(number, log), logRow)) return
     },
+    pageCache,
     compress,
     side: (key) => getParts(tx, 'side', sidePrefix(key)),
     release() {

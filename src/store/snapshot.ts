@@ -14,6 +14,7 @@ import type { Pace } from '#lib/pace.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
 import type { TrieReader } from '#chain/trie/rows.ts'
 import type { Compressor } from '#io/compress.ts'
+import type { PageCache } from '#io/storage/page-cache.ts'
 import type { StateSyncMarker } from './base-state/sync-marker.ts'
 import type { RepairMarker } from './base-state/repair-marker.ts'
 import type { JoinPoint } from './base-state/join-point.ts'
@@ -194,6 +195,8 @@ export interface Snapshot {
     range: { readonly from: number; readonly to: number },
     visit: (number: number, log: StoredLog) => boolean,
   ): void
+  /** Runs reads of this thread without waiting for the disk. */
+  readonly pageCache: PageCache
   /** The compression used for side-chain frames. */
   readonly compress: Compressor
   /** Reads an encoded side-chain frame (see `StoreWriter.putSide`). */

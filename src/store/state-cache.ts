@@ -6,10 +6,13 @@
  * for one commit of the store together with one marker of the synced state. Anything that changes a value
  * changes one of the two, so views of different snapshots can be read in any order. A missing key is not
  * cached, because fetching it changes neither.
+ *
+ * In a trial (io/storage/page-cache.ts), a view guesses the accounts and slots that are on cold pages, without caching them.
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
-import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
-import { equalBytes } from '#lib/bytes.ts'
+import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup, type StateView } from '#chain/state-view.ts'
+import { type PageCache, WOULD_BLOCK } from '#io/storage/page-cache.ts'
+import { equalBytes, fromHex } from '#lib/bytes.ts'
 import { encodeSyncMarker, type StateSyncMarker } from './base-state/sync-marker.ts'
 import { FixedCache } from './fixed-cache.ts'
 import type { Status } from './meta.ts'
@@ -23,12 +26,23 @@ const NUMBER_AT = 8
 const ADDRESS_AT = 12
 const SLOT_AT = 32
 const SLOT_BYTES = 32
+const CODE_HASH_AT = 40
+const EMPTY_CODE = fromHex(EMPTY_CODE_HASH)
+
+/** 2^96 is enough for a balance or an allowance, so that a transfer goes on to its next read. */
+const GUESSED_SLOT = new Uint8Array(SLOT_BYTES).fill(1, 19, 20)
+const GUESSED_ACCOUNT = Uint8Array.of(...new Uint8Array(8), ...GUESSED_SLOT, ...EMPTY_CODE)
 
 export class StateCache {
+  readonly pageCache: PageCache
   readonly #accounts = new ReadCache(SLOT_AT, ACCOUNT_BYTES, ACCOUNTS_MAX)
   readonly #slots = new ReadCache(SLOT_AT + 32, SLOT_BYTES, SLOTS_MAX)
   #last: { readonly status: Readonly<Status>; readonly marker: Uint8Array } | undefined
   #revision = 0
+
+  constructor(pageCache: PageCache) {
+    this.pageCache = pageCache
+  }
 
   /**
    * Returns the revision of a snapshot.
@@ -50,13 +64,21 @@ export class StateCache {
    * @param revision returns the result of `revisionOf` for the view's snapshot
    */
   view(state: StateView, number: number, revision: () => number): StateView {
-    return new CachedState(state, { number, revision, accounts: this.#accounts, slots: this.#slots })
+    const { pageCache } = this
+    return new CachedState(state, {
+      number,
+      revision,
+      pageCache,
+      accounts: this.#accounts,
+      slots: this.#slots,
+    })
   }
 }
 
 interface Source {
   readonly number: number
   readonly revision: () => number
+  readonly pageCache: PageCache
   readonly accounts: ReadCache
   readonly slots: ReadCache
 }
@@ -75,28 +97,54 @@ class CachedState implements StateView {
   }
 
   account(address: Address, out: Uint8Array): Lookup {
-    const { accounts, revision, number } = this.#source
+    const { accounts, revision, number, pageCache } = this.#source
     accounts.select(revision(), number, address)
-    const found = accounts.load() ?? accounts.store(this.#state.account(address, accounts.value))
-    if (found === Lookup.found) out.set(accounts.value)
-    return found
+    try {
+      const found = accounts.load() ?? accounts.store(this.#state.account(address, accounts.value))
+      if (found !== Lookup.found) return found
+      out.set(accounts.value)
+      // Lets the next trial pass over all contracts with cold code, instead of ending at each in turn.
+      const codeHash = pageCache.trials?.hasMissedCode ? accounts.value.slice(CODE_HASH_AT) : undefined
+      if (codeHash !== undefined && !equalBytes(codeHash, EMPTY_CODE)) this.#state.code(codeHash)
+      return found
+    } catch (error) {
+      return this.#guess(error, GUESSED_ACCOUNT, out)
+    }
   }
 
   slot(address: Address, slot: Hash32, out: Uint8Array): Lookup {
     const { slots, revision, number } = this.#source
     slots.select(revision(), number, address).set(slot, SLOT_AT)
-    const found = slots.load() ?? slots.store(this.#state.slot(address, slot, slots.value))
-    if (found === Lookup.missing) out.fill(0, 0, SLOT_BYTES)
-    else out.set(slots.value)
-    return found
+    try {
+      const found = slots.load() ?? slots.store(this.#state.slot(address, slot, slots.value))
+      if (found === Lookup.missing) out.fill(0, 0, SLOT_BYTES)
+      else out.set(slots.value)
+      return found
+    } catch (error) {
+      return this.#guess(error, GUESSED_SLOT, out)
+    }
   }
 
+  /** Code is never guessed, because the EVM caches it by hash. */
   code(codeHash: Hash32): Uint8Array | undefined {
-    return this.#state.code(codeHash)
+    try {
+      return this.#state.code(codeHash)
+    } catch (error) {
+      const { trials } = this.#source.pageCache
+      if (trials !== undefined) trials.hasMissedCode = true
+      throw error
+    }
   }
 
   blockHash(number: number, out: Uint8Array): Lookup {
     return this.#state.blockHash(number, out)
+  }
+
+  #guess(error: unknown, guess: Uint8Array, out: Uint8Array): Lookup {
+    if (error !== WOULD_BLOCK) throw error
+    this.#source.pageCache.limitGuessing()
+    out.set(guess)
+    return Lookup.found
   }
 }
 

@@ -5,6 +5,8 @@
  * There is one writer, and readers use stable snapshots. Keys are 1 to 480 bytes long. Values are at most 3
  * KB; the store above splits larger ones. Any call throws Fault store/damaged if it meets a damaged page.
  */
+import type { PageCache } from './page-cache.ts'
+
 export const KEY_BYTES_MAX = 480
 export const VALUE_BYTES_MAX = 3_000
 /** A longer value takes a whole page of its own in LMDB, so it should be rare. */
@@ -14,6 +16,8 @@ export const INLINE_VALUE_BYTES_MAX = 1_900
 export type WriteSpace = 'reserve'
 
 export interface KeyValue {
+  /** Present if the store is on disk. During its trials, a read of any table but `meta` may throw WOULD_BLOCK. */
+  readonly pageCache?: PageCache
   /** Opens a stable snapshot of the last committed transaction. Release it within a second. */
   read(): ReadTx
   /**

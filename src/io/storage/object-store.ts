@@ -30,7 +30,7 @@ export interface ObjectInfo {
 
 /** Synchronous reads of objects on this machine. An object that cannot be read counts as absent. */
 export interface ObjectFiles {
-  /** Returns the number of bytes that were read. */
+  /** Returns the number of bytes that were read. @throws WOULD_BLOCK in a trial (page-cache.ts) */
   read(name: string, offset: number, into: Uint8Array): number
   readAll(name: string): Uint8Array | undefined
 }

@@ -1,6 +1,6 @@
 /** Object storage in a local directory, with one file per object. Every user who may write to it can change all of it. */
 import { randomUUID } from 'node:crypto'
-import { closeSync, existsSync, openSync, readFileSync, readSync } from 'node:fs'
+import { closeSync, existsSync, openSync, readFileSync } from 'node:fs'
 import { open, readdir, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { Fault, messageOf } from '#lib/fault.ts'
@@ -11,6 +11,7 @@ import type { ObjectInfo, ObjectFiles, ObjectStore } from '#io/storage/object-st
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
 import { ifPossible } from '#io/node/disk/if-possible.ts'
 import { inheritPermissions } from '#io/node/disk/permissions.ts'
+import { readRange } from '#store/lmdb/page-loader.ts'
 
 /** Age at which a file is reopened, so that repaired files are seen and deleted ones are freed. */
 const OPEN_FILE_TTL_MS = 2_000
@@ -100,9 +101,9 @@ export function openDirectoryFiles(
   return {
     read(name, offset, into) {
       const file = files.get(name) ?? openFile(name)
-      const length = file === undefined ? 0 : ifPossible(() => readSync(file, into, 0, into.length, offset))
+      const length = file === undefined ? 0 : readRange(file, offset, into)
       if (keptOpen === 'briefly') close()
-      return length ?? 0
+      return length
     },
     readAll: (name) => ifPossible(() => new Uint8Array(readFileSync(join(root, name)))),
     close,

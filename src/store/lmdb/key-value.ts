@@ -25,6 +25,7 @@ import { Buffers, Instructions, type NativeTable } from './native.ts'
 import { createFloorCheck, diskLow, openReserve } from './reserve.ts'
 import { type Context, Transaction, type Tables } from './transaction.ts'
 import { isPatched, lmdb } from './load.ts'
+import { pageCache } from './page-loader.ts'
 import { storeLimits } from './limits.ts'
 import { mapSizeFor } from './map-size.ts'
 import { warnOfFallback } from '#io/node/process/native-modules.ts'
@@ -264,6 +265,7 @@ function keyValue(options: LmdbOptions, { root, tables, usedBytesMax, unlock }: 
   }
   let closing: Promise<void> | undefined
   return {
+    pageCache,
     read,
     write(change, space) {
       const { lastPageNumber, lastTxnId } = environment.info()

@@ -14,6 +14,16 @@ import {
   STRICTLY_BEFORE,
   WITH_VALUE,
 } from './native.ts'
+import { beginRead, endRead } from './page-loader.ts'
+
+/** The leaves that are loaded together with a cold one: in a scan, and in tables whose values span several. */
+const SCAN_READ_AHEAD = 7
+const READ_AHEAD: ReadonlyMap<Table, number> = new Map([
+  ['code', 3],
+  ['bodies', 3],
+  ['changes', 7],
+  ['side', 15],
+])
 
 export type Tables = Readonly<Record<Table, NativeTable>>
 
@@ -53,7 +63,9 @@ export class Transaction implements WriteTx {
 
   get(table: Table, key: Uint8Array): Uint8Array | undefined {
     this.#setKey(key)
+    beginReadOf(table)
     const length = native.getByBinary(this.#tables[table].dbAddress, key.length, 0, this.#address)
+    endRead()
     if (length === NOT_FOUND) return undefined
     if (length < 0) this.#fail(readError(table, length))
     return this.#buffers.value(length)
@@ -62,19 +74,23 @@ export class Transaction implements WriteTx {
   seek(table: Table, key: Uint8Array): Row | undefined {
     const cursor = this.#cursor(this.#cursors, table)
     this.#setKey(key)
+    beginReadOf(table)
     return this.#trackCursor(table, native.position(cursor.address, WITH_VALUE, 0, key.length, 0))
   }
 
   seekBefore(table: Table, key: Uint8Array): Row | undefined {
     const cursor = this.#cursor(this.#backwards, table)
     this.#setKey(key)
+    beginReadOf(table)
     return this.#row(table, native.position(cursor.address, STRICTLY_BEFORE, 0, key.length, 0))
   }
 
   next(table: Table): Row | undefined {
     assert(this.#open, 'a transaction must not be used after it has ended')
     const cursor = this.#positioned.has(table) ? this.#cursors.get(table) : undefined
-    return cursor && this.#trackCursor(table, native.iterate(cursor.address))
+    if (cursor === undefined) return undefined
+    beginReadOf(table, SCAN_READ_AHEAD)
+    return this.#trackCursor(table, native.iterate(cursor.address))
   }
 
   put(table: Table, key: Uint8Array, value: Uint8Array): void {
@@ -138,17 +154,22 @@ export class Transaction implements WriteTx {
   }
 
   #trackCursor(table: Table, keyLength: number): Row | undefined {
-    const row = this.#row(table, keyLength)
-    if (row === undefined) this.#positioned.delete(table)
-    else this.#positioned.add(table)
-    return row
+    if (keyLength > 0) this.#positioned.add(table)
+    else this.#positioned.delete(table)
+    return this.#row(table, keyLength)
   }
 
   #row(table: Table, keyLength: number): Row | undefined {
+    endRead()
     if (keyLength < 0) this.#fail(readError(table, keyLength))
     if (keyLength === 0) return undefined
     return { key: this.#buffers.foundKey(keyLength), value: this.#buffers.foundValue() }
   }
+}
+
+/** `meta` is read while a snapshot is being opened, which must not fail half-way. That also keeps it in memory. */
+function beginReadOf(table: Table, readAhead = READ_AHEAD.get(table) ?? 0): void {
+  if (table !== 'meta') beginRead(readAhead)
 }
 
 /** A separate function, so that successful reads build no message. */

@@ -74,7 +74,7 @@ export function openRenewingSnapshot(
   return {
     snapshot,
     pace() {
-      if (underlying.activeReads === 0 && clock.nowMs() >= untilMs) renew()
+      if (underlying.activeReads === 0 && clock.nowMs() >= untilMs) current.pageCache.run(undefined, renew)
     },
     release,
     renew,
@@ -120,6 +120,7 @@ function fieldsOf(from: Snapshot) {
     headersFrom,
     catchingUpTo,
     indexed,
+    pageCache: from.pageCache,
     compress,
   }
 }

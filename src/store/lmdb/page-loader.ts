@@ -1,0 +1,59 @@
+/**
+ * Binds this thread's `PageCache` to the page loader in our build of lmdb's native module (vendor/lmdb/page-loader.c).
+ * With another build, all reads block.
+ */
+import { readSync } from 'node:fs'
+import { PageCache, type PageLoader } from '#io/storage/page-cache.ts'
+import { loadNative } from '#io/node/process/native-modules.ts'
+import { ifPossible } from '#io/node/disk/if-possible.ts'
+import { PAGE_BYTES } from './data-file.ts'
+
+interface NativeLoader {
+  openLoader(coldRead: Float64Array, onFinished: () => void): void
+  startLoad(id: number, file: number, offset: number, length: number): void
+  takeLoad(shouldWait: boolean): ReturnType<PageLoader['take']>
+  /** Returns the number of bytes read, which is 0 after an error, or undefined if the read would block. */
+  readCached(file: number, offset: number, into: Uint8Array): number | undefined
+}
+
+/** The fields of `struct cold_read` (page-loader.h). */
+const [PAGES_MAX, COUNT, FILE, OFFSETS] = [0, 1, 2, 3]
+const coldRead = new Float64Array(OFFSETS + 16)
+const native = loadNative<NativeLoader>('lmdb')
+
+/** Like the module's buffers, it belongs to the thread, and serves all of its stores. */
+export const pageCache = new PageCache({
+  nowMs: () => performance.now(),
+  start: (id, { file, offset, length }) => native?.startLoad(id, file, offset, length),
+  take: (mode) => native?.takeLoad(mode === 'wait'),
+})
+native?.openLoader(coldRead, () => pageCache.collect())
+
+/** Keeps the next LMDB read of a trial from blocking. If it misses a leaf, `readAhead` further ones are loaded too. */
+export function beginRead(readAhead: number): void {
+  if (pageCache.trials !== undefined) coldRead[PAGES_MAX] = 1 + readAhead
+}
+
+/**
+ * Ends that read. Its own result does not reveal a miss, because lmdb's backward search drops errors.
+ *
+ * @throws WOULD_BLOCK
+ */
+export function endRead(): void {
+  coldRead[PAGES_MAX] = 0
+  if (coldRead[COUNT] !== 0) reportMiss()
+}
+
+/** Reads from a file, and returns the number of bytes, which is 0 after an error. @throws WOULD_BLOCK in a trial */
+export function readRange(file: number, offset: number, into: Uint8Array): number {
+  if (native === undefined || pageCache.trials === undefined)
+    return ifPossible(() => readSync(file, into, 0, into.length, offset)) ?? 0
+  return native.readCached(file, offset, into) ?? pageCache.miss([{ file, offset, length: into.length }])
+}
+
+function reportMiss(): never {
+  const offsets = coldRead.subarray(OFFSETS, OFFSETS + (coldRead[COUNT] as number))
+  const file = coldRead[FILE] as number
+  coldRead[COUNT] = 0
+  return pageCache.miss(Array.from(offsets, (offset) => ({ file, offset, length: PAGE_BYTES })))
+}
