@@ -80,6 +80,9 @@ const isInstalled: Record<Program, () => boolean> = {
   libraries: () => existsSync(join(LIBRARIES, '.done')),
   programs: () => existsSync(join(PROGRAMS, '.done')),
   chromium: () => chromiumPath() !== undefined,
+  fuse: () =>
+    spawnSync('sh', ['-c', 'cc -v && fusermount3 -V && pkg-config --atleast-version 3.12 fuse3']).status ===
+    0,
   haproxy: () => spawnSync('haproxy', ['-v']).status === 0,
   proxyd: () => PROXYD !== undefined && existsSync(PROXYD),
   redis: () => spawnSync('redis-server', ['--version']).status === 0,
@@ -102,6 +105,7 @@ const remedy: Record<Program, string> = {
   libraries: 'web3.js, web3.py, cast and ponder are not installed: npm run setup:peers -- --libraries',
   programs: 'forge, Hardhat and the other real programs are not installed: npm run test:programs',
   chromium: 'Chromium is not installed: apt-get install chromium, or set CHROMIUM to its path',
+  fuse: 'libfuse 3.12 or a C compiler is not installed: apt-get install fuse3 libfuse3-dev pkg-config gcc',
   haproxy: 'HAProxy is not installed: apt-get install haproxy',
   proxyd: 'DROVER_PROXYD does not name a proxyd binary',
   redis: 'Redis is not installed: apt-get install redis-server',
@@ -127,6 +131,7 @@ type Program =
   | 'libraries'
   | 'programs'
   | 'chromium'
+  | 'fuse'
   | 'haproxy'
   | 'proxyd'
   | 'redis'

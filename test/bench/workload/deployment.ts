@@ -191,6 +191,11 @@ export class Deployment {
     })
   }
 
+  /** Makes an empty block the node's head, after which the bed's next blocks no longer fit. */
+  async produceEmpty(): Promise<void> {
+    await this.#net.produce()
+  }
+
   /** @throws unless all frames on the feed have the level `root`, and those of `blocks` are from this path */
   async checkFeed(blocks: readonly BuiltBlock[]): Promise<void> {
     await using feed = await FrameReader.open(this.#link('feed'))
