@@ -89,8 +89,6 @@ export interface StoreOptions extends BaseSources {
   /** The number of blocks that backfill stores, which decides whether a reset retains the old ones. Default: 0. */
   readonly blockHistory?: number
   readonly policy?: MergePolicy
-  /** Called before a block's delta is applied to the trie, so that other threads can load its rows. */
-  readonly prefetchTrie?: WriteContext['prefetchTrie']
 }
 
 const HISTORY_TABLES = ['history', 'changes', 'trieHistory', 'trieChanges'] as const
@@ -103,15 +101,7 @@ const HISTORY_TABLES = ['history', 'changes', 'trieHistory', 'trieChanges'] as c
  */
 export function openStore(
   kv: KeyValue,
-  {
-    compress,
-    trie = false,
-    holds,
-    blockHistory = 0,
-    policy = MERGE_POLICY,
-    prefetchTrie,
-    ...sources
-  }: StoreOptions,
+  { compress, trie = false, holds, blockHistory = 0, policy = MERGE_POLICY, ...sources }: StoreOptions,
 ): Store {
   const layers = { ...sources, verifiedCodes: new Set<string>() }
   const identity = (): StoreIdentity | undefined => reading(kv, readIdentity)
@@ -127,7 +117,7 @@ export function openStore(
   const writeContext = (tx: Pick<ReadTx, 'get'>): WriteContext => ({
     compress,
     policy,
-    prefetchTrie,
+    pageCache: kv.pageCache,
     blockHistory,
     syncedAt,
     cache,

@@ -7,7 +7,6 @@
 import type { Part } from '#chain/part.ts'
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { isHealFrame, refOf } from '#chain/block/frame.ts'
-import type { Delta } from '#chain/delta/delta.ts'
 import { assert } from '#lib/assert.ts'
 import { concatBytes } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
@@ -43,7 +42,6 @@ export const SIDE_KEY_BYTES_MAX = 64
 export interface WriteContext extends MergeContext, BlockPruningContext {
   readonly holds: Part
   readonly blockHistory: number
-  readonly prefetchTrie?: ((delta: Delta) => void) | undefined
 }
 
 export function storeWriter(tx: WriteTx, status: Status, context: WriteContext): StoreWriter {
@@ -74,7 +72,7 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
       )
       if (frame.level === 'healing') status.healingTo = header.number
       applyDelta(tx, status, { ...frame, head: refOf(header) }, context)
-      followBlock(tx, status, frame, context.prefetchTrie)
+      followBlock(tx, status, frame, context)
       putBlock(sinkInto(tx), frame, compress)
     },
     undo() {

@@ -10,6 +10,7 @@
  */
 import { assert } from '#lib/assert.ts'
 import { toHex } from '#lib/bytes.ts'
+import type { Prefetcher } from '#lib/prefetcher.ts'
 import { wordKey } from '#chain/codec/map-key.ts'
 import { nibbleAt } from './nibbles.ts'
 import type { Reference } from './reference.ts'
@@ -17,6 +18,8 @@ import type { Reference } from './reference.ts'
 export interface TrieReader {
   /** Returns a row, which is valid until the next call. */
   get(key: Uint8Array): Uint8Array | undefined
+  /** If set, an update of the state loads its cold rows side by side before it begins. */
+  readonly pageCache?: Prefetcher | undefined
 }
 
 export interface TrieRows extends TrieReader {

@@ -9,6 +9,7 @@ import { accountRecord, readAccount, row } from '#chain/delta/delta-builder.ts'
 import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
 import { compareBytes, shortLived, shortLivedCopy, sortedBy } from '#lib/bytes.ts'
 import { addressKey } from '#chain/codec/map-key.ts'
+import { prefetchPaths } from './prefetch-paths.ts'
 import { ACCOUNTS, ownerKey, pathOf, storageOwner, type TrieReader, type TrieRows } from './rows.ts'
 import { BranchRows, type LeafChange, removeTrie, trieRootOf, updateTrie } from './update.ts'
 
@@ -44,6 +45,7 @@ export function updateHashedState(
   accounts: readonly HashedChanges[],
   branches = new BranchRows(),
 ): Uint8Array {
+  prefetchPaths(rows, accounts)
   const tries = { rows, branches }
   const changes = accounts.map(({ key, account, isCleared, slots }): LeafChange => {
     const owner = storageOwner(key)
@@ -214,6 +216,7 @@ export function stagedRows(
   }
   return {
     tries,
+    pageCache: base.pageCache,
     get(key) {
       const [owner, path] = [ownerKey(key), pathOf(key)]
       const own = tries.get(owner)

@@ -79,7 +79,8 @@ function callAll(evm: Evm, calls: readonly SystemCall[]): EvmOutcome {
   return { kind: 'success', ...noGas, output: new Uint8Array(0), logs: outcome.logs }
 }
 
-function isOutOfRange({
+/** Reports whether a transaction has a value that the EVM's input format cannot hold. */
+export function isOutOfRange({
   gasPrice,
   priorityFee = 0n,
   maxFeePerBlobGas = 0n,

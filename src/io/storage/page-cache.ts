@@ -179,7 +179,7 @@ export class PageCache {
     const trials = outer ?? new Trials()
     const sample = (this.isCold ? SAMPLE.cold : SAMPLE.warm) + SAMPLE.share * items.length
     const missesBefore = trials.totalMisses
-    for (let left = items; left.length > 0; trials.next()) {
+    for (let left = sampleFirst(items, sample); left.length > 0; trials.next()) {
       const missed: T[] = []
       for (const [i, item] of left.entries()) {
         if (i >= sample && (trials.totalMisses === 0 || !this.isWorthRepeating(trials))) break
@@ -242,6 +242,12 @@ export class PageCache {
   #budgetMs(misses: number): number {
     return ALLOWANCE_MS + misses * this.#readMs
   }
+}
+
+/** Moves evenly spaced items to the front, because neighbours tend to be equally warm. */
+function sampleFirst<T>(items: readonly T[], count: number): T[] {
+  const stride = Math.ceil(items.length / count)
+  return items.filter((_, i) => i % stride === 0).concat(items.filter((_, i) => i % stride !== 0))
 }
 
 /** Creates the page cache of a store that is in memory, whose reads never miss. */

@@ -26,7 +26,7 @@ import {
 } from './shared.ts'
 import type { ExecutorMethods, DecodedInput, ExecutionInput, StoreObstacle } from './messages.ts'
 import { LocalProver } from './local-prover.ts'
-import type { PrefetchBlock } from './prefetch.ts'
+import type { SendersRequest } from './shared-senders.ts'
 import { RecentChain } from './recent-chain.ts'
 
 export interface ExecutorDeps {
@@ -34,13 +34,14 @@ export interface ExecutorDeps {
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: MasterMetrics
+  /** Asks another thread to recover a raw block's senders. */
+  readonly recoverAhead?: (request: SendersRequest) => void
   /** Opens the local store for reading. */
   readonly openStore?: (() => OpenStore) | undefined
 }
 
 interface OpenStore {
   readonly store: Pick<Store, 'snapshot'>
-  readonly prefetch?: PrefetchBlock
   close(): void
 }
 
@@ -103,10 +104,10 @@ export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): voi
     prove(requested) {
       const startedMs = clock.nowMs()
       if (local === undefined) return STORE_CLOSED
-      const { prover, prefetch } = local
+      const { prover } = local
       const outcome = executeOrReject<StoreObstacle>(
         requested,
-        { config: configFor(requested), prefetch },
+        { config: configFor(requested), recoverAhead: deps.recoverAhead },
         (block, rules) => {
           const proof = prover.prove(block, rules, current().chain.head)
           if ('frame' in proof && proof.isFlatStateWrong)

@@ -26,6 +26,7 @@ import { trieRootOf } from '#chain/trie/update.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { checkBlock } from '#evm/block/check-block.ts'
 import { frameOf, withdrawalsDifference } from '#evm/block/derive-block.ts'
+import { prefetchBlock } from '#evm/block/prefetch-block.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 import { equalBytes, fromHex, toHex } from '#lib/bytes.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
@@ -107,11 +108,13 @@ export class LocalProver {
       const { number, stateRoot } = snapshot.header(branch.ancestor) as Header
       if (number > 0 && !equalBytes(trieRootOf(below, ACCOUNTS), stateRoot))
         return { obstacle: 'damaged', reason: `its trie does not match the state root of block ${number}` }
-      const trie = trieAfter(below, branch.layers)
+      const { pageCache } = snapshot
+      const trie = trieAfter({ get: (key) => below.get(key), pageCache }, branch.layers)
       if ('obstacle' in trie) return trie
       const stored = snapshot.stateAt(branch.ancestor)
       const layered = branch.layers.length === 0 ? stored : stateAfter(stored, branch.layers, unpaced)
       const view = withVerifiedCode(layered, trie)
+      prefetchBlock(block, rules, { view, pageCache })
       const leaves = leafState(trie, view)
       const slotKeys = (address: Address) => listSlots(address, { leaves, stored, layers: branch.layers })
       const flat = proveOn(block, rules, { parent, trie, view: { ...view, slotKeys } })
@@ -136,6 +139,7 @@ export class LocalProver {
       if (snapshot.catchingUpTo !== undefined || snapshot.hashAt(parent.number) !== parent.hash)
         return { reason: 'the store is catching up with the feed' }
       const view = withVerifiedCode(snapshot.stateAt(parent.number), snapshot.trieRows(parent.number))
+      prefetchBlock(block, rules, { view, pageCache: snapshot.pageCache })
       const checked = checkBlock(block, rules, { parent, view })
       if (checked.kind !== 'different') return checked
       const { missing, difference } = checked

@@ -1,25 +1,58 @@
 /**
- * The senders of a block's transactions, in memory that several threads share. Prefetch threads recover them
+ * The senders of a block's transactions, in memory that two threads share. A second thread recovers them
  * ahead of the executor. No thread ever waits: one that needs a sender which is not there yet recovers it itself.
  *
  * With sizes in bytes, the buffer is `next unclaimed index 4 ‖ for each transaction: is recovered 1, sender 20`.
  */
 import type { Address } from '#chain/block/block-ref.ts'
+import {
+  blockFromRlp,
+  type RawBlock,
+  transactionFromItem,
+  transactionItemsOf,
+} from '#chain/block/block-rlp.ts'
+import type { Block } from '#chain/block/frame.ts'
+import { decodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import type { Fork } from '#chain/fork/rules.ts'
 import { recoverSender } from '#chain/transaction/sender.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
 import { copyOf } from '#lib/bytes.ts'
+import { decodeResponse } from '#master/decode-response.ts'
 
 const HEAD_BYTES = 4
 const ADDRESS_BYTES = 20
 const ENTRY_BYTES = 1 + ADDRESS_BYTES
 
-/** Allocates the shared memory for the senders of `count` transactions. */
-export function sendersBuffer(count: number): SharedArrayBuffer {
-  return new SharedArrayBuffer(HEAD_BYTES + count * ENTRY_BYTES)
+export interface SendersRequest {
+  readonly rlp: Uint8Array
+  readonly fork: Fork
+  /** The number of transactions. */
+  readonly count: number
+  readonly buffer: SharedArrayBuffer
 }
 
-export class SharedSenders {
+/** Decodes a raw block, whose senders are recovered on first use at the latest. @throws Fault master/client-bad-response */
+export function decodeWithSenders(
+  { header: { hash }, rlp }: RawBlock,
+  fork: Fork,
+  recoverAhead?: (request: SendersRequest) => void,
+): Block {
+  const item = decodeResponse(hash, () => decodeRlp(rlp))
+  const count = decodeResponse(hash, () => transactionItemsOf(item)).length
+  const buffer = new SharedArrayBuffer(HEAD_BYTES + count * ENTRY_BYTES)
+  recoverAhead?.({ rlp, fork, count, buffer })
+  const block = decodeResponse(hash, () => blockFromRlp(item))
+  const senders = new SharedSenders(buffer, fork, (i) => block.transactions[i] as Transaction)
+  return { ...block, senders: senders.toLazyArray() }
+}
+
+/** Recovers the senders that the executor has not reached yet. @throws the errors of a malformed block */
+export function recoverShared({ rlp, fork, buffer }: SendersRequest): void {
+  const items = transactionItemsOf(decodeRlp(rlp))
+  new SharedSenders(buffer, fork, (i) => transactionFromItem(items[i] as RlpItem)).recoverUnclaimed()
+}
+
+class SharedSenders {
   readonly #next: Int32Array
   readonly #entries: Uint8Array
   readonly #fork: Fork

@@ -22,7 +22,7 @@ import type {
   PayloadResult,
   ProvenBlock,
 } from './messages.ts'
-import { withPrefetch } from './prefetch.ts'
+import { decodeWithSenders } from './shared-senders.ts'
 import { type DeltaDifference, firstDifference } from '#chain/delta/delta-difference.ts'
 import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
 import { assert } from '#lib/assert.ts'
@@ -53,7 +53,7 @@ export function provenFrame(proven: ProvenBlock): Frame {
  */
 export function executeOrReject<T extends object>(
   { block, withoutRules, unprovenState }: ExecutionInput,
-  deps: Parameters<typeof withPrefetch>[1],
+  deps: { readonly config: ChainConfig; readonly recoverAhead?: Parameters<typeof decodeWithSenders>[2] },
   execute: (block: Block, rules: Rules) => T | Executed | Mismatch,
 ): T | Executed | { readonly rejection: BlockRejection } {
   const { header } = block
@@ -62,7 +62,10 @@ export function executeOrReject<T extends object>(
   })
   try {
     const rules = deps.config.rulesAt(header.number, header.timestamp)
-    const outcome = withPrefetch(block, deps, (decoded) => execute(decoded, rules))
+    const outcome = execute(
+      'rlp' in block ? decodeWithSenders(block, rules.fork, deps.recoverAhead) : block,
+      rules,
+    )
     if (isMismatch(outcome)) {
       return reject({
         ...outcome.difference,

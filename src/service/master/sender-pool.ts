@@ -1,12 +1,24 @@
 /**
- * A pool of threads that recover the senders of transactions. Without it, an import would spend most of its
- * time on that.
+ * Threads that recover the senders of transactions: a pool for an import, which would otherwise spend most of its time
+ * on that, and one that runs ahead of a master's executor.
  */
+import { availableParallelism } from 'node:os'
 import type { SenderlessBlock } from '#chain/block/block-rlp.ts'
 import type { Fork } from '#chain/fork/rules.ts'
 import type { SenderMethods } from '#service/master/workers/senders.ts'
 import type { Scope } from '#lib/scope.ts'
 import { ThreadPool } from '#runtime/thread-pool.ts'
+import type { Logger } from '#io/logger.ts'
+import { messageOf } from '#lib/fault.ts'
+import type { SendersRequest } from '#master/execute/shared-senders.ts'
+
+const entry = new URL('./workers/senders.ts', import.meta.url)
+/** For fewer transactions, waking a thread takes about as long as it saves. */
+const TRANSACTIONS_MIN = 32
+/** A thread with this many unfinished blocks cannot help. */
+const QUEUED_MAX = 2
+/** Its garbage dies with each transaction. V8 would use several times as much. */
+const YOUNG_MB = 16
 
 export interface SenderPool {
   /** Returns the concatenated 20-byte sender addresses, or undefined if a signature is invalid. */
@@ -15,7 +27,6 @@ export interface SenderPool {
 
 /** Creates a pool of up to `size` worker threads, which stop with the scope. */
 export function createSenderPool(size: number, scope: Scope): SenderPool {
-  const entry = new URL('./workers/senders.ts', import.meta.url)
   const pool = new ThreadPool<SenderMethods>({ name: 'senders', entry, size })
   scope.defer(() => pool.stop())
   return {
@@ -24,5 +35,28 @@ export function createSenderPool(size: number, scope: Scope): SenderPool {
       if (transactions.length === 0) return new Uint8Array(0)
       return pool.leastBusy().request('recover', { raw: transactions.map(({ raw }) => raw), fork })
     },
+  }
+}
+
+/** Creates the executor's `recoverAhead`. Its thread starts on first use, and only saves time, so it is not replaced. */
+export function createSenderThread(log: Logger, scope: Scope): (request: SendersRequest) => void {
+  let isUseful = availableParallelism() > 1
+  const pool = new ThreadPool<SenderMethods>({
+    name: 'senders',
+    entry,
+    size: 1,
+    data: () => ({ isBackground: true }),
+    resourceLimits: { maxYoungGenerationSizeMb: YOUNG_MB },
+    onFailure(_, error) {
+      isUseful = false
+      log.warn('sender recovery thread failed; blocks may take longer', { reason: messageOf(error) })
+    },
+  })
+  scope.defer(() => pool.stop())
+  return (request) => {
+    if (!isUseful || request.count < TRANSACTIONS_MIN || scope.signal.aborted) return
+    const thread = pool.at(0)
+    // The executor meets the same malformed block, and reports it.
+    if (thread.openCalls < QUEUED_MAX) thread.request('recoverShared', request).catch(() => {})
   }
 }

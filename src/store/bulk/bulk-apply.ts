@@ -288,12 +288,17 @@ function writeValues(
     kv.write((tx) => {
       const leaves: Row[] = []
       const slots = table === 'storage' && !hasPartialState ? new PreimageWriter(tx) : undefined
+      const batch: LatestValue[] = []
       for (let left = updatesTrie ? BATCH_LEAVES_MAX : ROWS_MAX; left > 0; left--) {
         const { done, value } = values.next()
         if (done === true) {
           more = false
           break
         }
+        batch.push(value)
+      }
+      kv.pageCache?.prefetch(batch, ({ key }) => tx.get(table, key))
+      for (const value of batch) {
         const { key } = value
         const { value: row, preimage } =
           table === 'storage' ? splitPreimage(value.value) : { value: value.value }
@@ -302,7 +307,7 @@ function writeValues(
         else tx.put(table, key, row)
         if (updatesTrie && !isWiped(value)) leaves.push({ key, value: row })
       }
-      if (updatesTrie) updateHashedState(rowsWithoutHistory(tx), changesOfRows(leaves))
+      if (updatesTrie) updateHashedState(rowsWithoutHistory(tx, kv.pageCache), changesOfRows(leaves))
     })
   return deleted
 }

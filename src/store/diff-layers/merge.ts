@@ -4,6 +4,7 @@
  * memory.
  */
 import { equalBytes } from '#lib/bytes.ts'
+import type { Prefetcher } from '#lib/prefetcher.ts'
 import { type KeyValue, reading, type WriteTx } from '#io/storage/key-value.ts'
 import { newestRun } from '#store/history/segments.ts'
 import { mergedTo, putStatus, readStatus, type Status } from '#store/meta.ts'
@@ -13,7 +14,7 @@ import { HistoryEntries, STATE_HISTORY } from '#store/history/history-runs.ts'
 import { addToRun } from '#store/history/runs.ts'
 import type { MergePolicy } from './limits.ts'
 import { removeValues } from './diff-layer.ts'
-import { SortedChanges, type DiffLayerCache } from './diff-layers.ts'
+import { type Change, SortedChanges, type DiffLayerCache } from './diff-layers.ts'
 
 /**
  * Changes per step when flushing with nothing else waiting for the store. Each step is committed separately,
@@ -25,6 +26,7 @@ export interface MergeContext {
   readonly hasPartialState: boolean
   readonly policy: MergePolicy
   readonly cache: DiffLayerCache
+  readonly pageCache?: Prefetcher | undefined
 }
 
 /**
@@ -48,12 +50,13 @@ export function mergeStep(tx: WriteTx, status: Status, context: MergeContext, ch
     next: new Uint8Array(0),
   }
   const run = context.cache.at(tx, status).filter(({ number }) => number <= to)
-  const changes = new SortedChanges(run, next)
+  const sorted = new SortedChanges(run, next)
+  const changes = takeChanges(sorted, changesMax)
+  context.pageCache?.prefetch(changes, ({ key }) => tx.get(tableOf(key), key.subarray(1)))
   const history = new HistoryEntries()
   const preimages = context.hasPartialState ? undefined : new PreimageWriter(tx)
   let deletedSlots = 0
-  let change = changes.peek()
-  while (change !== undefined && history.all.length < changesMax) {
+  for (let i = 0, change = changes[0]; change !== undefined; ) {
     const tagged = change.key
     let value = tx.get(tableOf(tagged), tagged.subarray(1)) ?? change.block.before(change.index)
     do {
@@ -64,7 +67,7 @@ export function mergeStep(tx: WriteTx, status: Status, context: MergeContext, ch
         if (value.length === 0) deletedSlots++
         else preimages.record(tagged.subarray(1), change.block.preimage(change.index), wasAbsent)
       }
-      change = changes.next()
+      change = changes[++i]
     } while (change !== undefined && equalBytes(change.key, tagged))
     putLatest(tx, tagged, value, context)
   }
@@ -72,9 +75,21 @@ export function mergeStep(tx: WriteTx, status: Status, context: MergeContext, ch
   // An archive has nothing to prune.
   if (historyFrom > chainFrom)
     prunePreimages(tx, { number: historyFrom, head: to, widening }, VISITS_PER_DELETION * deletedSlots)
-  status.diffLayers = { ...diffLayers, merge: change && { to, next: change.key } }
-  if (change === undefined) for (const block of run) removeDiffLayer(tx, status, block)
+  const rest = sorted.peek()
+  status.diffLayers = { ...diffLayers, merge: rest && { to, next: rest.key } }
+  if (rest === undefined) for (const block of run) removeDiffLayer(tx, status, block)
   return history.all.length
+}
+
+/** Takes the next `count` changes, and any further ones of the last key. */
+function takeChanges(sorted: SortedChanges, count: number): Change[] {
+  const changes: Change[] = []
+  for (let change = sorted.peek(); change !== undefined; change = sorted.next()) {
+    const last = changes.at(-1)
+    if (changes.length >= count && !(last && equalBytes(change.key, last.key))) break
+    changes.push(change)
+  }
+  return changes
 }
 
 /**

@@ -10,6 +10,7 @@ import { ACCOUNTS, isRootKey, positionOf, type TrieReader, type TrieRows } from 
 import { updateStateTrie } from '#chain/trie/state-trie.ts'
 import { trieRootOf } from '#chain/trie/update.ts'
 import { assert } from '#lib/assert.ts'
+import type { Prefetcher } from '#lib/prefetcher.ts'
 import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { historyKey, keyedTo, type Widening } from '#store/history/segments.ts'
 import {
@@ -30,10 +31,14 @@ export function trieReader(tx: Pick<ReadTx, 'get'>): TrieReader {
 }
 
 /** Updates the trie to the state after block `number` and returns the new state root. */
-export function applyToTrie(tx: WriteTx, number: number, delta: Delta): Uint8Array {
+export function applyToTrie(
+  tx: WriteTx,
+  { number, delta }: { readonly number: number; readonly delta: Delta },
+  pageCache?: Prefetcher,
+): Uint8Array {
   const changeSet = new ChangeSetWriter()
   const rows: TrieRows = {
-    ...rowsWithoutHistory(tx),
+    ...rowsWithoutHistory(tx, pageCache),
     changed: (key, nibbles, before) => changeSet.changed(key, nibbles, before),
   }
   const root = updateStateTrie(rows, delta)
@@ -42,8 +47,9 @@ export function applyToTrie(tx: WriteTx, number: number, delta: Delta): Uint8Arr
 }
 
 /** Writes rows without keeping their previous references. */
-export function rowsWithoutHistory(tx: WriteTx): TrieRows {
+export function rowsWithoutHistory(tx: WriteTx, pageCache?: Prefetcher): TrieRows {
   return {
+    pageCache,
     get: (key) => tx.get('trie', key),
     put: (key, row) => tx.put('trie', key, row),
     remove: (key) => void tx.remove('trie', key),

@@ -35,7 +35,7 @@ export interface StagedBatches {
 /** Computes the trie after `latest`. The store is not changed. */
 export function stageBatches(kv: KeyValue, { accounts, slots, cleared }: LatestState): StagedBatches {
   return reading(kv, (tx) => {
-    const buffer = new RowBuffer(trieReader(tx))
+    const buffer = new RowBuffer({ ...trieReader(tx), pageCache: kv.pageCache })
     const batches = cleared.map((account) => {
       clearStorageTrie(buffer, account)
       return buffer.take()

@@ -40,16 +40,13 @@ export function followBlock(
   tx: WriteTx,
   status: Status,
   { block: { header }, delta, level }: Frame,
-  prefetch?: (delta: Delta) => void,
+  { pageCache }: Pick<MergeContext, 'pageCache'>,
 ): void {
   const trie = readTrie(tx, status)
   if (!followsBlocks(trie)) return
-  if (trie.kind === 'building') return void updateStateTrie(rowsWithoutHistory(tx), delta)
-  if (trie.kind === 'verified') {
-    prefetch?.(delta)
-    verifyCleared(tx, refOf(header), delta)
-  }
-  const root = applyToTrie(tx, header.number, delta)
+  if (trie.kind === 'building') return void updateStateTrie(rowsWithoutHistory(tx, pageCache), delta)
+  if (trie.kind === 'verified') verifyCleared(tx, refOf(header), delta)
+  const root = applyToTrie(tx, { number: header.number, delta }, pageCache)
   if (trie.kind === 'mismatch' || level === 'healing' || equalBytes(root, header.stateRoot)) return
   const [expected, computed] = [toHex(header.stateRoot), toHex(root)]
   throw new Fault(

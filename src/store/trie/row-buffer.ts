@@ -17,12 +17,14 @@ interface BufferedWrite extends RowWrite {
 /** Records writes in their order, which is nearly that of the keys, and serves them to later reads. */
 export class RowBuffer implements TrieRows {
   readonly changed?: NonNullable<TrieRows['changed']>
+  readonly pageCache: TrieReader['pageCache']
   readonly #base: TrieReader
   readonly #byHash = new Map<number, BufferedWrite>()
   #writes: RowWrite[] = []
 
   constructor(base: TrieReader, changed?: TrieRows['changed']) {
     this.#base = base
+    this.pageCache = base.pageCache
     if (changed !== undefined) this.changed = changed
   }
 

@@ -6,6 +6,7 @@ import { headerDifference } from '#chain/header/header-rules.ts'
 import { recoverSender } from '#chain/transaction/sender.ts'
 import { decodeKnownTransaction } from '#chain/transaction/transaction-rlp.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
+import { prefetchBlock } from '#evm/block/prefetch-block.ts'
 import type { CallOutcome } from '#evm/call/call.ts'
 import { type Replay, type ReplayedBlock, stateBeforeTransaction } from '#evm/trace/block-session.ts'
 import type { BlockSelector } from '#rpc/decode/params.ts'
@@ -77,7 +78,24 @@ export function replayOf(
   )
   if (block === undefined) throw prunedHistory(context)
   const replay = { block, view, rules: rulesOfBlock(context, number, block.header.timestamp) }
+  prefetchReplay(context, replay, last)
   return { ...replay, view: stateOfBlock(context, replay) }
+}
+
+/** Loads the cold state of the transactions up to `last` side by side, where a replay would meet it in turn. */
+function prefetchReplay(
+  context: RpcContext,
+  { block, rules }: Pick<Replay, 'block' | 'rules'>,
+  last: number,
+): void {
+  const { snapshot } = context
+  const { pageCache } = snapshot
+  // A first trial shows by itself whether the state is cold.
+  if (pageCache.trials?.totalMisses === 0) return
+  // Unlike the replay's view, this one never fetches a missing key, which a guess may have made up.
+  const view = snapshot.stateAt(block.header.number - 1)
+  const transactions = block.transactions.slice(0, last + 1)
+  prefetchBlock({ ...block, transactions }, rules, { view, pageCache, pace: createDeadline(context).pace })
 }
 
 /**

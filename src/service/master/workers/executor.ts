@@ -2,8 +2,7 @@
 import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedWasm } from '#runtime/wasm.ts'
 import { loggerFor, type LogSettings } from '#runtime/logging.ts'
-import { PrefetchPool } from '#service/prefetch/prefetch-pool.ts'
-import type { Logger } from '#io/logger.ts'
+import { createSenderThread } from '#service/master/sender-pool.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
@@ -37,12 +36,13 @@ await runThread('executor', async ({ scope }) => {
     clock: createClock(),
     log,
     metrics: createMasterMetrics(createThreadMeter(meterPort, 'executor', scope)),
-    openStore: localStoreOpener(log, scope),
+    recoverAhead: createSenderThread(log, scope),
+    openStore: localStoreOpener(scope),
   })
 })
 
 /** Returns a function that opens the local store for reading. The last one opened is closed with `scope`. */
-function localStoreOpener(log: Logger, scope: Scope) {
+function localStoreOpener(scope: Scope) {
   const location = { dataPath: localStorePath(options), snapshots: options.snapshots }
   let files: Scope | undefined
   // A store that cannot be closed is being replaced anyway.
@@ -52,7 +52,7 @@ function localStoreOpener(log: Logger, scope: Scope) {
     files = openScope('local store')
     try {
       const store = storeOpener(location, { hasBase: false }, files)()
-      return { store, prefetch: new PrefetchPool(location, log, files).block, close: () => void close() }
+      return { store, close: () => void close() }
     } catch (error) {
       void close()
       throw error

@@ -38,7 +38,6 @@ import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import { type DiscoveredPeers, createJoinPointFetcher } from '#replica/state-sync/sources.ts'
 import { type BackfillOptions, blockWindowOf } from '#replica/sync/backfill/options.ts'
 import { openStore } from '#store/open-store.ts'
-import { PrefetchPool } from '#service/prefetch/prefetch-pool.ts'
 import { createThreadPeers } from '#runtime/thread-peers.ts'
 import { runThread } from '#runtime/worker-entry.ts'
 import { lowerOwnPriority } from '#io/node/thread/priority.ts'
@@ -109,8 +108,6 @@ await runThread('applier', async ({ scope, onCommand }) => {
     flushUnderPressure(flush, { memory: processMemory, clock }, signal),
   )
   const peers = createThreadPeers(clock, scope)
-  // A master has just read the same rows, to prove the block.
-  const prefetchTrie = options.isLocalStore ? undefined : new PrefetchPool(options, log, scope).trie
   const progress = createSharedStatus(sharedStatus)
   const trieOptions = { ...options, mayFindState: stateSyncPort !== undefined || usesSnapshots(options) }
   const sources = await openBaseSources(trieOptions, { sharedStatus: progress, clock }, scope)
@@ -118,7 +115,6 @@ await runThread('applier', async ({ scope, onCommand }) => {
   const store = openStore(kv, {
     ...sources,
     compress,
-    prefetchTrie,
     trie: options.trie,
     holds,
     blockHistory: holds === 'state' ? 0 : blocksWithHistory(options.history ?? { kind: 'all' }) + 1,

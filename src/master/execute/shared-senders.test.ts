@@ -8,28 +8,26 @@ import { recoverSender } from '#chain/transaction/sender.ts'
 import { decodeTransaction, encodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 import { sealBlock } from '#evm/testing/witness.ts'
 import { address, createWorld, nextBlock } from '#evm/testing/world.ts'
-import { fromHex, toHex } from '#lib/bytes.ts'
+import { fromHex } from '#lib/bytes.ts'
 import { silent } from '#io/logger.ts'
 import { mailboxPair } from '#io/mailbox.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { openStore } from '#store/open-store.ts'
-import { inSnapshot } from '#store/store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import type { ChannelMessage } from '#io/channel.ts'
 import { createExecutor } from './executor.ts'
 import { createExecutorClient } from './messages.ts'
-import { type PrefetchBlock, runPrefetch } from './prefetch.ts'
+import { recoverShared } from './shared-senders.ts'
 import { configText } from '#chain/fork/later-forks.ts'
 
 async function start(
   { header, config, view }: ReturnType<typeof createWorld>,
-  prefetch: PrefetchBlock = () => {},
+  recoverAhead: typeof recoverShared = () => {},
 ) {
-  const memory = memoryKeyValue()
-  const store = openStore({ ...memory, read: () => memory.read() }, { compress: stored, trie: true })
+  const store = openStore(memoryKeyValue(), { compress: stored, trie: true })
   const identity = { cluster: 'test', chainId: 1n, genesisHash: header.hash, generation: 1, feed: 'test' }
   store.initialise(identity, {
     header,
@@ -39,7 +37,8 @@ async function start(
   })
   const [mine, theirs] = mailboxPair<ChannelMessage>()
   createExecutor(theirs, {
-    openStore: () => ({ store, prefetch, close() {} }),
+    openStore: () => ({ store, close() {} }),
+    recoverAhead,
     compress: stored,
     clock: createVirtualClock(),
     log: silent,
@@ -50,8 +49,6 @@ async function start(
   assert.equal(await executor.request('checkStore', undefined), undefined)
   return {
     executor,
-    store,
-    memory,
     /** Resolves with the level of the block's frame, or with the field for which it was rejected. */
     async execute(block: Block | RawBlock): Promise<string> {
       const outcome = await executor.request('prove', { block })
@@ -85,52 +82,14 @@ function signedBlock(s = 1n) {
   return { world: createCounter(), block, raw: { header: block.header, rlp: encodeBlock(block) } }
 }
 
-test('the executor makes the same frame of a raw block, whatever prefetch threads have done for it', async () => {
+test('the executor makes the same frame of a raw block, whichever thread recovers its senders', async () => {
   const { world, block, raw } = signedBlock()
   const expected = await (await start(world)).executor.request('prove', { block })
   assert.ok('frame' in expected)
-  for (const work of ['nothing', 'senders', 'pages']) {
-    const { executor, store } = await start(world, ({ memory }) => {
-      const request = { block: raw, rules: world.rules, memory }
-      if (work !== 'nothing')
-        inSnapshot(store, (head) => runPrefetch(request, work === 'pages' ? head : undefined))
-    })
-    assert.deepEqual(await executor.request('prove', { block: raw }), expected, work)
+  for (const recoverAhead of [() => {}, recoverShared]) {
+    const { executor } = await start(world, recoverAhead)
+    assert.deepEqual(await executor.request('prove', { block: raw }), expected)
   }
-})
-
-test('prefetching reads every trie row and storage slot that the executor then reads', async () => {
-  const { world, raw } = signedBlock()
-  const [prefetched, needed] = [new Set<string>(), new Set<string>()]
-  let reads = new Set<string>()
-  const { execute, memory } = await start(world, (given) => {
-    reads = prefetched
-    // Its own instance of the store, as in another thread, so that the executor's cache stays empty.
-    const own = openStore(memory, { compress: stored })
-    inSnapshot(own, (head) => runPrefetch({ block: raw, rules: world.rules, memory: given.memory }, head))
-    reads = needed
-  })
-  const { read } = memory
-  memory.read = () => {
-    const tx = read()
-    const get: typeof tx.get = (table, key) => {
-      if (table === 'trie' || table === 'storage') reads.add(`${table} ${toHex(key)}`)
-      return tx.get(table, key)
-    }
-    return {
-      get,
-      seek: tx.seek.bind(tx),
-      seekBefore: tx.seekBefore.bind(tx),
-      next: tx.next.bind(tx),
-      release: () => tx.release(),
-    }
-  }
-  assert.equal(await execute(raw), 'root')
-  assert.ok(needed.size >= 6)
-  assert.deepEqual(
-    [...needed].filter((key) => !prefetched.has(key)),
-    [],
-  )
 })
 
 test('the executor rejects a raw block with an invalid signature, another body or a malformed one', async () => {

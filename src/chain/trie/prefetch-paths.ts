@@ -1,0 +1,60 @@
+/**
+ * Loads the rows that an update of the state trie will read. Rows are keyed by path, so each changed key can start
+ * where it parts from the previous one, and all of them descend side by side.
+ *
+ * A branch that is reached only by splitting or joining an extension may be left out. It is usually on a neighbour's page.
+ */
+import { BranchRow } from './branch-row.ts'
+import { nibbleAt, sharedNibbles } from './nibbles.ts'
+import { extensionOf, isLeaf, type Reference } from './reference.ts'
+import { ACCOUNTS, branchKey, rootKey, storageOwner, type TrieReader } from './rows.ts'
+
+/** The depth of the row that holds a trie's root reference. */
+const ROOT = -1
+
+interface Keyed {
+  readonly key: Uint8Array
+}
+
+interface Descent {
+  /** The owner of the storage trie, or undefined for the account trie. */
+  readonly account: Uint8Array | undefined
+  /** Undefined if only the root is needed. */
+  readonly key: Uint8Array | undefined
+  /** The next row to read, so that a descent resumes where it has missed a page. */
+  depth: number
+}
+
+/** Prefetches the paths to these accounts and slots, which are in ascending order, if `rows` has a page cache. */
+export function prefetchPaths(
+  rows: TrieReader,
+  accounts: readonly (Keyed & { readonly slots: readonly Keyed[] })[],
+): void {
+  if (rows.pageCache === undefined) return
+  const descents: Descent[] = []
+  const add = (account: Uint8Array | undefined, leaves: readonly Keyed[]): void => {
+    descents.push({ account, key: leaves[0]?.key, depth: ROOT })
+    for (let i = 1; i < leaves.length; i++) {
+      const { key } = leaves[i] as Keyed
+      descents.push({ account, key, depth: 1 + sharedNibbles((leaves[i - 1] as Keyed).key, key, 0) })
+    }
+  }
+  for (const { key, slots } of accounts) add(key, slots)
+  add(undefined, accounts)
+  const branch = new BranchRow()
+  rows.pageCache.prefetch(descents, (descent) => descend(rows, descent, branch))
+}
+
+function descend(rows: TrieReader, descent: Descent, branch: BranchRow): void {
+  const { account, key } = descent
+  const owner = account ? storageOwner(account) : ACCOUNTS
+  if (key === undefined) return void rows.get(rootKey(owner))
+  while (descent.depth < 2 * key.length) {
+    const { depth } = descent
+    const row = rows.get(depth === ROOT ? rootKey(owner) : branchKey(owner, key, depth))
+    const next: Reference | undefined =
+      row && depth !== ROOT ? branch.load(row).child(nibbleAt(key, depth)) : row
+    if (next === undefined || isLeaf(next)) return
+    descent.depth += 1 + extensionOf(next).length
+  }
+}
