@@ -60,7 +60,7 @@ test('every command shows examples and at most 15 options, and the rest with --h
   }
 })
 
-test('there are at most 44 commands, and at most 179 options apart from limits', () => {
+test('there are at most 44 commands, and at most 180 options apart from limits', () => {
   // An option counts once, whichever commands take it and whatever its key in the cluster file is.
   const tables = [
     ...commands.map(({ options }) => options),

@@ -1,4 +1,4 @@
-/** Proves and applies blocks on a disk with drawn cold pages, and compares the results with warm ones. */
+/** Proves, applies and traces blocks on a disk with drawn cold pages, and compares the results with warm ones. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/wasm.ts'
@@ -10,14 +10,24 @@ import { sealBlock } from '#evm/testing/witness.ts'
 import { address, createWorld, nextBlock, type WorldAccount } from '#evm/testing/world.ts'
 import { encodeFrame } from '#feed/codec/frame.ts'
 import { alwaysWarm } from '#io/storage/page-cache.ts'
-import { bigintFrom, fromHex } from '#lib/bytes.ts'
+import { bigintFrom, fromHex, toHex } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'
 import { openStore } from '#store/open-store.ts'
 import { dumpRows } from '#store/testing/dump.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { ColdDisk } from '#test/support/cold-disk.ts'
-import { LocalProver } from './local-prover.ts'
+import { LocalProver } from '#master/execute/local-prover.ts'
+import { silent } from '#io/logger.ts'
+import { unpaced } from '#lib/pace.ts'
+import { runCall } from '#replica/rpc/call/run-call.ts'
+import { createMethods } from '#replica/rpc/methods/methods.ts'
+import { createResultCache } from '#replica/rpc/view/result-cache.ts'
+import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
+import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { inSnapshot } from '#store/store.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 
 /** Increments the slot that the caller's slot points to, so its second read depends on the first. */
 const COUNTER = fromHex('0x33548054600101905500')
@@ -52,7 +62,7 @@ const blocks = [SENDERS.slice(0, 80), SENDERS.slice(80)].map((senders) => {
   return { block, parent }
 })
 
-/** Proves both blocks, applies them and merges them. Before each phase, `share` of the state's pages become cold. */
+/** Proves both blocks, and applies, traces and merges them. Before each phase, `share` of the state's pages become cold. */
 function run(seed: number, share: number) {
   const [memory, disk, random] = [memoryKeyValue(), new ColdDisk(), createPrng(seed)]
   const store = openStore(disk.mount(memory), { compress: stored, trie: true })
@@ -77,20 +87,44 @@ function run(seed: number, share: number) {
     return proof.frame
   })
   for (const frame of frames) phase('apply', () => store.commit((writer) => writer.apply(frame)))
+  const traces = [
+    ['debug_traceBlockByNumber', '0x1'] as const,
+    ['debug_traceTransaction', toHex(frames[1]?.block.transactions.at(-1)?.hash as Uint8Array)] as const,
+  ].map(([method, of]) => phase(method, () => inSnapshot(store, (snapshot) => trace(snapshot, method, of))))
   phase('merge', () => store.flushDiffLayers())
   return {
     phases,
-    result: { frames: frames.map((frame) => encodeFrame(frame, stored)), rows: dumpRows(memory) },
+    result: { frames: frames.map((frame) => encodeFrame(frame, stored)), traces, rows: dumpRows(memory) },
   }
 }
 
-test('cold pages change neither the frame of a block nor the rows that it leaves', () => {
+function trace(snapshot: Snapshot, method: string, of: string) {
+  const context = {
+    snapshot,
+    head: { position: 0, ...snapshot.heads },
+    announcedNumber: snapshot.heads.head.number,
+    config: world.config,
+    cache: createResultCache(1e6, createMeterRegistry()),
+    settings: DEFAULT_SETTINGS,
+    gasMax: 1_000_000n,
+    options: { ...REPLICA_DEFAULTS, callTimeMaxMs: 1_000 },
+    nowMs: () => 0,
+    pace: unpaced,
+  }
+  const params = [of, { tracer: 'prestateTracer' }]
+  const call = { idText: '1', method, params, requestText: '', notification: false }
+  const attempt = runCall(call, context, createMethods('test'), silent)
+  assert.ok('item' in attempt && attempt.errorCode === undefined && attempt.item.kind !== 'forward')
+  return attempt.item
+}
+
+test('cold pages change neither the frame of a block, nor its traces, nor the rows that it leaves', () => {
   const { result } = run(0, 0)
   for (let seed = 1; seed <= 8; seed++)
     assert.deepEqual(run(seed, (seed / 8) ** 2).result, result, `seed ${seed}`)
 })
 
-test('proving, applying and merging overlap their cold reads', () => {
+test('proving, applying, tracing and merging overlap their cold reads', () => {
   for (const phase of run(1, 1).phases)
     assert.ok(10 * (phase.rounds + phase.blockingReads) < phase.loads, JSON.stringify(phase))
 })
