@@ -11,7 +11,7 @@ import { Fault } from '#lib/fault.ts'
 import type { Pace } from '#lib/pace.ts'
 import type { Compressor } from '#io/compress.ts'
 import { type KeyValue, reading, type ReadTx } from '#io/storage/key-value.ts'
-import { alwaysWarm } from '#io/storage/page-cache.ts'
+import { alwaysWarm, type PageCache } from '#io/storage/page-cache.ts'
 import {
   BlockHashes,
   findTransaction,
@@ -371,8 +371,14 @@ function bindSnapshot(
     indexed: status.indexed,
     indexedLogs(search, { from, to }, visit) {
       assert(from >= chainFrom && to <= status.indexed, 'the range of a log search must be indexed')
-      for (const [number, indexes] of search.candidates(tx, from, to))
+      const candidates = search.candidates(tx, from, to)
+      let visited = 0
+      for (const [number, indexes] of candidates) {
+        // Not at the first block, so that a visitor which stops there loads little more than the index.
+        if (visited++ === 1 && pageCache.isWorthSampling(candidates.size))
+          prefetchLogs(tx, [...candidates].slice(1), pageCache)
         if (!visitSomeLogs(tx, { number, indexes }, (log) => visit(number, log), logRow)) return
+      }
     },
     pageCache,
     compress,
@@ -407,6 +413,23 @@ function firstHash(tx: ReadTx, headersFrom: number): BlockHash {
   const hash = readBlockHash(tx, headersFrom)
   assert(hash !== undefined, 'the header of the start block must be stored')
   return hashText(hash)
+}
+
+/** Loads candidate logs and their `LogContext`. */
+function prefetchLogs(
+  tx: ReadTx,
+  candidates: readonly [number, readonly number[] | 'any'][],
+  pageCache: PageCache,
+): void {
+  const row = new LogRow()
+  const reads = candidates.flatMap(([number, indexes]) => {
+    const hashes = new BlockHashes(tx, number)
+    return [
+      () => visitSomeLogs(tx, { number, indexes }, (log) => !!hashes.transaction(log.transactionIndex), row),
+      () => readLogContext(tx, number),
+    ]
+  })
+  pageCache.prefetch(reads, (read) => read())
 }
 
 function readLogContext(tx: ReadTx, number: number): LogContext {

@@ -20,12 +20,12 @@ export const LOADS_MAX = 64
 export const TRIALS_MAX = 32
 /** A trial ends at this many misses, since a wrong guess can lead to any number of useless reads. */
 export const MISSES_MAX = 256
-/** The time that trials may take beyond the waiting that they save. */
-const ALLOWANCE_MS = 2
+/** The time that one trial may run on guesses, and that all may take together, beyond the waiting that they save. */
+const ALLOWANCE_MS = { guessing: 2, trials: 10 }
 /** The disk counts as in use for this long after a miss. */
 const COLD_MS = 30_000
 /** The items that `prefetch` tries before it concludes that the others are in memory too. */
-const SAMPLE = { warm: 2, cold: 16, share: 1 / 64 }
+const SAMPLE = { warm: 2, cold: 16, share: 1 / 64, itemsMin: 32 }
 const NEWEST_READ_WEIGHT = 1 / 16
 
 /** Bytes of an open file. */
@@ -58,15 +58,19 @@ export class Trials {
   /** The loads that are queued or in flight. */
   loads = 0
   onLoaded: (() => void) | undefined
+  #discardedMs = 0
 
   constructor(caller?: CallerKey) {
     this.caller = caller
   }
 
-  /** Discards the current trial. */
-  next(): void {
+  /** Discards the current trial, and returns the milliseconds that it has run. */
+  next(): number {
+    const beforeMs = this.#discardedMs
+    this.#discardedMs = this.spentMs
     this.discarded++
     this.misses = 0
+    return this.spentMs - beforeMs
   }
 }
 
@@ -106,6 +110,11 @@ export class PageCache {
     return this.#loader.nowMs() < this.#coldUntilMs
   }
 
+  /** Returns false if the sample of `prefetch` would add much to the cost of so few items, and probably find nothing. */
+  isWorthSampling(items: number): boolean {
+    return items >= SAMPLE.itemsMin || (items > 1 && this.isCold)
+  }
+
   /** Runs `work` as a trial or a part of one. Without `trials`, its reads block even within a trial. */
   run<T>(trials: Trials | undefined, work: () => T): T {
     const outer = this.trials
@@ -137,17 +146,24 @@ export class PageCache {
     throw WOULD_BLOCK
   }
 
+  /** Ends a trial that will be discarded. Call it before an effect, or before work that finds no further pages. @throws WOULD_BLOCK */
+  endIfMissed(): void {
+    if (this.hasMissed) throw WOULD_BLOCK
+  }
+
   /** Ends a trial that has run on guesses for longer than its misses would have blocked. @throws WOULD_BLOCK */
   limitGuessing(): void {
     const { trials } = this
     if (trials === undefined || trials.misses === 0) return
     const guessingMs = this.#spentMs(trials) - trials.missedAtMs
-    if (trials.misses >= MISSES_MAX || guessingMs > this.#budgetMs(trials.misses)) throw WOULD_BLOCK
+    if (trials.misses >= MISSES_MAX || guessingMs > ALLOWANCE_MS.guessing + trials.misses * this.#readMs)
+      throw WOULD_BLOCK
   }
 
   /** Returns false once the trials are used up, or have taken longer than blocking reads would have. */
   isWorthRepeating(trials: Trials): boolean {
-    return trials.discarded < TRIALS_MAX && this.#spentMs(trials) <= this.#budgetMs(trials.totalMisses)
+    const budgetMs = ALLOWANCE_MS.trials + trials.totalMisses * this.#readMs
+    return trials.discarded < TRIALS_MAX && this.#spentMs(trials) <= budgetMs
   }
 
   /** Resolves when the missed pages have arrived, or after `cancel`. */
@@ -175,7 +191,7 @@ export class PageCache {
   prefetch<T>(items: readonly T[], read: (item: T) => unknown): void {
     if (items.length === 0) return
     const outer = this.trials
-    if (this.hasMissed) throw WOULD_BLOCK
+    this.endIfMissed()
     const trials = outer ?? new Trials()
     const sample = (this.isCold ? SAMPLE.cold : SAMPLE.warm) + SAMPLE.share * items.length
     const missesBefore = trials.totalMisses
@@ -237,10 +253,6 @@ export class PageCache {
 
   #spentMs(trials: Trials): number {
     return trials.spentMs + (trials === this.trials ? this.#loader.nowMs() - this.#runsSinceMs : 0)
-  }
-
-  #budgetMs(misses: number): number {
-    return ALLOWANCE_MS + misses * this.#readMs
   }
 }
 

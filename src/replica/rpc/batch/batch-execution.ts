@@ -10,6 +10,9 @@
  *
  * A call runs at once, in time slices (compute/sliced-calls.ts) or on a compute thread. A batch has at most one
  * call in each of the last two places at a time.
+ *
+ * Calls on this thread are trials (io/storage/page-cache.ts). While one waits for the disk, the calls after it are tried too,
+ * so that their reads overlap. Those results are dropped, which keeps the order in which size limits apply.
  */
 import { assert } from '#lib/assert.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
@@ -18,6 +21,8 @@ import type { Semaphore } from '#lib/semaphore.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Meter } from '#io/meter.ts'
+import { MISSES_MAX, Trials } from '#io/storage/page-cache.ts'
+import { runTrial } from '#replica/rpc/call/trial.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { RpcResponse, ResponseItem } from '#rpc/response.ts'
 import type { Body, BodyItem, Call } from '#rpc/envelope.ts'
@@ -73,6 +78,10 @@ const WAITING_LENGTH_MAX = replicaRpcLimits.waitingBatchBytesMax.value
 export const SCAN_TURN_MS = 4
 /** Longest single pause that is treated as preemption and not charged to that turn. */
 const PAUSE_MS_MAX = 20
+/** The time for trying later calls during one wait for the disk, and how often each of them is tried. */
+const LOOK_AHEAD = { msMax: 8, triesMax: 4 }
+/** A caller pays one cost unit for so much time in discarded trials. */
+const DISCARDED_MS_PER_UNIT = 10
 const FAILED: RpcError = { code: CODE.internal, message: 'internal error' }
 
 export interface BatchDeps extends Pick<SlicedCallsDeps, 'nextTurn' | 'sliceMs'> {
@@ -112,7 +121,7 @@ export interface RequestContext {
    * default the permit is released as soon as the response is ready.
    */
   readonly holdPermit?: (leave: () => void) => void
-  /** Reports the cost of a call to a node, as it is made. */
+  /** Reports the cost of a call to a node or of discarded trials, as it arises. */
   onFetch?(units: number): void
 }
 
@@ -175,6 +184,11 @@ export class BatchExecution implements RpcContext {
   /** Calls to offload, each with the index of its response. */
   readonly #heavy: { readonly at: number; readonly call: HeavyCall }[] = []
   #suspended: { readonly at: number; readonly sliced: SlicedCall; readonly startMs: number } | undefined
+  /** The next call, if it has already waited for the disk. */
+  #repeated: { readonly trials: Trials; readonly startMs: number } | undefined
+  /** How often each call has been tried ahead of its turn. */
+  #tries: Uint8Array | undefined
+  #unpaidMs = 0
   #pausedBytes = 0
   #checkedMs = 0
   /** The longest time between two checks of the running scan's turn. */
@@ -316,9 +330,13 @@ export class BatchExecution implements RpcContext {
       const { call } = item
       const place = this.#placeOf(call)
       if (place === 'slices' && this.#suspended !== undefined) return this.#waitForSuspended(i, body)
-      const [at, startMs] = [this.#items.length, this.#nowMs]
-      const outcome = this.#run(call, place)
+      const at = this.#items.length
+      const { trials = new Trials(this.client), startMs = this.#nowMs } = this.#repeated ?? {}
+      const outcome = this.#run(call, place, trials)
       this.#nowMs = this.nowMs()
+      this.#repeated = outcome === trials ? { trials, startMs } : undefined
+      if (outcome instanceof Trials)
+        return this.#waitForDisk(trials, this.#lookAhead(i + 1, body)).then(() => this.#resume(i, body))
       if (outcome instanceof SlicedCall) {
         this.#suspended = { at, sliced: outcome, startMs }
         this.#items.push(PENDING)
@@ -363,22 +381,66 @@ export class BatchExecution implements RpcContext {
     return offload !== undefined && isHeavy ? 'compute' : 'here'
   }
 
-  #run(call: Call, place: Place): SlicedOutcome | SlicedCall {
-    const { sliced, methods, log } = this.#deps
+  #run(call: Call, place: Place, given: Trials): SlicedOutcome | SlicedCall {
+    const { sliced, methods, log, offload, metrics } = this.#deps
     const { untilMs = Number.POSITIVE_INFINITY } = this.#request
     if (place === 'compute') return OFFLOAD
     if (this.#length > this.settings.batchResponseBytesMax) return failure(call, TOO_LARGE)
     if (this.#nowMs >= untilMs) return failure(call, TIMED_OUT)
-    if (place === 'slices') return sliced.start(call, this, this.#request)
+    const isExhausted = given.discarded > 0 && !this.snapshot.pageCache.isWorthRepeating(given)
+    if (given.discarded > 0) metrics.countTrial(isExhausted ? 'blocking' : 'trial')
+    if (isExhausted && offload !== undefined) return OFFLOAD
+    // A batch cannot return to a head that a reorg has removed.
+    const trials = isExhausted || this.snapshot.isSideChain ? undefined : given
+    if (place === 'slices') return sliced.start(call, this, { request: this.#request, trials })
     this.#checkedMs = this.#nowMs
     this.#longestStepMs = 0
-    return runCall(call, this, methods, log)
+    return runTrial(trials, this, () => runCall(call, this, methods, log))
+  }
+
+  /** Starts the cold reads of the calls from `first` on. */
+  #lookAhead(first: number, { items }: Calls): Trials {
+    const ahead = new Trials(this.client)
+    const tries = (this.#tries ??= new Uint8Array(items.length))
+    for (let i = first; i < items.length; i++) {
+      if (ahead.totalMisses >= MISSES_MAX || ahead.spentMs >= LOOK_AHEAD.msMax) break
+      const item = items[i] as BodyItem
+      if (item.kind === 'rejected' || tries[i] === LOOK_AHEAD.triesMax) continue
+      ahead.misses = 0
+      const outcome = this.#run(item.call, this.#placeOf(item.call), ahead)
+      if (outcome instanceof SlicedCall) this.#deps.sliced.cancel(outcome)
+      else if ('free' in outcome) outcome.free()
+      tries[i] = ahead.misses === 0 ? LOOK_AHEAD.triesMax : (tries[i] as number) + 1
+    }
+    return ahead
+  }
+
+  /** Discards trials, and waits for the pages that they have missed, but not beyond the request's deadline. */
+  async #waitForDisk(...all: readonly Trials[]): Promise<void> {
+    const { pageCache } = this.snapshot
+    const { signal, untilMs = Number.POSITIVE_INFINITY } = this.#request
+    this.#leaveThread()
+    const cancel = (): void => all.forEach((trials) => pageCache.cancel(trials))
+    const timer =
+      untilMs < Infinity ? this.#deps.clock.after(Math.max(0, untilMs - this.#nowMs), cancel) : undefined
+    signal.addEventListener('abort', cancel)
+    if (signal.aborted) cancel()
+    for (const trials of all) {
+      await pageCache.loaded(trials)
+      this.#unpaidMs += trials.next()
+    }
+    signal.removeEventListener('abort', cancel)
+    timer?.cancel()
+    signal.throwIfAborted()
+    if (this.#unpaidMs < DISCARDED_MS_PER_UNIT) return
+    this.#request.onFetch?.(Math.floor(this.#unpaidMs / DISCARDED_MS_PER_UNIT))
+    this.#unpaidMs %= DISCARDED_MS_PER_UNIT
   }
 
   /** Takes the outcome of a call that ran on this thread. Returns the batch's outcome if the batch ends here. */
   #take(
     { at, call, startMs }: { readonly at: number; readonly call: Call; readonly startMs: number },
-    outcome: SlicedOutcome,
+    outcome: Exclude<SlicedOutcome, Trials>,
   ): BatchOutcome | undefined {
     const { offload, metrics, pausedScans } = this.#deps
     if (outcome instanceof HeadUnavailable) return NOT_HELD
@@ -426,7 +488,19 @@ export class BatchExecution implements RpcContext {
   async #takeSuspended(): Promise<BatchOutcome | undefined> {
     assert(this.#suspended !== undefined, 'a batch waits only for a call that is suspended')
     const { at, sliced, startMs } = this.#suspended
-    const outcome = await sliced.ending().promise
+    let outcome: SlicedOutcome | SlicedCall = sliced
+    while (outcome instanceof SlicedCall || outcome instanceof Trials)
+      if (outcome instanceof SlicedCall) {
+        this.#suspended = { at, sliced: outcome, startMs }
+        outcome = await outcome.ending().promise
+      } else {
+        await this.#waitForDisk(outcome)
+        this.#nowMs = this.nowMs()
+        this.#rebind()
+        if (!canServeHead(this.snapshot, this.head.head)) return NOT_HELD
+        outcome = this.#run(sliced.call, this.#placeOf(sliced.call), outcome)
+        this.#unbind()
+      }
     this.#suspended = undefined
     this.#request.signal.throwIfAborted()
     this.#nowMs = this.nowMs()

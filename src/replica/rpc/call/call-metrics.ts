@@ -13,6 +13,8 @@ const BY_METHOD: ReadonlyMap<string, { readonly method: string }> = new Map(
 export interface CallMetrics {
   /** Records one completed call. `errorCode` is set if it failed. */
   count(method: string, seconds: number, errorCode: number | undefined): void
+  /** Records a trial that has missed a page. `next` says how the call continues. */
+  countTrial(next: 'trial' | 'blocking'): void
 }
 
 export function declareCallMetrics(meter: Meter): CallMetrics {
@@ -29,7 +31,13 @@ export function declareCallMetrics(meter: Meter): CallMetrics {
     COARSE_LATENCY_BUCKETS,
     { method: methods },
   )
+  const trials = meter.counter(
+    'drover_replica_discarded_trials_total',
+    'Runs of a call that met data on disk and were discarded, by whether another trial follows or its reads may now block.',
+    { next: ['trial', 'blocking'] },
+  )
   return {
+    countTrial: (next) => trials.add(1, { next }),
     count(method, seconds, errorCode) {
       const labels = BY_METHOD.get(method) ?? OTHER
       calls.add(1, labels)

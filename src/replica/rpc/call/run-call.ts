@@ -102,7 +102,7 @@ const NO_MASTERS: Fallback = {
  * Runs one call in the given context.
  *
  * @returns the response, or the signal that the call must wait for a block or be offloaded
- * @throws HeadUnavailable if the store can no longer serve the context's head
+ * @throws HeadUnavailable if the store can no longer serve the context's head; WOULD_BLOCK in a trial
  */
 export function runCall(call: Call, context: RpcContext, methods: Methods, log: Logger): CallAttempt {
   return complete(runCallInSteps(call, context, methods, log))
@@ -127,6 +127,7 @@ export function* runCallInSteps(
     if (result instanceof SpooledResult) return { item: SILENT, spool: result.spool }
     return result instanceof ResultPage ? page(call, result, context.paging) : success(call, result)
   } catch (caught) {
+    context.snapshot.pageCache.endIfMissed()
     const error = asForward(caught) ?? caught
     if (error instanceof RpcFailure) return failure(call, error.error)
     if (error instanceof UnknownBlockHash) {

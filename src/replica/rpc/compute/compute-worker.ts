@@ -9,9 +9,11 @@ import { createRunningClock } from '#io/pauses.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Mailbox } from '#io/mailbox.ts'
 import type { Meter } from '#io/meter.ts'
+import { Trials } from '#io/storage/page-cache.ts'
+import { runTrial } from '#replica/rpc/call/trial.ts'
 import type { Store } from '#store/store.ts'
 import { storedConfig } from '#store/stored-config.ts'
-import { type CallOptions, runCall } from '#replica/rpc/call/run-call.ts'
+import { type CallAttempt, type CallOptions, runCall } from '#replica/rpc/call/run-call.ts'
 import {
   type RpcContext,
   HeadUnavailable,
@@ -48,6 +50,9 @@ import { currentSettings } from '#replica/rpc/view/current-settings.ts'
 const RESULT_CACHE_BYTES = 16_000_000
 /** A scan over many blocks lets the next call in the queue run after this time. */
 const SCAN_TURN_MS = 250
+/** The methods that run as trials here. The others read too much to start over, so they prefetch instead. */
+const TRIED =
+  /^(eth_(call|estimateGas|createAccessList|simulate|getStorageValues)|debug_traceCall|trace_call)/
 
 export interface ComputeWorkerDeps {
   /** Called on the first job. Jobs arrive only once the store exists. */
@@ -83,6 +88,18 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
   const timeMaxMs = options.callTimeMaxMs
   const scanTurnMs = Math.min(SCAN_TURN_MS, timeMaxMs / 2)
   let store: Store | undefined
+
+  const runInTrials = (call: ComputeJob['call'], context: RpcContext): CallAttempt => {
+    const { pageCache } = context.snapshot
+    for (let trials = TRIED.test(call.method) ? new Trials() : undefined; ; ) {
+      const outcome = runTrial(trials, context, () => runCall(call, context, methods, log))
+      if (!(outcome instanceof Trials)) return outcome
+      pageCache.waitFor(outcome)
+      outcome.next()
+      if (!pageCache.isWorthRepeating(outcome)) trials = undefined
+      metrics.countTrial(trials === undefined ? 'blocking' : 'trial')
+    }
+  }
 
   const run = ({ job, call, head, client, supplied, timeoutMs = timeMaxMs }: ComputeJob): void => {
     const post = (outcome: ComputeJobResult['outcome'], transfer?: readonly ArrayBuffer[]): void =>
@@ -124,6 +141,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
         pace() {
           const nowMs = runningMs()
           if (nowMs > untilMs || cancelled.is(job)) throw new DeadlineExceeded()
+          view.snapshot.pageCache.limitGuessing()
           view.pace()
         },
         // Only counts, so that the RPC thread learns whether this call was long.
@@ -135,7 +153,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
           return false
         },
       }
-      const attempt = runCall(call, context, methods, log)
+      const attempt = runInTrials(call, context)
       assert(!(attempt instanceof OffloadRequired), 'a call on a compute worker is never offloaded again')
       if (attempt instanceof BlockNotYetServed) return post({ kind: 'tooLow', number: attempt.number })
       const need = attempt.need ?? (attempt.item.kind === 'forward' ? stateNeedOf(awaited) : undefined)

@@ -17,6 +17,7 @@ import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Meter } from '#io/meter.ts'
 import { createRunningClock } from '#io/pauses.ts'
+import type { Trials } from '#io/storage/page-cache.ts'
 import type { Call } from '#rpc/envelope.ts'
 import { TIMED_OUT } from '#rpc/errors.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
@@ -134,9 +135,13 @@ export class SlicedCalls {
    * Runs a call's first slice on the snapshot of `batch`, and returns its outcome or the suspended call. If there is
    * no room to suspend it, it runs to its end.
    */
-  start(call: Call, batch: RpcContext, request: Requester): SlicedOutcome | SlicedCall {
+  start(
+    call: Call,
+    batch: RpcContext,
+    { request, trials }: Pick<Start, 'request' | 'trials'>,
+  ): SlicedOutcome | SlicedCall {
     const view = openRenewingSnapshot(batch.head.head, this.#renewal, batch.snapshot)
-    const sliced = new SlicedCall({ call, batch, request, view }, this.#deps)
+    const sliced = new SlicedCall({ call, batch, request, view, trials }, this.#deps)
     const sliceMs = this.#room.isAvailable(request.client, CHARGED_BYTES_MIN) ? this.#sliceMs() : Infinity
     return this.#runSlice(sliced, sliceMs) ?? sliced
   }
@@ -153,7 +158,7 @@ export class SlicedCalls {
   #runSlice(sliced: SlicedCall, sliceMs: number): SlicedOutcome | undefined {
     const outcome = sliced.runSlice(sliceMs)
     if (outcome === undefined) this.#suspend(sliced)
-    else this.record(sliced.shape, sliced.slices)
+    else if (outcome !== sliced.trials) this.record(sliced.shape, sliced.slices)
     return outcome
   }
 
@@ -229,20 +234,24 @@ function lengthOf(value: unknown): number {
   return typeof value === 'string' || Array.isArray(value) ? value.length : 0
 }
 
-export type SlicedOutcome = CallAttempt | HeadUnavailable
+/** `Trials` stands for a run that has missed a page, and must be repeated. */
+export type SlicedOutcome = CallAttempt | HeadUnavailable | Trials
 
 interface Start {
   readonly call: Call
   readonly batch: RpcContext
   readonly request: Requester
   readonly view: RenewingSnapshot
+  /** Without these, its reads block. */
+  readonly trials: Trials | undefined
 }
 
-/** One resumable call. Its timeout counts only the time that it runs. */
+/** One resumable call. Its timeout counts only the time that it runs, including its earlier trials. */
 export class SlicedCall {
   readonly call: Call
   readonly client: CallerKey
   readonly shape: string
+  readonly trials: Trials | undefined
   slices = 0
   heldBytes = 0
   readonly #request: Requester
@@ -255,10 +264,11 @@ export class SlicedCall {
   #waitedMs = 0
   #sliceEndsMs = 0
 
-  constructor({ call, batch, request, view }: Start, { clock, methods, log }: SlicedCallsDeps) {
+  constructor({ call, batch, request, view, trials }: Start, { clock, methods, log }: SlicedCallsDeps) {
     this.call = call
     this.client = request.client
     this.shape = shapeOf(call, request.client)
+    this.trials = trials
     this.#request = request
     this.#view = view
     this.#clock = clock
@@ -271,9 +281,12 @@ export class SlicedCall {
     const timeMaxMs = options.callTimeMaxMs
     const untilMs =
       startMs + (leftMs > timeMaxMs && MAY_OUTLAST_EVM_TIMEOUT.test(call.method) ? leftMs : timeMaxMs)
+    const earlierMs = trials?.spentMs ?? 0
+    const { pageCache } = view.snapshot
     const pace: Pace = (next) => {
+      pageCache.limitGuessing()
       if (next === 'long') offloadNow?.()
-      if (runningMs() > untilMs) throw new DeadlineExceeded()
+      if (runningMs() + earlierMs > untilMs) throw new DeadlineExceeded()
     }
     const isSliceOver = (): boolean => {
       view.pace()
@@ -311,19 +324,21 @@ export class SlicedCall {
   /** Returns undefined if the call is suspended. */
   runSlice(sliceMs: number): SlicedOutcome | undefined {
     const nowMs = this.#clock.nowMs()
+    const { trials } = this
     this.#sliceEndsMs = nowMs + sliceMs
     try {
       if (this.slices++ > 0) {
         this.#waitedMs += nowMs - this.#suspendedAtMs
         this.#view.renew()
       }
-      const step = this.#steps.next()
-      if (step.done === true) return step.value
+      const step = this.#view.snapshot.pageCache.run(trials, () => this.#steps.next())
+      if (step.done === true) return trials?.misses ? trials : step.value
       this.heldBytes = step.value ?? 0
       this.#suspendedAtMs = this.#clock.nowMs()
       return undefined
     } catch (error) {
       this.#steps.return(failure(this.call, TIMED_OUT))
+      if (trials?.misses) return trials
       return error instanceof HeadUnavailable ? error : internalFailure(this.call, error, this.#log)
     } finally {
       this.#view.release()

@@ -72,7 +72,12 @@ export function* estimatedGas(
   { call, at }: { readonly call: CallInput; readonly at: CallContext },
   context: RpcContext,
 ): Steps<bigint> {
-  const estimate = yield* estimateGas(runner, call, at)
+  function* callInSteps(input: CallInput, where: CallContext) {
+    const outcome = yield* runner.callInSteps(input, where)
+    context.snapshot.pageCache.endIfMissed() // further runs would only miss the same pages
+    return outcome
+  }
+  const estimate = yield* estimateGas({ ...runner, callInSteps }, call, at)
   switch (estimate.kind) {
     case 'estimated':
       return estimate.gas

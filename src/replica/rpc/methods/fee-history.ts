@@ -82,9 +82,13 @@ function* segmentAt(
   const key = `fee history ${from} ${context.snapshot.hashAt(to)} ${percentiles.join()}`
   const cached = context.cache.get<Segment>(key, () => undefined)
   if (cached !== undefined) return cached
+  const { snapshot } = context
+  const numbers = Array.from({ length: to - from + 1 }, (_, i) => from + i)
+  if (snapshot.pageCache.isWorthSampling(numbers.length))
+    snapshot.pageCache.prefetch(numbers, (number) => feesAt(context, number))
   const reward: string[][] = []
   const blocks: BlockFees[] = []
-  for (let number = from; number <= to; number++) {
+  for (const number of numbers) {
     if (context.isSliceOver?.()) yield
     context.pace()
     const fees = feesAt(context, number)

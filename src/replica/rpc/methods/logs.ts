@@ -45,6 +45,8 @@ const CHEAP_SEEKS_MAX = 512
 const RUNS_PER_EPOCH = 8
 /** Within a block, a turn can end after every so many logs. */
 const LOGS_PER_CHECK = 64
+/** The epochs whose index is loaded from disk side by side. */
+const PREFETCHED_EPOCHS = 64
 
 export const logMethods = {
   eth_getLogs: (params, context) => {
@@ -162,8 +164,11 @@ export function visitCandidates(
     if (number > reached) onBlock?.((reached = number))
     return (shouldContinue = visit(number, log))
   }
+  let searched = 0
   for (const [first, last] of epochsOf(from, indexedTo)) {
     onBlock?.((reached = first))
+    if (searched++ % PREFETCHED_EPOCHS === 1 && !hasCostlySearch(filter, { from, to }))
+      prefetchEpochs(search, { from: first, to: indexedTo }, snapshot)
     snapshot.indexedLogs(search, { from: first, to: last }, take)
     if (!shouldContinue) return false
     pace()
@@ -176,6 +181,20 @@ export function visitCandidates(
     pace()
   }
   return true
+}
+
+/** Loads the index and the first candidate of each of a range's first epochs. */
+function prefetchEpochs(search: LogSearch, range: BlockRange, snapshot: RpcContext['snapshot']): void {
+  const epochs = [
+    ...epochsOf(range.from, Math.min(range.to, range.from + PREFETCHED_EPOCHS * EPOCH_BLOCKS - 1)),
+  ]
+  if (!snapshot.pageCache.isWorthSampling(epochs.length)) return
+  snapshot.pageCache.prefetch(epochs, ([from, to]) =>
+    snapshot.indexedLogs(search, { from, to }, (number, log) => {
+      snapshot.logContext(number)?.transactionHash(log.transactionIndex)
+      return false
+    }),
+  )
 }
 
 /** Consults a block's bloom, unless the block is opaque: that the bloom covers every log is a rule (EIP-7668). */

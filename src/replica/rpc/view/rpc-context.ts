@@ -445,6 +445,7 @@ function viewOf(context: RpcContext, number: number): StateView {
   if (missed === undefined || !snapshot.hasPartialState) return view
   let accounts: Set<string> | undefined
   return new PartialStateView(view, (key) => {
+    snapshot.pageCache.endIfMissed() // the key may follow from a guess
     const at = blockToFetch(context, number, key)
     // The key can be fetched at the next head. A compute thread serves no removed head, so the gateway waits for that.
     if (at < head && snapshot.isSideChain) offloadNow?.()
