@@ -17,7 +17,7 @@ export const NATIVE_MODULES = {
   lmdb: {
     path: `${LMDB_PREBUILD.directory}/prebuilds/${PLATFORM}/node.napi.node`,
     fallback:
-      'stores use the unpatched LMDB, which has no page checksums, and with which a snapshot can make a replica serve an older commit and restart',
+      'stores use the unpatched LMDB, which has no page checksums, whose cold reads block, and with which a snapshot can make a replica serve an older commit and restart',
   },
   evm: {
     path: `${ROOT}crates/native/${PLATFORM}.node`,
