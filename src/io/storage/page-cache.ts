@@ -161,8 +161,8 @@ export class PageCache {
   }
 
   /** Returns false once the trials are used up, or have taken longer than blocking reads would have. */
-  isWorthRepeating(trials: Trials): boolean {
-    const budgetMs = ALLOWANCE_MS.trials + trials.totalMisses * this.#readMs
+  isWorthRepeating(trials: Trials, misses = trials.totalMisses): boolean {
+    const budgetMs = ALLOWANCE_MS.trials + misses * this.#readMs
     return trials.discarded < TRIALS_MAX && this.#spentMs(trials) <= budgetMs
   }
 
@@ -195,10 +195,12 @@ export class PageCache {
     const trials = outer ?? new Trials()
     const sample = (this.isCold ? SAMPLE.cold : SAMPLE.warm) + SAMPLE.share * items.length
     const missesBefore = trials.totalMisses
-    for (let left = sampleFirst(items, sample); left.length > 0; trials.next()) {
+    for (let left = interleaved(items, sample); left.length > 0; trials.next()) {
       const missed: T[] = []
       for (const [i, item] of left.entries()) {
-        if (i >= sample && (trials.totalMisses === 0 || !this.isWorthRepeating(trials))) break
+        // The items to come count too, or one early pause of this thread would leave all of them to blocking reads.
+        const expected = trials.totalMisses + (missed.length / i) * (left.length - i)
+        if (i >= sample && (expected === 0 || !this.isWorthRepeating(trials, expected))) break
         if (outer && trials.totalMisses - missesBefore >= MISSES_MAX) break
         if (this.#misses(trials, () => read(item))) missed.push(item)
       }
@@ -256,10 +258,13 @@ export class PageCache {
   }
 }
 
-/** Moves evenly spaced items to the front, because neighbours tend to be equally warm. */
-function sampleFirst<T>(items: readonly T[], count: number): T[] {
+/** Reorders items into runs of about `count` evenly spaced ones, because neighbours tend to be equally warm. */
+function interleaved<T>(items: readonly T[], count: number): T[] {
   const stride = Math.ceil(items.length / count)
-  return items.filter((_, i) => i % stride === 0).concat(items.filter((_, i) => i % stride !== 0))
+  const result: T[] = []
+  for (let first = 0; first < stride; first++)
+    for (let i = first; i < items.length; i += stride) result.push(items[i] as T)
+  return result
 }
 
 /** Creates the page cache of a store that is in memory, whose reads never miss. */

@@ -129,6 +129,18 @@ test('proving, applying, tracing and merging overlap their cold reads', () => {
     assert.ok(10 * (phase.rounds + phase.blockingReads) < phase.loads, JSON.stringify(phase))
 })
 
+test('prefetch finds cold items behind warm ones, and outlasts an early pause', () => {
+  const disk = new ColdDisk()
+  const tx = disk.mount(memoryKeyValue()).read()
+  disk.evict(createPrng(1), 1, ['storage'])
+  disk.pageCache.prefetch([...Array(256).keys()], (i) => {
+    disk.nowMs = 30
+    tx.get(i < 100 ? 'accounts' : 'storage', Uint8Array.of(i))
+  })
+  tx.release()
+  assert.equal(disk.counts.loads, 156)
+})
+
 test('prefetchBlock runs only a few transactions if their state is in memory', (t) => {
   const { view, rules } = genesis()
   const { mock } = t.mock.method(view, 'slot')
