@@ -2,7 +2,7 @@
  * The bed of `workload` on a disk with a delay for each read, beside geth on the same disk.
  * docs/reference/benchmarks.md describes the method.
  *
- *   --only NAME,…  bursts of calls (cold/calls.ts), or `master`. By default, `--quick` runs only the bursts.
+ *   --only NAME,…  bursts of calls (cold/calls.ts), `master` or `sync`. By default, `--quick` runs only the bursts.
  *   --delay-ms MS  the time of one read
  *   --beside DIR   also measures another installed checkout
  *   --keep DIR     works in this new directory, and leaves the logs there
@@ -16,19 +16,21 @@ import { type Burst, BURSTS, measureCalls } from './cold/calls.ts'
 import { measureMaster } from './cold/master.ts'
 import { type Checkout, flushBed } from './cold/rig.ts'
 import { SlowDisk } from './cold/slow-disk.ts'
+import { measureSync } from './cold/sync.ts'
 import { openBed } from './workload/bed.ts'
 import { createRunDir } from './workload/run-dir.ts'
 import { bundleCheckout } from './workload/serving.ts'
 
 const CALLS = Object.keys(BURSTS) as Burst[]
-const PARTS = [...CALLS, 'master']
+const PARTS = [...CALLS, 'master', 'sync']
+const SYNCED_ENTRIES = { quick: 200_000, full: 1_000_000 }
 const HEADLINE = ['concurrent', 'multicall', 'warm_beside_cold']
 /** Ten times a network volume's, so that it outweighs the CPU time of FUSE and the callers on a small machine. */
 const DELAY_MS = 10
 
 export const bench: Bench = {
   name: 'cold',
-  summary: 'calls and new blocks whose state is on a slow disk, vs. geth on the same disk',
+  summary: 'calls vs. geth, new blocks and state sync, with the state on a slow disk',
   flags: ['only', 'delay-ms', 'rounds', 'beside', 'keep'],
   async run({ quick, flags, log }) {
     const parts: readonly string[] = flags['only']?.split(',') ?? (quick ? CALLS : PARTS)
@@ -40,7 +42,10 @@ export const bench: Bench = {
     const { skip } = needs('geth', 'fuse')
     if (skip !== undefined) exitWithError('bench cold', skip)
 
-    const bed = await openBed(quick ? 'quick' : 'full', log)
+    // The self-check would count as forwarded calls, and read pages at times of its own.
+    process.env['DROVER_SKIP_SELF_CHECK'] = '*'
+    const size = quick ? 'quick' : 'full'
+    const bed = await openBed(size, log)
     const runDir = createRunDir(flags['keep'])
     const checkouts: Checkout[] = [{ server: 'drover' }]
     if (flags['beside'] !== undefined)
@@ -62,6 +67,7 @@ export const bench: Bench = {
     const bursts = CALLS.filter((burst) => parts.includes(burst))
     if (bursts.length > 0) rows.push(...(await measureCalls(bursts, { ...rig, bed: await flushBed(bed) })))
     if (parts.includes('master')) rows.push(...(await measureMaster(rig)))
+    if (parts.includes('sync')) rows.push(...(await measureSync(SYNCED_ENTRIES[size], rig)))
 
     const ratioAt = (what: string): number | undefined => {
       const row = rows.find((one) => one.server === 'drover' && one.what === what)

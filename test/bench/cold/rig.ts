@@ -60,7 +60,7 @@ export async function startColdNode(
   const dir = mkdtempSync(join(runDir, 'geth-'))
   copyDatabase(join(bed.dir, 'node0'), join(dir, 'node0'))
   const tables = disk.adopt(dir, '**/*.sst')
-  const node = await addNode(Devnet.open(dir), ['--rpc.evmtimeout', '60s'])
+  const node = await addNode(Devnet.open(dir), ['--rpc.evmtimeout', '60s', '--http.api', 'eth,admin'])
   stack.defer(() => node.stop('SIGKILL'))
   await untilIdle([node.pid as number])
   await disk.evict(tables)
@@ -79,10 +79,13 @@ export async function deploy(
 }
 
 /** Restarts a member with its databases on the slow disk, and returns their paths. */
-export async function moveToDisk({ process }: Member, disk: SlowDisk): Promise<string[]> {
-  await process.stop()
-  const dir = process.args[process.args.indexOf('--datadir') + 1] as string
-  const files = disk.adopt(dir, '**/{store,synced-state}/data.mdb')
-  await process.start()
+export async function moveToDisk(member: Member, disk: SlowDisk): Promise<string[]> {
+  await member.process.stop()
+  const files = disk.adopt(dataDirOf(member), '**/{store,synced-state}/data.mdb')
+  await member.process.start()
   return files
+}
+
+export function dataDirOf({ process: { args } }: Member): string {
+  return args[args.indexOf('--datadir') + 1] as string
 }

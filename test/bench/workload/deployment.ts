@@ -140,6 +140,18 @@ export class Deployment {
     return { replica, gateway }
   }
 
+  /** Adds a replica that has no source for the full state. */
+  addEmptyReplica(id: string): Promise<Member> {
+    return this.#start(id, [
+      'replica',
+      ...this.#memberFlags(id),
+      '--masters',
+      this.#link('m1'),
+      ...FULL_SPEED,
+      '--port',
+    ])
+  }
+
   /** Waits until every master follows this deployment's path. */
   async untilOnPath(): Promise<void> {
     if (this.path === 'local')
