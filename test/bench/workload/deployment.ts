@@ -140,6 +140,18 @@ export class Deployment {
     return { replica, gateway }
   }
 
+  /** Adds a replica that has no source for the full state. */
+  addEmptyReplica(id: string): Promise<Member> {
+    return this.#start(id, [
+      'replica',
+      ...this.#memberFlags(id),
+      '--masters',
+      this.#link('m1'),
+      ...FULL_SPEED,
+      '--port',
+    ])
+  }
+
   /** Waits until every master follows this deployment's path. */
   async untilOnPath(): Promise<void> {
     if (this.path === 'local')
@@ -189,6 +201,11 @@ export class Deployment {
       safe: finalized,
       finalized,
     })
+  }
+
+  /** Makes an empty block the node's head, after which the bed's next blocks no longer fit. */
+  async produceEmpty(): Promise<void> {
+    await this.#net.produce()
   }
 
   /** @throws unless all frames on the feed have the level `root`, and those of `blocks` are from this path */
