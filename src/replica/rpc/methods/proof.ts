@@ -47,9 +47,6 @@ export const proofMethods = {
     const storageHash = exists ? toHex(proofs.storageRoot(who)) : ZERO_HASH
     const value = new Uint8Array(32)
     const storageProof: Json[] = []
-    const { pageCache } = context.snapshot
-    if (exists && pageCache.isWorthSampling(keys.length))
-      pageCache.prefetch(keys, ({ key }) => [view.slot(who, key, value), proofs.slot(who, key)])
     for (const { key, text } of keys) {
       if (context.isSliceOver?.()) yield storageProof.length * PROOF_BYTES
       context.pace()
