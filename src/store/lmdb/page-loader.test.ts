@@ -78,6 +78,29 @@ test(
   },
 )
 
+test('a writer does not read the cold free pages that it reuses', options, async () => {
+  using dir = mkdtempDisposableSync(PREFIX)
+  const random = createPrng(1)
+  const faults: number[] = []
+  for (let round = 0; round < 2; round++) {
+    const kv = openLmdb({
+      path: dir.path,
+      mode: 'writer',
+      durable: false,
+      isDisposable: true,
+      access: 'random',
+    })
+    const before = process.resourceUsage().majorPageFault
+    kv.write((tx) => Array.from({ length: 500 }, () => tx.put('code', random.bytes(8), random.bytes(2_900))))
+    faults.push(process.resourceUsage().majorPageFault - before)
+    kv.clear('code')
+    for (let i = 0; i < 3; i++) kv.write((tx) => tx.put('meta', Uint8Array.of(1), Uint8Array.of(i)))
+    await kv.close()
+    evict(dataFile(dir.path))
+  }
+  assert.ok((faults[1] as number) < 50, `${faults.join(' and ')} faults`)
+})
+
 test('readRange misses cold ranges of a file, but not its end', options, async () => {
   using dir = mkdtempDisposableSync(PREFIX)
   const [path, bytes] = [join(dir.path, 'chunk'), createPrng(1).bytes(4_000_000)]
