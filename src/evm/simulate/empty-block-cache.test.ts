@@ -70,7 +70,7 @@ function rig(fork: Fork, helperWei = 5n) {
   const context = { base: { header, view, trie }, config: withDeposits, ...limits }
   const run = (simulation: Simulation, emptyBlockCache?: EmptyBlockCache, other = context.config) =>
     simulate(simulation, { ...context, config: other, ...(emptyBlockCache && { emptyBlockCache }) })
-  return { seen, run, config: context.config }
+  return { seen, run, context, config: context.config }
 }
 
 const anyAccount = fc.oneof(
@@ -147,6 +147,16 @@ test('EmptyBlockCache does not reuse a block whose base state differs', () => {
   const emptyBlockCache = new EmptyBlockCache()
   for (let i = 0; i < 3; i++) first.run(COUNT, emptyBlockCache)
   assert.deepEqual(second.run(COUNT, emptyBlockCache), second.run(COUNT))
+})
+
+test('EmptyBlockCache keeps no block that was computed from guesses', () => {
+  const { run, context } = rig('osaka')
+  const emptyBlockCache = new EmptyBlockCache()
+  run(COUNT, emptyBlockCache)
+  const { view } = rig('osaka', 6n).context.base
+  const base = { ...context.base, view, endIfGuessed: () => assert.fail('guessed') }
+  assert.throws(() => simulate(COUNT, { ...context, base, emptyBlockCache }), /guessed/)
+  assert.deepEqual(run(COUNT, emptyBlockCache), run(COUNT))
 })
 
 test('EmptyBlockCache is invalidated by a newly announced fork', () => {

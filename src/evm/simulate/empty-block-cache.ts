@@ -51,6 +51,7 @@ export class EmptyBlockCache {
     if (known === undefined && this.#entries.size === ENTRIES_MAX)
       this.#entries.delete(this.#entries.keys().next().value as string)
     const found = known === 'namedOnce' ? (runEmpty(first, base, options) ?? 'unfit') : (known ?? 'namedOnce')
+    base.endIfGuessed?.()
     if (found !== known) this.#entries.set(key, found)
     return typeof found === 'string' ? undefined : found
   }

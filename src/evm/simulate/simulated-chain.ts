@@ -13,6 +13,8 @@ import { fromHex } from '#lib/bytes.ts'
 import type { Pace } from '#lib/pace.ts'
 
 export interface SimulationBase {
+  /** Throws if `view` may have returned guesses, from which nothing must be cached (decision 96). */
+  readonly endIfGuessed?: () => void
   readonly header: Header
   /** The state after the base block, and its trie. */
   readonly view: StateView

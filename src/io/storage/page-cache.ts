@@ -16,6 +16,8 @@ export const WOULD_BLOCK = new Error('the read would have to wait for the disk')
 
 /** Reads in flight for one thread. Further ones wait, and callers take turns. */
 export const LOADS_MAX = 64
+/** The loads that one prefetch may have queued. */
+const QUEUED_MAX = 32 * LOADS_MAX
 /** Trials of one piece of work, after which its reads block. */
 export const TRIALS_MAX = 32
 /** A trial ends at this many misses, since a wrong guess can lead to any number of useless reads. */
@@ -86,6 +88,8 @@ interface Load {
 export class PageCache {
   /** Set while reads must not block. */
   trials: Trials | undefined
+  /** Ends a blocking wait early if it returns true, such as at the deadline of the thread's job. */
+  isAborted: (() => boolean) | undefined
   readonly #loader: PageLoader
   readonly #loads = new Map<string, Load>()
   readonly #inFlight = new Map<number, Load>()
@@ -171,9 +175,24 @@ export class PageCache {
     return new Promise((resolve) => (trials.loads === 0 ? resolve() : (trials.onLoaded = resolve)))
   }
 
-  /** Like `loaded`, for a thread that may block. */
-  waitFor(trials: Trials): void {
-    while (trials.loads > 0) this.collect('wait')
+  /** Like `loaded`, for a thread that may block. Returns false, and cancels the trials, if it was aborted. */
+  waitFor(trials: Trials): boolean {
+    while (trials.loads > 0 && this.isAborted?.() !== true) this.collect('wait')
+    if (trials.loads === 0) return true
+    this.cancel(trials)
+    return false
+  }
+
+  /** Lets the reads of a trial block from now on, if it has missed nothing and is already too long to repeat. */
+  blockIfLong(trials: Trials | undefined): void {
+    if (trials === this.trials && trials?.misses === 0 && !this.isWorthRepeating(trials))
+      this.#switchTo(undefined)
+  }
+
+  /** Returns whether a load still needs this file descriptor. */
+  isLoading(file: number): boolean {
+    for (const { range } of this.#loads.values()) if (range.file === file) return true
+    return false
   }
 
   /** Drops the loads that have not started. `trials` must not be used again. */
@@ -201,6 +220,7 @@ export class PageCache {
         // The items to come count too, or one early pause of this thread would leave all of them to blocking reads.
         const expected = trials.totalMisses + (missed.length / i) * (left.length - i)
         if (i >= sample && (expected === 0 || !this.isWorthRepeating(trials, expected))) break
+        if (!outer && trials.loads >= QUEUED_MAX && !this.waitFor(trials)) return
         if (outer && trials.totalMisses - missesBefore >= MISSES_MAX) break
         if (this.#misses(trials, () => read(item))) missed.push(item)
       }
@@ -209,8 +229,7 @@ export class PageCache {
         if (outer.misses > 0) throw WOULD_BLOCK
         return
       }
-      this.waitFor(trials)
-      left = this.isWorthRepeating(trials) ? missed : []
+      left = this.waitFor(trials) && this.isWorthRepeating(trials) ? missed : []
     }
   }
 

@@ -17,6 +17,9 @@ import {
 import { join } from 'node:path'
 import { makeDirectory, syncDirectory } from '#io/node/disk/make-directory.ts'
 
+/** What a replica itself creates in its chunk directory. */
+const OWN_ENTRY = /^(chunks|manifests|damaged|scrub-cursor|owned-by-replica|writer\.lock)$/
+
 /** Reports whether a directory exists on a file system that is mounted read-only. */
 export function isReadOnly(path: string): boolean {
   try {
@@ -32,6 +35,8 @@ export function linkDirectory(volume: string, local: string): void {
   if (existsSync(local) && realpathSync(local) === realpathSync(volume)) return
   if (!isLink(local) && entriesOf(join(local, 'chunks')).some((entry) => entry.isFile()))
     throw new Error(`${local} already has a snapshot: move its contents there, or delete it`)
+  const foreign = isLink(local) ? undefined : entriesOf(local).find(({ name }) => !OWN_ENTRY.test(name))
+  if (foreign !== undefined) throw new Error(`${local} must become a link: move ${foreign.name} out of it`)
   unlinkDirectory(local)
   rmSync(local, { recursive: true, force: true })
   symlinkSync(volume, local)

@@ -1,6 +1,6 @@
 /** Object storage in a local directory, with one file per object. Every user who may write to it can change all of it. */
 import { randomUUID } from 'node:crypto'
-import { closeSync, existsSync, openSync, readFileSync } from 'node:fs'
+import { existsSync, openSync, readFileSync } from 'node:fs'
 import { open, readdir, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { Fault, messageOf } from '#lib/fault.ts'
@@ -11,7 +11,7 @@ import type { ObjectInfo, ObjectFiles, ObjectStore } from '#io/storage/object-st
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
 import { ifPossible } from '#io/node/disk/if-possible.ts'
 import { inheritPermissions } from '#io/node/disk/permissions.ts'
-import { readRange } from '#store/lmdb/page-loader.ts'
+import { closeWhenLoaded, readRange } from '#store/lmdb/page-loader.ts'
 
 /** Age at which a file is reopened, so that repaired files are seen and deleted ones are freed. */
 const OPEN_FILE_TTL_MS = 2_000
@@ -81,7 +81,7 @@ export function openDirectoryFiles(
   const files = new Map<string, number>()
   let timer: NodeJS.Timeout | undefined
   const forget = (name: string): void => {
-    closeSync(files.get(name) as number)
+    closeWhenLoaded(files.get(name) as number)
     files.delete(name)
   }
   const close = (): void => {

@@ -2,7 +2,7 @@
  * Binds this thread's `PageCache` to the page loader in our build of lmdb's native module (vendor/lmdb/page-loader.c).
  * With another build, all reads block.
  */
-import { readSync } from 'node:fs'
+import { closeSync, readSync } from 'node:fs'
 import { PageCache, type PageLoader } from '#io/storage/page-cache.ts'
 import { loadNative } from '#io/node/process/native-modules.ts'
 import { ifPossible } from '#io/node/disk/if-possible.ts'
@@ -18,6 +18,7 @@ interface NativeLoader {
 
 /** The fields of `struct cold_read` (page-loader.h). */
 const [PAGES_MAX, COUNT, FILE, OFFSETS] = [0, 1, 2, 3]
+const CLOSE_RETRY_MS = 100
 const coldRead = new Float64Array(OFFSETS + 16)
 const native = loadNative<NativeLoader>('lmdb')
 
@@ -49,6 +50,12 @@ export function readRange(file: number, offset: number, into: Uint8Array): numbe
   if (native === undefined || pageCache.trials === undefined)
     return ifPossible(() => readSync(file, into, 0, into.length, offset)) ?? 0
   return native.readCached(file, offset, into) ?? pageCache.miss([{ file, offset, length: into.length }])
+}
+
+/** Closes a file of `readRange` once no load needs it. */
+export function closeWhenLoaded(file: number): void {
+  if (pageCache.isLoading(file)) setTimeout(closeWhenLoaded, CLOSE_RETRY_MS, file).unref()
+  else closeSync(file)
 }
 
 function reportMiss(): never {

@@ -1,6 +1,6 @@
 /** Tests a replica's snapshot on a volume of its own. attached.e2e.test.ts runs replicas on such volumes. */
 import assert from 'node:assert/strict'
-import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
@@ -88,6 +88,9 @@ test('lockLocalChunks never discards a snapshot, and gives a writable volume to 
   for (const base of ['first', 'first', 'second']) await run('a', base)
   await run('b')
   await assert.rejects(run('b', 'third'), /already has a snapshot/)
+  for (const dir of ['foreign/manifests', 'c/snapshot/backup']) mkdirSync(path(dir), { recursive: true })
+  await assert.rejects(run('c', 'foreign'), /its own empty directory/)
+  await assert.rejects(run('c', 'fourth'), /move backup out of it/)
   for (const dir of ['first', 'second', 'b/snapshot'])
     assert.equal(readdirSync(path(dir, 'chunks')).length, 1)
 })

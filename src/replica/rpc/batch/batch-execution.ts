@@ -157,7 +157,7 @@ export interface ExecutionDeps extends BatchDeps {
   /**
    * The batches that have outlasted a time slice. Those that wait without having had one do not count. Otherwise,
    * after one pause of the thread, they would keep each other waiting for as long as new ones arrive.
-   * `waitingLength` is the length of the results that batches hold while they wait for a permit.
+   * `waitingLength` is the length of the results that batches hold while they wait for a permit or the disk.
    */
   readonly long: { count: number; waitingLength: number }
 }
@@ -302,6 +302,12 @@ export class BatchExecution implements RpcContext {
     this.#turnEndsLength = FIRST_SLICE_LENGTH_MAX
   }
 
+  /** Backpressure: while waiting batches hold too much, a long one keeps its permit, so that no others join them. */
+  #stepAside(): void {
+    if (this.#deps.long.waitingLength > WAITING_LENGTH_MAX) this.#unbind()
+    else this.#leaveThread()
+  }
+
   #unbind(): void {
     if (this.#isBound) this.snapshot.release()
     this.#isBound = false
@@ -419,22 +425,22 @@ export class BatchExecution implements RpcContext {
   async #waitForDisk(...all: readonly Trials[]): Promise<void> {
     const { pageCache } = this.snapshot
     const { signal, untilMs = Number.POSITIVE_INFINITY } = this.#request
-    this.#leaveThread()
+    for (const trials of all) this.#unpaidMs += trials.next()
+    if (this.#unpaidMs >= DISCARDED_MS_PER_UNIT)
+      this.#request.onFetch?.(Math.floor(this.#unpaidMs / DISCARDED_MS_PER_UNIT))
+    this.#unpaidMs %= DISCARDED_MS_PER_UNIT
+    const { clock, long } = this.#deps
     const cancel = (): void => all.forEach((trials) => pageCache.cancel(trials))
-    const timer =
-      untilMs < Infinity ? this.#deps.clock.after(Math.max(0, untilMs - this.#nowMs), cancel) : undefined
+    const timer = untilMs < Infinity ? clock.after(Math.max(0, untilMs - this.#nowMs), cancel) : undefined
     signal.addEventListener('abort', cancel)
     if (signal.aborted) cancel()
-    for (const trials of all) {
-      await pageCache.loaded(trials)
-      this.#unpaidMs += trials.next()
-    }
+    this.#stepAside()
+    long.waitingLength += this.#length
+    for (const trials of all) await pageCache.loaded(trials)
+    long.waitingLength -= this.#length
     signal.removeEventListener('abort', cancel)
     timer?.cancel()
     signal.throwIfAborted()
-    if (this.#unpaidMs < DISCARDED_MS_PER_UNIT) return
-    this.#request.onFetch?.(Math.floor(this.#unpaidMs / DISCARDED_MS_PER_UNIT))
-    this.#unpaidMs %= DISCARDED_MS_PER_UNIT
   }
 
   /** Takes the outcome of a call that ran on this thread. Returns the batch's outcome if the batch ends here. */
@@ -508,9 +514,7 @@ export class BatchExecution implements RpcContext {
   }
 
   async #waitToOffload(body: Calls): Promise<BatchOutcome> {
-    // Backpressure: while waiting batches hold too much, a long one keeps its permit, so that no others join them.
-    if (this.#deps.long.waitingLength > WAITING_LENGTH_MAX) this.#unbind()
-    else this.#leaveThread()
+    this.#stepAside()
     this.#hasHeavyPermit = await this.#wait(this.#deps.heavyPermits)
     return this.#hasHeavyPermit ? this.#resume(body.items.length, body) : LATE
   }

@@ -236,6 +236,15 @@ test('a stalled disk delays no warm request, and a cold one only until its deadl
   assert.match((await cold).join(), /timed out/)
 })
 
+test('a prefetch that is aborted stops waiting, and starts no further reads', () => {
+  const { pageCache, counts } = new ColdDisk()
+  pageCache.isAborted = () => counts.rounds > 1
+  const offsets = Array.from({ length: 20_000 }, (_, i) => i)
+  pageCache.prefetch(offsets, (offset) => pageCache.miss([{ file: 0, offset, length: 1 }]))
+  pageCache.collect('wait')
+  assert.deepEqual([counts.loads, pageCache.isLoading(0)], [3 * LOADS_MAX, false])
+})
+
 test('callers take turns at the disk, and the reads of one that has left are dropped', async () => {
   const { disk, send } = replica()
   disk.evict(createPrng(1), 1, ['storage'])

@@ -88,15 +88,16 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
   const timeMaxMs = options.callTimeMaxMs
   const scanTurnMs = Math.min(SCAN_TURN_MS, timeMaxMs / 2)
   let store: Store | undefined
+  /** Those of the running call. */
+  let trials: Trials | undefined
 
   const runInTrials = (call: ComputeJob['call'], context: RpcContext): CallAttempt => {
     const { pageCache } = context.snapshot
-    for (let trials = TRIED.test(call.method) ? new Trials() : undefined; ; ) {
+    for (trials = TRIED.test(call.method) ? new Trials() : undefined; ; ) {
       const outcome = runTrial(trials, context, () => runCall(call, context, methods, log))
       if (!(outcome instanceof Trials)) return outcome
-      pageCache.waitFor(outcome)
       outcome.next()
-      if (!pageCache.isWorthRepeating(outcome)) trials = undefined
+      if (!pageCache.waitFor(outcome) || !pageCache.isWorthRepeating(outcome)) trials = undefined
       metrics.countTrial(trials === undefined ? 'blocking' : 'trial')
     }
   }
@@ -114,6 +115,8 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
     const from = call.paging?.from
     const source = from === undefined ? store : snapshotsForPage(head.head, store, cacheAt)
     const view = openRenewingSnapshot(head.head, { store: source, clock, revisionOf })
+    const { pageCache } = view.snapshot
+    const isAborted = (pageCache.isAborted = () => runningMs() > untilMs || cancelled.is(job))
     try {
       if (from !== undefined && from['frameRevision'] !== frameRevisionOf(view.snapshot))
         throw new HeadUnavailable(head.head)
@@ -139,9 +142,9 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
         client,
         nowMs: runningMs,
         pace() {
-          const nowMs = runningMs()
-          if (nowMs > untilMs || cancelled.is(job)) throw new DeadlineExceeded()
-          view.snapshot.pageCache.limitGuessing()
+          if (isAborted()) throw new DeadlineExceeded()
+          pageCache.limitGuessing()
+          pageCache.blockIfLong(trials)
           view.pace()
         },
         // Only counts, so that the RPC thread learns whether this call was long.
@@ -177,6 +180,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
       } as const
       post(outcome, attempt.isOwn || item !== attempt.item ? buffersOf(outcome) : undefined)
     } finally {
+      pageCache.isAborted = undefined
       view.release()
     }
   }

@@ -82,7 +82,7 @@ function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCa
   context.offloadNow?.() // a block session cannot be suspended
   const { config, gasMax } = context
   const simulated = simulate(request, {
-    base: { header, view, trie },
+    base: { header, view, trie, endIfGuessed: () => context.snapshot.pageCache.endIfMissed() },
     config,
     blocksMax: rpcLimits.simulatedBlocksMax.value,
     gasMax,
