@@ -24,8 +24,8 @@ export function createInlineFollower(
   deps: Omit<FollowerDeps, 'executor' | 'identifyChain'> &
     Omit<ChainDeps, 'bestEffortCalls'> & {
       readonly onFrame?: ((frame: EncodedFrame) => void) | undefined
-      /** Called for each frame. If it returns true, the follower receives that frame in a later turn. */
-      readonly interruptsFrame?: () => boolean
+      /** Called for each frame. If it returns a number, the follower receives that frame so much later. */
+      readonly frameDelayMs?: () => number | undefined
       readonly onStop?: ((rejection: BlockRejection) => void) | undefined
     } & ExecutorDeps,
 ): Follower {
@@ -38,7 +38,8 @@ export function createInlineFollower(
     }
     if (frame !== undefined) deps.onFrame?.(frame)
     lastRejection = rejection ?? lastRejection
-    if (frame !== undefined && deps.interruptsFrame?.()) deps.clock.after(0, () => executorEnd.post(reply))
+    const delayMs = frame && deps.frameDelayMs?.()
+    if (delayMs !== undefined) deps.clock.after(delayMs, () => executorEnd.post(reply))
     else executorEnd.post(reply)
   }
   const { blocksRejected } = deps.metrics

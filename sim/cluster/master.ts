@@ -5,6 +5,7 @@
 import type { Genesis } from '#chain/fork/genesis.ts'
 import type { Prng } from '#lib/prng.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
+import { decodeRecord, encodeRecord } from '#feed/codec/record.ts'
 import { openScope } from '#lib/scope.ts'
 import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
 import { ADMIN_BODY_BYTES_MAX } from '#master/limits.ts'
@@ -32,9 +33,13 @@ import type { MemberHealth } from './health.ts'
 import { describeMaster } from '#master/report.ts'
 import { MASTER_DEFAULTS } from '#master/testing/defaults.ts'
 
-/** What operators, faults and checkers may change. A master reads all but `onNextFrame` when it starts. */
+/** What operators, faults and checkers may change. A master reads `trustRulesAt`, `onFrame` and `onStop` when it starts. */
 export interface MasterSettings {
   trustRulesAt?: number
+  /** Makes the master act like a release that predates claims: it does not announce them, and so publishes by rank. */
+  isWithoutClaims?: boolean
+  /** How long the executor takes for a frame. */
+  provingMs?: number
   /** Called with each frame that the master has proven, in whichever way. */
   onFrame?: (frame: EncodedFrame) => void
   /** Called once, between the executor's proof of its next frame and the follower's receipt of it. */
@@ -125,11 +130,11 @@ export function masterProgram(deps: MasterDeps): Program {
       ...deps.settings,
       genesis,
       heavy,
-      interruptsFrame(): boolean {
+      frameDelayMs(): number | undefined {
         const { onNextFrame } = deps.settings
         deps.settings.onNextFrame = undefined
         onNextFrame?.()
-        return onNextFrame !== undefined
+        return deps.settings.provingMs ?? (onNextFrame && 0)
       },
       peer: { dialer: deps.client.dialer(clock), clientHost: '127.0.0.1' },
       client,
@@ -139,7 +144,7 @@ export function masterProgram(deps: MasterDeps): Program {
       metrics,
       compress: noCompression,
       folder: deps.datadir.open(incarnation),
-      openLog: async () => deps.wrapLog(await openFeed(), incarnation),
+      openLog: async () => asRelease(deps.wrapLog(await openFeed(), incarnation), deps.settings),
     }
     const withStore = (given: NonNullable<MasterDeps['localStore']>) => {
       const { host, openStore } = hostLocalStore(incarnation, { ...deps, ...given })
@@ -169,4 +174,15 @@ export function masterProgram(deps: MasterDeps): Program {
     )
     await master.run(incarnation.signal)
   }
+}
+
+/** Removes the fields of claims from the records that a master appends while `isWithoutClaims` is set. */
+function asRelease(log: RecordLog, settings: MasterSettings): RecordLog {
+  const strip = (bytes: Uint8Array): Uint8Array => {
+    if (!settings.isWithoutClaims) return bytes
+    const record = decodeRecord(bytes)
+    Object.assign(record.body, { usesClaims: undefined, claims: undefined })
+    return encodeRecord(record)
+  }
+  return { ...log, append: (records) => log.append(records.map(strip)) }
 }

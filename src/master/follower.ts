@@ -284,6 +284,7 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
     announced,
     canSkip: readBack.base().startBlock !== undefined,
     onReorg: (dropped) => chain.profile.observeReorg(dropped),
+    onProving: (head) => publisher.expectFrame(head),
     onFrame: (frame, role) => publisher.frame(frame, role),
     onHead: (head) => publisher.head(head),
     ceiling: () => executionCeiling(readBack),

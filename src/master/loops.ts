@@ -212,6 +212,7 @@ export function buildHeartbeat(session: Session): Heartbeat {
     phase,
     head,
     client,
+    usesClaims: true,
     ...(forks.length > 0 && { forks }),
     ...(session.stopped && { stoppedAt: session.stopped.block }),
     ...(rules && { rules }),

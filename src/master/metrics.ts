@@ -112,11 +112,11 @@ export function createMasterMetrics(meter: Meter) {
     ),
     framesDeferred: meter.counter(
       'drover_master_frames_deferred_total',
-      'Deferred frames: those delayed by a grace period so that a higher-ranked master could publish first.',
+      'Deferred frames: those delayed by a grace period because another master had claimed the block or ranked higher.',
     ),
     rank: meter.gauge(
       'drover_master_rank',
-      'Publishing rank: 0 publishes immediately, rank r after r grace periods, and -1 is unranked.',
+      'Publishing rank: the order in which masters follow the one that has claimed a block. The first is 0, and -1 is unranked.',
     ),
     feedRoundTripP99: meter.gauge(
       'drover_master_feed_round_trip_p99_seconds',

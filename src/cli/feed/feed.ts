@@ -119,11 +119,13 @@ function describeBody(body: RecordBody, schema: number): string {
     case 'framePart':
       return `frame ${describeBlock(body.block)} part ${body.index + 1}/${body.count}, ${body.bytes.length} bytes, ${body.level}, delta ${body.deltaHash.slice(0, 10)}…`
     case 'headEvent': {
-      const finality = [
+      const parts = [
+        `head ${describeBlock(body.head)}`,
         body.safe && `safe ${body.safe.number}`,
         body.finalized && `finalized ${body.finalized.number}`,
-      ].filter(Boolean)
-      return `head ${describeBlock(body.head)}${finality.length > 0 ? `, ${finality.join(', ')}` : ''}`
+        ...(body.claims ?? []).map((hash) => `claims ${hash.slice(0, 10)}…`),
+      ]
+      return parts.filter(Boolean).join(', ')
     }
     case 'heartbeat':
       return `heartbeat ${body.phase}, node at block ${body.head.number} (${body.client.version})`

@@ -114,13 +114,12 @@ test('a problem that comes from a condition is dated from its first report', () 
   for (let i = 0; i < 3; i++) assert.equal(cluster.collect(500).verdict.since, 5_600)
 })
 
-test('a reorg and a new leader are logged', () => {
+test('a reorg is logged, but not a new leader, which any block may bring', () => {
   const cluster = new Cluster()
   cluster.leader = 'm2'
   const status = cluster.block('b4', 'a3')
   assert.deepEqual(textsOf(status), [
     'Reorg replaced 2 blocks. The served head rolled back from block 5 to 4.',
-    'm2 took over from m1 as leader.',
   ])
   assert.deepEqual(
     status.blocks.flatMap(({ hash, replaced }) => (replaced ? hash : [])),

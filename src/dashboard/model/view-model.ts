@@ -194,17 +194,15 @@ export class ViewModel {
     }
   }
 
-  /** Samples the request rate, and logs a new leader or a reorg of the served head. */
+  /** Samples the request rate, and logs a reorg of the served head. */
   #noteChanges(report: GatewayReport, at: number): void {
-    const { head, leader, requestsPerSecond } = report
+    const { head, requestsPerSecond } = report
     const before = this.#last
-    this.#last = { ...report, leader: leader ?? before?.leader ?? null }
+    this.#last = report
     const second = Math.floor(at / 1_000)
     const length = before === undefined ? 1 : Math.min(SECONDS_SHOWN, second - this.#requests.second)
     const perSecond = [...this.#requests.perSecond, ...Array.from({ length }, () => requestsPerSecond)]
     this.#requests = { second, perSecond: perSecond.slice(-SECONDS_SHOWN) }
-    if (leader && before?.leader && leader !== before.leader)
-      this.#eventLog.addEvent('ok', `${leader} took over from ${before.leader} as leader.`, at)
     // A gateway that lags serves an ancestor of the head, which is not a reorg.
     if (head === null || this.#timelines.isCanonical(head.hash)) return
     // A block may have been served and replaced between two reports.

@@ -281,6 +281,10 @@ const body = fc.oneof(
     head: ref,
     checked: fc.constant([]),
     receivedAtMs: fc.integer({ min: 1 }),
+    claims: fc.array(
+      ref.map((block) => block.hash),
+      { minLength: 1 },
+    ),
     previousHead: ref.map((block) => block.hash),
     suggestedTip: fc.maxSafeNat(),
   }),
@@ -297,6 +301,7 @@ const body = fc.oneof(
       { id: fc.string(), version: fc.string(), enode: fc.string({ minLength: 1 }) },
       { requiredKeys: ['id', 'version'] },
     ),
+    usesClaims: fc.constant(true as const),
     settings: fc.record({ gasCap: fc.maxSafeNat(), logQueryLimit: fc.nat(1) }, { requiredKeys: ['gasCap'] }),
   }),
   fc.record({

@@ -205,6 +205,7 @@ function decodeKnown(body: BodyMessage): RecordBody {
           previousHead: digest(value.previousHead, 'previous head') as BlockHash,
         }),
         ...decodeOptional(value, ['suggestedTip']),
+        ...(value.claims.length > 0 && { claims: value.claims.map((claim) => hash(claim, 'a claim')) }),
       }
     }
     case 'heartbeat': {
@@ -227,6 +228,7 @@ function decodeKnown(body: BodyMessage): RecordBody {
         ...(value.settings && { settings: decodeOptional(value.settings, CLIENT_SETTINGS) }),
         ...traceFormatField(value.traceFormat),
         ...(value.rules && { rules: decodeRules(value.rules) }),
+        ...(value.usesClaims && { usesClaims: true }),
       }
     }
     case 'maintenanceLease': {
@@ -357,6 +359,7 @@ function encodeHeadEvent(body: HeadEvent): object {
     clientId: body.client ?? '',
     receivedAtMs: BigInt(body.receivedAtMs ?? 0),
     previousHead: fromHex(body.previousHead ?? '0x'),
+    claims: (body.claims ?? []).map((claim) => fromHex(claim)),
     ...encodeOptional(body, ['suggestedTip']),
   }
 }
@@ -406,6 +409,7 @@ function encodeHeartbeat(body: Heartbeat): object {
     ...(body.settings && { settings: encodeOptional(body.settings, CLIENT_SETTINGS) }),
     traceFormat: body.traceFormat ?? '',
     ...(body.rules && { rules: encodeRules(body.rules) }),
+    usesClaims: body.usesClaims === true,
     forks: (body.forks ?? []).map(({ key, at, blob, value = '', isTrusted }) => ({
       key,
       activation: BigInt(at),

@@ -6,8 +6,8 @@
 /** The minimum grace period. It also applies before the first read-back. */
 export const GRACE_MS_MIN = 50
 /**
- * The maximum grace period, in block times. It bounds the delay after a leader fails, and masters do not wait
- * for a leader that is slower.
+ * The maximum grace period, in block times. It bounds the delay after a claimant fails, and masters do not wait
+ * for one that is slower.
  */
 const BLOCK_TIMES_MAX = 0.5
 /** Number of recent appends whose read-back times are sampled. */

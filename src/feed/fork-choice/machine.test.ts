@@ -238,14 +238,16 @@ test('FeedMachine tracks the highest schema and does not rank the operator who r
   })
   assert.deepEqual(schemas, [2, 3, 3, 3])
   assert.equal(restoreFeedMachine(machine.encode(), [refNamed('0')]).schema(), 3)
-  assert.equal(machine.rank('operator'), undefined)
+  assert.ok(!machine.publishingOrder('operator', () => true).includes('operator'))
 })
 
 test('a serving master with rules publishes before a leader without them', () => {
   const ranks = (commands: string[], ...withRules: string[]) => {
     const machine = createFeedMachine()
     runHistory(['generation m1', 'chain m1 1 2', 'head m1 2', 'heartbeat m1', ...commands], machine)
-    return ['m1', 'm2', 'm3'].map((id) => machine.rank(id, (one) => withRules.includes(one)))
+    return ['m1', 'm2', 'm3'].map((id) =>
+      machine.publishingOrder(id, (one) => withRules.includes(one)).indexOf(id),
+    )
   }
   const serving = ['heartbeat m2', 'heartbeat m3']
   assert.deepEqual(ranks(serving, 'm3'), [1, 2, 0])

@@ -49,14 +49,13 @@ export interface FeedMachine {
   /** The schema that masters write: the highest on the feed. Undefined until the generation record. */
   schema(): number | undefined
   /**
-   * The rank of a master for publishing; 0 publishes first. Undefined while the feed has no record of this
-   * master.
+   * The masters by rank, from the viewpoint of master `id`, which is missing while the feed has no record of it.
    *
    * @param hasRules returns whether a master has trusted rules
    */
-  rank(id: string, hasRules?: (id: string) => boolean): number | undefined
+  publishingOrder(id: string, hasRules: (id: string) => boolean): readonly string[]
   /**
-   * The master that publishes first, from the viewpoint of master `id`. Undefined until the feed has a
+   * The master that ranks first, from the viewpoint of master `id`. Undefined until the feed has a
    * master.
    */
   first(id: string): string | undefined
@@ -169,10 +168,8 @@ function machine(restored: MachineState | undefined): FeedMachine {
     rollbacks: () => current?.state.rollbacks ?? NO_ROLLBACKS,
     leader: () => current?.state.leader,
     schema: () => current?.state.schema,
-    rank(id, hasRules = () => true) {
-      const rank = current === undefined ? -1 : publishingOrder(current.state, id, hasRules).indexOf(id)
-      return rank === -1 ? undefined : rank
-    },
+    publishingOrder: (id, hasRules) =>
+      current === undefined ? [] : publishingOrder(current.state, id, hasRules),
     first: (id) => (current === undefined ? undefined : ranking(current.state, id)[0]),
     mayRebase: (id) => current !== undefined && mayRebase(current.state, id),
     headOf: (id) => current?.state.producers.get(id)?.event?.event.head,

@@ -27,7 +27,7 @@ test('PublishQueue catches up with the feed again after a suspension, at any ran
     const publishing = new PublishQueue()
     const contextAt = (nowMs: number): PublishContext => ({
       nowMs,
-      rank,
+      turn: () => ({ rank }),
       graceMs: 50,
       openSinceMs: 0,
       needs: () => true,
@@ -53,7 +53,13 @@ test('PublishQueue still publishes if every read of the feed takes seconds', () 
     0,
   )
   const steps = [2_000, 4_000, 6_000].map((nowMs) => {
-    const { kind } = publishing.next({ nowMs, rank: 0, graceMs: 50, openSinceMs: 0, needs: () => true })
+    const { kind } = publishing.next({
+      nowMs,
+      turn: () => ({ rank: 0 }),
+      graceMs: 50,
+      openSinceMs: 0,
+      needs: () => true,
+    })
     if (kind === 'catchUp') publishing.caughtUp(nowMs)
     return kind
   })

@@ -2,7 +2,8 @@
  * A master's queue of frames and head events, and the rules that let masters publish each block only once
  * (docs/internals/fork-choice.md).
  *
- * Every master proves every block. Rank 0 publishes immediately, and rank r after r grace periods. A master
+ * Every master proves every block, and claims it shortly before the proof is due. The first claimant has rank 0
+ * for that block (`claims.ts`) and publishes immediately, and rank r after r grace periods. A master
  * skips a frame only after reading back a complete frame of the same block with the same delta, so no block
  * is lost if a master dies mid-frame. The queue's order is the feed's order: parents precede children, and a
  * head follows its frame. Time, rank and the set of complete frames are passed in as arguments.
@@ -34,6 +35,13 @@ export const SUSPENDED_AFTER_MS = 1_500
  * read would be no fresher.
  */
 const SLOW_READS_MAX = 2
+/**
+ * A block is claimed this long before its proof can be expected, so that the claim is read back meanwhile. With an
+ * earlier claim, a master that proves slowly would hold up a faster one.
+ */
+const CLAIM_LEAD_MS = 50
+/** A proof is expected after the shortest of this many recent proving times. */
+const PROVING_TIMES_MAX = 8
 
 type FrameKey = Pick<ProvenFrame, 'block' | 'deltaHash'>
 
@@ -42,7 +50,18 @@ export interface ProvenFrame {
   readonly block: BlockRef
   readonly deltaHash: Hex
   readonly level: Level
+  readonly withoutRules?: boolean | undefined
   readonly bytes: Uint8Array
+}
+
+/** What decides a master's turn to publish a frame. */
+export type Candidate = Pick<ProvenFrame, 'block' | 'level' | 'withoutRules'>
+
+/** A master's rank for one frame. */
+export interface Turn {
+  readonly rank: number
+  /** True if no master has claimed the block yet, and this one may. */
+  readonly isClaimable?: boolean
 }
 
 export type QueueItem<F extends ProvenFrame> =
@@ -53,10 +72,10 @@ export type QueueItem<F extends ProvenFrame> =
 export interface PublishContext {
   readonly nowMs: number
   /**
-   * The master's publishing rank. Undefined while the feed has no record from this master, because the other
+   * Returns the master's turn. Undefined while the feed has no record from this master, because the other
    * masters cannot take it into account yet.
    */
-  readonly rank: number | undefined
+  readonly turn: (frame: Candidate) => Turn | undefined
   readonly graceMs: number
   /**
    * When the current connection to the feed was opened. Earlier time does not count towards the grace period,
@@ -98,10 +117,30 @@ export class PublishQueue<F extends ProvenFrame> {
   #polledMs: number | undefined
   #resumedMs = Number.NEGATIVE_INFINITY
   #slowReads = 0
+  /** The block that is being proven. */
+  #proving: { readonly block: BlockRef; readonly sinceMs: number } | undefined
+  #provingTimesMs: number[] = []
+  /** The next frame is assumed to be of the same kind as the last one. */
+  #lastKind: Omit<Candidate, 'block'> = { level: 'root' }
+  /** The last head event that was sent. Claims repeat it, because older releases reject a new kind of record. */
+  #sentHead: HeadEvent | undefined
+  /** The claims that were sent for unpublished blocks, and when each was acknowledged. */
+  #claims: { readonly block: BlockRef; appendedMs?: number }[] = []
+
+  /** Reports that the master has begun to fetch and prove the node's new head. */
+  expectFrame(block: BlockRef, nowMs: number): void {
+    this.#proving = { block, sinceMs: nowMs }
+  }
 
   /** Adds a proven block. Parents must come before children. */
   addFrame(frame: F, nowMs: number): void {
-    const { block, deltaHash, level } = frame
+    const { block, deltaHash, level, withoutRules } = frame
+    if (this.#proving?.block.hash === block.hash)
+      this.#provingTimesMs = [...this.#provingTimesMs, nowMs - this.#proving.sinceMs].slice(
+        -PROVING_TIMES_MAX,
+      )
+    this.#proving = undefined
+    this.#lastKind = { level, withoutRules }
     this.#checked.push({ block, deltaHash, level })
     const known = this.#items.some((item) => item.kind === 'frame' && sameFrame(item.frame, frame))
     if (!known && !this.#unconfirmed.some((unconfirmed) => sameFrame(unconfirmed, frame)))
@@ -154,19 +193,25 @@ export class PublishQueue<F extends ProvenFrame> {
     this.#slowReads = isLate && this.#caughtUpMs === this.#polledMs ? this.#slowReads + 1 : 0
     if (isLate && this.#slowReads < SLOW_READS_MAX) this.#resumedMs = nowMs
     this.#polledMs = nowMs
+    for (const claim of this.#claims) claim.appendedMs ??= nowMs
     const items: QueueItem<F>[] = []
     let bytes = 0
+    let hold: PublishAction<F> | undefined
     for (const item of this.#items) {
       if (item.kind === 'frame') {
-        const hold = this.#hold(item.provenMs, context)
-        if (hold !== undefined && items.length === 0) return hold
+        hold = this.#hold(item.frame, item.provenMs, context)
         bytes += item.frame.bytes.length
         if (hold !== undefined || (bytes > APPEND_BYTES_MAX && items.length > 0)) break
-      }
+      } else this.#sentHead = item.event
       items.push(item)
     }
     this.#appending = items.length
-    return items.length === 0 ? { kind: 'nothing' } : { kind: 'append', items }
+    if (items.length === 0 && hold?.kind === 'catchUp') return hold
+    items.push(...this.#claim(context))
+    if (items.length > 0) return { kind: 'append', items }
+    const claimMs = this.#claimDueMs()
+    const isClaimNext = claimMs > nowMs && claimMs < (hold?.kind === 'wait' ? hold.untilMs : Infinity)
+    return isClaimNext ? { kind: 'wait', untilMs: claimMs } : (hold ?? { kind: 'nothing' })
   }
 
   appended(): void {
@@ -185,6 +230,8 @@ export class PublishQueue<F extends ProvenFrame> {
   lost(): void {
     this.#appending = 0
     this.#unconfirmed = []
+    this.#claims = []
+    this.#sentHead = undefined
   }
   /** Reports that the feed was read to its end, in a read that began at `startedMs`. */
   caughtUp(startedMs: number): void {
@@ -201,18 +248,41 @@ export class PublishQueue<F extends ProvenFrame> {
   }
 
   /** Returns the action that must precede publishing a frame, or undefined if it may be published now. */
-  #hold(
-    provenMs: number,
-    { nowMs, rank, graceMs, openSinceMs }: PublishContext,
-  ): PublishAction<F> | undefined {
-    if (rank === undefined) return { kind: 'wait', untilMs: Number.POSITIVE_INFINITY }
+  #hold(frame: F, provenMs: number, context: PublishContext): PublishAction<F> | undefined {
+    const { nowMs, graceMs, openSinceMs } = context
+    const turn = context.turn(frame)
+    if (turn === undefined) return { kind: 'wait', untilMs: Number.POSITIVE_INFINITY }
+    // Even the leader waits for its claim to be read back, but not forever.
+    const rank = turn.isClaimable && this.#sentHead !== undefined ? turn.rank + 1 : turn.rank
+    const claimedMs = this.#claims.find(({ block }) => sameBlock(block, frame.block))?.appendedMs ?? provenMs
     const graceOverMs =
-      rank === 0 ? Number.NEGATIVE_INFINITY : Math.max(provenMs, openSinceMs) + rank * graceMs
+      rank === 0 ? Number.NEGATIVE_INFINITY : Math.max(provenMs, claimedMs, openSinceMs) + rank * graceMs
     // A process that was suspended still has its old rank, but other masters may have published the blocks
     // since.
     const dueMs = Math.max(graceOverMs, this.#resumedMs)
     if (nowMs < dueMs) return { kind: 'wait', untilMs: dueMs }
     return this.#caughtUpMs < dueMs ? { kind: 'catchUp' } : undefined
+  }
+  /** Returns a head event with the claims that are due, if there are any, and marks them as sent. */
+  #claim({ nowMs, turn }: PublishContext): QueueItem<F>[] {
+    if (this.#sentHead === undefined) return []
+    const due = this.#items
+      .slice(this.#appending)
+      .flatMap((item): Candidate[] => (item.kind === 'frame' ? [item.frame] : []))
+    if (this.#proving && nowMs >= this.#claimDueMs())
+      due.push({ ...this.#lastKind, block: this.#proving.block })
+    this.#claims = this.#claims.filter((claim) => due.some(({ block }) => sameBlock(block, claim.block)))
+    const unclaimed = due.filter(
+      (frame) => !this.#claims.some(({ block }) => sameBlock(block, frame.block)) && turn(frame)?.isClaimable,
+    )
+    if (unclaimed.length === 0) return []
+    this.#claims.push(...unclaimed.map(({ block }) => ({ block })))
+    const claims = unclaimed.map(({ block }) => block.hash)
+    return [{ kind: 'head', event: { ...this.#sentHead, checked: [], claims } }]
+  }
+  /** Returns when to claim the block that is being proven. Infinity if there is none, or no proving time is known. */
+  #claimDueMs(): number {
+    return (this.#proving?.sinceMs ?? Infinity) + Math.min(...this.#provingTimesMs) - CLAIM_LEAD_MS
   }
   #isUnsent(item: QueueItem<F>): boolean {
     return this.#items.indexOf(item) >= this.#appending

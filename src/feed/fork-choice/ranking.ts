@@ -1,5 +1,5 @@
 /**
- * Ranks masters in the order in which they publish a block (docs/internals/fork-choice.md). The ranking depends only on
+ * Ranks masters in the order in which they publish an unclaimed block (docs/internals/fork-choice.md). The ranking depends only on
  * the feed, so masters that have read the same records agree. If one master has read further than another,
  * both may publish; readers then use the first frame.
  */

@@ -143,6 +143,8 @@ export interface HeadEvent {
   readonly previousHead?: BlockHash
   /** The priority fee that the node suggests at this head, in wei per gas. */
   readonly suggestedTip?: number
+  /** Blocks that the producer is about to publish, unless another has claimed them first. Never empty. */
+  readonly claims?: readonly BlockHash[]
 }
 
 export interface CheckedBlock {
@@ -181,6 +183,8 @@ export interface Heartbeat {
   /** The format of the node's trace_*, if it has those methods. */
   readonly traceFormat?: TraceFormat
   readonly rules?: RulesRecord
+  /** Set if the producer claims blocks, and respects the claims of others. */
+  readonly usesClaims?: true
 }
 
 /** A master requests a maintenance lease, during which its node may stall. `leases.ts` decides. */

@@ -81,6 +81,8 @@ export interface ChainWalkerDeps<Fetched extends WithHeader = WithHeader> {
    * when there is capacity for the next one.
    */
   readonly onFrame: (frame: EncodedFrame, role: 'head' | 'passed') => Promise<void>
+  /** Called before the node's head is fetched, if it is the only block to execute. */
+  readonly onProving?: (head: BlockRef) => void
   /** True if the feed can skip blocks, which one that starts at the genesis cannot. */
   readonly canSkip?: boolean
   /** Heads that the node announced while this master was busy. */
@@ -186,6 +188,7 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
       if (await this.#isAtCeiling()) return 'held'
       const far = target.number > this.#own.number + FAR_BEHIND_BLOCKS
       const branch = far ? await this.#finder.byNumbers(target) : await this.#finder.byParents(target)
+      if (typeof branch !== 'string' && branch.hashes.length === 1) this.#deps.onProving?.(target)
       const outcome = typeof branch === 'string' ? branch : await this.#executeOrApply(branch, take, signal)
       if (outcome === 'appliedFromFeed') continue
       if (outcome !== 'reached') return outcome

@@ -22,6 +22,7 @@ export interface EncodedFrame {
   readonly bytes: Uint8Array
   readonly deltaHash: Hex
   readonly level: Level
+  readonly withoutRules?: true
   /** About how many rows a replica writes to apply it. */
   readonly rows: number
 }

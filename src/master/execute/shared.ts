@@ -36,6 +36,7 @@ export function toEncodedFrame(frame: Frame, compress: Compressor): EncodedFrame
     bytes: encodeFrame(frame, compress),
     deltaHash: toHex(frame.deltaHash),
     level: frame.level,
+    ...(frame.withoutRules && { withoutRules: true }),
     rows: estimateRows(frame),
   }
 }

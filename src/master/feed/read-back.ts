@@ -14,6 +14,8 @@ import { bigintFrom, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#lib/bytes
 import { Fault } from '#lib/fault.ts'
 import type { Random } from '#io/random.ts'
 import type { LogRecord } from '#io/record-log/record-log.ts'
+import { Claims } from '#feed/fork-choice/claims.ts'
+import type { Candidate, Turn } from '#feed/fork-choice/publish-queue.ts'
 import type { Alarm, FeedEffect } from '#feed/fork-choice/effects.ts'
 import { type LeaseEffect, Leases, type LeasesState, type OpenLease } from '#feed/fork-choice/leases.ts'
 import {
@@ -90,6 +92,8 @@ export class ReadBack {
   #index = new FeedIndex()
   #clients = new Map<string, Heartbeat['client']>()
   #rules = new Map<string, RulesRecord>()
+  readonly #hasRules = (id: string): boolean => this.#rules.get(id)?.isUntrusted !== true
+  readonly #claims: Claims
   #newest: LogRecord | undefined
   readonly #decided: (Heads & { readonly position: number })[] = []
   readonly #incarnation: bigint
@@ -112,6 +116,7 @@ export class ReadBack {
   constructor(id: string, random: Random, callbacks: ReadBackCallbacks) {
     this.#id = id
     this.#callbacks = callbacks
+    this.#claims = new Claims(id, this.#hasRules)
     this.#incarnation = (BigInt(callbacks.datadirKey ?? 0) << 32n) | (bigintFrom(random.bytes(8)) >> 32n)
   }
 
@@ -275,15 +280,17 @@ export class ReadBack {
     this.#sequence = own !== undefined && own.epoch === this.#epoch ? own.sequence : 0
   }
 
-  /**
-   * Returns this master's publishing rank, where 0 publishes first. Undefined until the feed has a record
-   * from it.
-   */
-  rank(): number | undefined {
-    return this.#machine.rank(this.#id, (id) => this.#rules.get(id)?.isUntrusted !== true)
+  /** Returns this master's rank apart from claims, or -1 until the feed has a record from it. */
+  rank(): number {
+    return this.#machine.publishingOrder(this.#id, this.#hasRules).indexOf(this.#id)
   }
 
-  /** Returns the master that publishes first. */
+  /** Returns this master's turn to publish a frame, or undefined until the feed has a record from it. */
+  turn(frame: Candidate): Turn | undefined {
+    return this.#claims.turn(frame, this.#machine)
+  }
+
+  /** Returns the master that ranks first. */
   leader(): string | undefined {
     return this.#machine.first(this.#id)
   }
@@ -411,6 +418,7 @@ export class ReadBack {
   #forgetProducers(): void {
     const isTracked = (id: string): boolean => this.#machine.positionOf(id) !== undefined
     this.#frames.keepProducers(isTracked)
+    this.#claims.keepProducers(isTracked)
     this.#index.keepProducers(isTracked)
   }
 
@@ -429,6 +437,7 @@ export class ReadBack {
     if (this.#machine.isFenced(record.producer)) return
     if (!this.#frames.step(record)) return
     if (this.#isFromDuplicate(record)) throw duplicateId(record)
+    this.#claims.step(record)
     const { body } = record
     // A frame that was refused during healing may be needed afterwards.
     if (

@@ -69,6 +69,12 @@ export class Publisher {
     this.#readBacks = createReadBackWatch(deps)
   }
 
+  /** Reports that the proof of the node's new head has begun, so that its claim can overlap with it. */
+  expectFrame(block: BlockRef): void {
+    this.#queue.expectFrame(block, this.#deps.clock.nowMs())
+    this.#deps.work.notify()
+  }
+
   /**
    * Queues an executed block, with a head event in the same append if `role` is `head`. Resolves when there
    * is capacity for the next one.
@@ -76,7 +82,9 @@ export class Publisher {
   async frame(frame: EncodedFrame, role: 'head' | 'passed'): Promise<void> {
     const { clock, readBack, metrics, work } = this.#deps
     this.#queue.addFrame(frame, clock.nowMs())
-    if (readBack.needs(frame.block, frame.deltaHash) && readBack.rank() !== 0) metrics.framesDeferred.add(1)
+    const turn = readBack.turn(frame)
+    if (readBack.needs(frame.block, frame.deltaHash) && turn?.rank !== 0 && !turn?.isClaimable)
+      metrics.framesDeferred.add(1)
     if (role === 'head') this.#queue.addHead(frame.block)
     work.notify()
     await this.#capacity.until(() => !this.#queue.isFull())
@@ -212,11 +220,10 @@ export class Publisher {
 
   #publishContext(): PublishContext {
     const { readBack, metrics, clock, link } = this.#deps
-    const rank = readBack.rank()
-    metrics.rank.set(rank ?? -1)
+    metrics.rank.set(readBack.rank())
     return {
       nowMs: clock.nowMs(),
-      rank,
+      turn: (frame) => readBack.turn(frame),
       graceMs: this.#readBacks.graceMs(this.#deps.blockTimeMs?.()),
       openSinceMs: link.openSinceMs(),
       needs: (block, deltaHash) => readBack.needs(block, deltaHash),

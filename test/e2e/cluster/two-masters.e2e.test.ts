@@ -71,7 +71,7 @@ test('two masters publish each block once, and one continues alone', {
         const published = publishedIn((await feed()).slice(before))
         return published.length - repeatedIn(published).length >= BASELINE_BLOCKS ? published : undefined
       })
-      // On a busy machine the leader may be slower than the grace period. Both then publish the block, which
+      // On a busy machine the claimant may be slower than the grace period. Both then publish the block, which
       // is not an error.
       const repeated = repeatedIn(calm)
       assert.ok(

@@ -11,6 +11,7 @@ import { devGenesis } from '#dev/genesis.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
 import { GRACE_MS_MIN } from '#feed/fork-choice/grace.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
@@ -31,8 +32,8 @@ class Pair implements AsyncDisposable {
   readonly log: RecordLog = createMemoryRecordLog()
   readonly clock = createVirtualClock()
   readonly masters = new Map<string, RunningMaster>()
-  /** Masters whose appends never complete. They run, but publish nothing more. */
-  readonly mute = new Set<string>()
+  /** Delays each append of a master. */
+  beforeAppend = async (_id: string, _records: readonly Uint8Array[]): Promise<unknown> => undefined
 
   private constructor(anvil: Anvil) {
     this.anvil = anvil
@@ -51,7 +52,7 @@ class Pair implements AsyncDisposable {
   start(id: string): void {
     const log: RecordLog = {
       ...this.log,
-      append: (records) => (this.mute.has(id) ? new Promise(() => {}) : this.log.append(records)),
+      append: (records) => this.beforeAppend(id, records).then(() => this.log.append(records)),
       close: async () => {},
     }
     const { clock } = this
@@ -85,25 +86,28 @@ class Pair implements AsyncDisposable {
         : [],
     )
   }
+  /** Asserts that the feed has exactly one frame of each block up to `last`. */
+  async assertOnce(last: number): Promise<void> {
+    assert.deepEqual(
+      (await this.published()).map((one) => Number.parseInt(one)),
+      Array.from({ length: last }, (_, i) => i + 1),
+    )
+  }
   async [Symbol.asyncDispose](): Promise<void> {
     const stopped = Promise.allSettled([...this.masters.values()].map((master) => master.stop()))
-    await this.clock.advance(10_000) // lets the last append of a muted master time out
+    await this.clock.advance(10_000) // lets the last append of a stuck master time out
     await stopped
     await this.anvil.stop()
   }
 }
 
 test(
-  'the leader publishes each block, and the other master reports it as head after reading it back',
+  'one master publishes each block, and the other reports it as head after reading it back',
   skip,
   async () => {
     await using pair = await Pair.open()
     for (let i = 0; i < 5; i++) await pair.mine('m1', 'm2')
-    assert.deepEqual(
-      await pair.published(),
-      [1, 2, 3, 4, 5, 6].map((number) => `${number} by m1`),
-    )
-    assert.match(pair.masters.get('m2')?.metrics ?? '', /frames_suppressed_total [1-5]$/m) // it may read a frame back before it has its own
+    await pair.assertOnce(6)
   },
 )
 
@@ -119,34 +123,36 @@ test(
   },
 )
 
-test(
-  'the other master publishes and becomes leader after one grace period if the leader is stuck',
-  skip,
-  async () => {
-    await using pair = await Pair.open()
-    pair.mute.add('m1')
-    await pair.mine()
-    await waitFor('m2 leaves block 2 to the leader', WAIT_MS, () =>
-      /frames_deferred_total 1$/m.test(pair.masters.get('m2')?.metrics ?? '') ? true : undefined,
-    )
-    assert.deepEqual(await pair.published(), ['1 by m1'])
-    await pair.clock.advance(GRACE_MS_MIN)
-    await pair.names('m2')
-    await pair.mine('m2')
-    assert.deepEqual(await pair.published(), ['1 by m1', '2 by m2', '3 by m2'])
-  },
-)
+test('the other master publishes without waiting if the leader is stuck', skip, async () => {
+  await using pair = await Pair.open()
+  pair.beforeAppend = async (id) => id === 'm1' && new Promise(() => {})
+  await pair.mine('m2')
+  assert.deepEqual(await pair.published(), ['1 by m1', '2 by m2'])
+})
 
-test('a new master catches up from the feed and publishes nothing', skip, async () => {
+test('the other master publishes after a grace period if the claimant is stuck', skip, async () => {
+  await using pair = await Pair.open()
+  let stuck: string | undefined
+  pair.beforeAppend = async (id, records) => {
+    if (records.some((bytes) => decodeRecord(bytes).body.kind === 'framePart')) stuck ??= id
+    if (id === stuck) await new Promise(() => {})
+  }
+  await pair.mine()
+  const other = (await waitFor('a claimant', WAIT_MS, () => stuck)) === 'm1' ? 'm2' : 'm1'
+  await waitFor(`${other} publishes block 2`, WAIT_MS, async () => {
+    await pair.clock.advance(GRACE_MS_MIN)
+    return (await pair.published())[1]
+  })
+  assert.deepEqual(await pair.published(), ['1 by m1', `2 by ${other}`])
+})
+
+test('a new master catches up from the feed and repeats no block', skip, async () => {
   await using pair = await Pair.open()
   for (let i = 0; i < 3; i++) await pair.mine('m1', 'm2')
   pair.start('m3')
   await pair.serves('m3')
   await pair.mine('m1', 'm2', 'm3')
-  assert.deepEqual(
-    await pair.published(),
-    [1, 2, 3, 4, 5].map((number) => `${number} by m1`),
-  )
+  await pair.assertOnce(5)
 })
 
 test('a restarted master resumes at the end of the feed, and reports its heads in order', skip, async () => {
@@ -171,5 +177,5 @@ test('a restarted master resumes at the end of the feed, and reports its heads i
     heads.toSorted((a, b) => a - b),
   )
   assert.equal(heads[0], 46)
-  assert.ok((await pair.published()).every((one) => one.endsWith('by m1')))
+  await pair.assertOnce(47)
 })

@@ -6,9 +6,9 @@
  * - `rebase P after=B base=B [safe=B] [finalized=B] [client=C]`
  * - `frame P BLOCK PARENT [PART/OF] [delta=D] [level=L]`
  * - `chain P FROM TO`
- * - `head P BLOCK [safe=B] [finalized=B] [checked=B[:D],…] [level=L] [client=C]`
+ * - `head P BLOCK [safe=B] [finalized=B] [checked=B[:D],…] [level=L] [client=C] [claims=B,…]`
  * - `fence P MASTER FROM`
- * - `heartbeat P [PHASE] [client=C]`
+ * - `heartbeat P [PHASE] [client=C] [claims]`
  * - `lease P ID [client=C]` and `release P ID`
  * - `raise P SCHEMA`: all other records have schema 2
  * - `foreign P`: a record from another cluster
@@ -100,8 +100,12 @@ const BODIES: Record<string, (args: readonly string[], producer: string) => Reco
   frame: frameOf,
   head(args) {
     const checked = (option(args, 'checked')?.split(',') ?? []).map((text) => text.split(':'))
+    const claims = option(args, 'claims')
+      ?.split(',')
+      .map((name) => refNamed(name).hash)
     return {
       kind: 'headEvent',
+      ...(claims && { claims }),
       head: refNamed(args[0] ?? ''),
       ...finalityIn(args),
       ...clientIn(args),
@@ -158,7 +162,13 @@ function frameOf(args: readonly string[], producer: string): FramePart {
 
 function heartbeatOf(args: readonly string[]): RecordBody {
   const client = { id: option(args, 'client') ?? 'c', version: 'v' }
-  return { kind: 'heartbeat', phase: (args[0] ?? 'serving') as Phase, head: refNamed('0'), client }
+  return {
+    kind: 'heartbeat',
+    phase: (args[0] ?? 'serving') as Phase,
+    head: refNamed('0'),
+    client,
+    ...(args.includes('claims') && { usesClaims: true }),
+  }
 }
 
 export function option(args: readonly string[], name: string): string | undefined {

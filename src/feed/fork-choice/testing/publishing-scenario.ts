@@ -1,9 +1,10 @@
 /**
  * Runs text scenarios that test the publishing of one master, `self`. Other masters' records are written as
  * commands of history.ts, and the master reads them back immediately. Additional commands:
- * - `self ID` and `grace MS`
+ * - `self ID`, `grace MS` and `untrusted ID…`, which lists the masters without trusted rules
+ * - `proving BLOCK`: the master begins to prove the node's head
  * - `at MS`: advances the time
- * - `proven BLOCK PARENT [delta=D] [passed]`: the block also becomes the node's head, unless `passed` is
+ * - `proven BLOCK PARENT [delta=D] [level=L] [without-rules] [passed]`: the block also becomes the node's head, unless `passed` is
  *   given
  * - `client-head BLOCK` and `finality SAFE FINALIZED`: set the node's head, safe and finalized blocks
  * - `unread RECORD`: the record is on the feed, but is not read back until the master catches up
@@ -11,6 +12,8 @@
  * - `feed lost` and `feed restored`
  */
 import { assert } from '#lib/assert.ts'
+import type { Level } from '#chain/block/frame.ts'
+import { Claims } from '#feed/fork-choice/claims.ts'
 import { createFeedMachine } from '#feed/fork-choice/machine.ts'
 import {
   type QueueItem,
@@ -20,6 +23,7 @@ import {
 } from '#feed/fork-choice/publish-queue.ts'
 import { GRACE_MS_MIN } from '#feed/fork-choice/grace.ts'
 import { CompleteFrames } from '#feed/records/complete-frames.ts'
+import type { HeadEvent } from '#feed/records/records.ts'
 import { hashOf, History, nameOf, option, refNamed } from './history.ts'
 
 interface NamedFrame extends ProvenFrame {
@@ -37,6 +41,8 @@ export class PublishingScenario {
   readonly #completeFrames = new CompleteFrames()
   readonly #queue = new PublishQueue<NamedFrame>()
   #self = 'm2'
+  #untrusted: readonly string[] = []
+  #claims: Claims | undefined
   #nowMs = 0
   #graceMs = GRACE_MS_MIN
   #openSinceMs = 0
@@ -61,6 +67,8 @@ export class PublishingScenario {
 
   readonly #commands: Record<string, (args: readonly string[]) => void> = {
     self: ([id = '']) => (this.#self = id),
+    untrusted: (ids) => (this.#untrusted = ids),
+    proving: ([name = '']) => this.#queue.expectFrame(refNamed(name), this.#nowMs),
     grace: ([ms]) => (this.#graceMs = Number(ms)),
     at: ([ms]) => {
       for (; this.#waitMs <= Number(ms); this.#act()) this.#nowMs = this.#waitMs
@@ -69,7 +77,9 @@ export class PublishingScenario {
     proven: ([name = '', parent = '', ...more]) => {
       const delta = option(more, 'delta') ?? 'd'
       const block = refNamed(name)
-      const rest = { deltaHash: hashOf(delta), level: 'receipts', bytes: new Uint8Array() } as const
+      const level = (option(more, 'level') ?? 'receipts') as Level
+      const withoutRules = more.includes('without-rules')
+      const rest = { deltaHash: hashOf(delta), level, withoutRules, bytes: new Uint8Array() }
       this.#queue.addFrame({ block, parent, delta, ...rest }, this.#nowMs)
       if (!more.includes('passed')) this.#queue.addHead(block)
     },
@@ -92,6 +102,8 @@ export class PublishingScenario {
       const record = records[this.#readPosition] as (typeof records)[number]
       this.#machine.step(this.#readPosition, record)
       this.#completeFrames.step(record)
+      this.#claims ??= new Claims(this.#self, (id) => !this.#untrusted.includes(id))
+      this.#claims.step(record)
       const heads = this.#machine.heads()
       if (heads !== undefined) this.#completeFrames.setHeads(heads)
     }
@@ -102,11 +114,16 @@ export class PublishingScenario {
     this.#waitMs = Number.POSITIVE_INFINITY
     for (let steps = 0; !this.#isLost; steps++) {
       assert(steps < STEPS_MAX, 'the master must finish in a bounded number of steps')
+      const ranks: (number | string)[] = []
       const context: PublishContext = {
         nowMs: this.#nowMs,
         graceMs: this.#graceMs,
         openSinceMs: this.#openSinceMs,
-        rank: this.#machine.rank(this.#self),
+        turn: (frame) => {
+          const turn = this.#claims?.turn(frame, this.#machine)
+          ranks.push(turn?.rank ?? 'unknown')
+          return turn
+        },
         needs: (block, delta) => this.#completeFrames.needs(block, delta),
       }
       const suppressed = this.#queue.dropPublished(context)
@@ -115,7 +132,7 @@ export class PublishingScenario {
       if (next.kind === 'nothing') return
       if (next.kind === 'wait') {
         this.#waitMs = next.untilMs
-        return this.#print(`rank ${context.rank ?? 'unknown'} waits until ${next.untilMs}`)
+        return this.#print(`${ranks.length > 0 ? `rank ${ranks[0]}` : 'claim'} waits until ${next.untilMs}`)
       }
       if (next.kind === 'catchUp') {
         this.#print('read feed')
@@ -128,11 +145,11 @@ export class PublishingScenario {
   #append(items: readonly QueueItem<NamedFrame>[]): void {
     const records = items.map((item) =>
       item.kind === 'head'
-        ? `head ${this.#self} ${nameOf(item.event.head)}`
+        ? `head ${this.#self} ${describeHead(item.event)}`
         : `frame ${this.#self} ${nameOf(item.frame.block)} ${item.frame.parent} delta=${item.frame.delta}`,
     )
     const labels = items.map((item) =>
-      item.kind === 'head' ? `head ${nameOf(item.event.head)}` : `frame ${nameOf(item.frame.block)}`,
+      item.kind === 'head' ? `head ${describeHead(item.event)}` : `frame ${nameOf(item.frame.block)}`,
     )
     this.#isLost = this.#written !== undefined
     for (const record of records.slice(0, this.#written)) this.#history.command(record)
@@ -147,4 +164,9 @@ export class PublishingScenario {
     if (what !== this.#printed) this.output.push(`${this.#command}: ${this.#nowMs} ms ${what}`)
     this.#printed = what
   }
+}
+
+function describeHead({ head, claims }: HeadEvent): string {
+  const names = claims?.map((hash) => nameOf({ ...head, hash }))
+  return `${nameOf(head)}${names ? ` claims=${names.join()}` : ''}`
 }

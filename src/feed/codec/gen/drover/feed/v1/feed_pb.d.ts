@@ -407,6 +407,14 @@ export declare type HeadEvent = Message<"drover.feed.v1.HeadEvent"> & {
    * @generated from field: bytes previous_head = 8;
    */
   previousHead: Uint8Array;
+
+  /**
+   * The hashes of blocks that the producer is about to publish, unless another has claimed them first. Only masters
+   * read them.
+   *
+   * @generated from field: repeated bytes claims = 9;
+   */
+  claims: Uint8Array[];
 };
 
 /**
@@ -525,6 +533,13 @@ export declare type Heartbeat = Message<"drover.feed.v1.Heartbeat"> & {
    * @generated from field: optional uint64 stopped_at = 20;
    */
   stoppedAt?: bigint | undefined;
+
+  /**
+   * Set if the producer claims blocks, and respects the claims of others.
+   *
+   * @generated from field: bool uses_claims = 22;
+   */
+  usesClaims: boolean;
 };
 
 /**
