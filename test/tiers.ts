@@ -81,7 +81,6 @@ export const LONG_FILES: readonly string[] = [
   'test/sim/deep-reorgs.e2e.test.ts',
   'test/sim/dishonest-master.e2e.test.ts',
   'test/sim/faulty-replicas.e2e.test.ts',
-  'test/sim/first-publisher.e2e.test.ts',
   'test/sim/hosts.e2e.test.ts',
   'test/sim/maintenance.e2e.test.ts',
   'test/sim/paused-masters.e2e.test.ts',

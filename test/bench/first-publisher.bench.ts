@@ -63,7 +63,7 @@ async function measure(feed: FeedKind, { flags, quick }: BenchOptions) {
   const kafka = feed === 'kafka' ? stack.adopt(await startKafka(), stop) : undefined
   const cluster = stack.adopt(
     await startCluster({
-      client: net.nodes.map(({ ipc }) => `ipc:${ipc}`),
+      client: net.nodes.map(({ webSocket }) => webSocket),
       genesisFile: net.genesisFile,
       masters: 2,
       replicas: 1,

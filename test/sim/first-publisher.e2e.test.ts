@@ -17,7 +17,6 @@ import { replayForkChoice } from '#sim/expected/decisions.ts'
 import { createNetwork } from '#sim/net/network.ts'
 import { fencingProgram } from '#sim/user/operator.ts'
 import { SimProcess } from '#sim/world/process.ts'
-import { median } from '#test/bench/load.ts'
 
 const BLOCK_MS = 1_000
 const BLOCKS = 10
@@ -29,10 +28,12 @@ const FRAMES_PER_BLOCK_MAX = 1.1
 const exactly = (ms: number) => ({ min: ms, max: ms })
 
 /** By how much a master's node gets a block late. */
-type Lateness = (isLeader: boolean) => number
+type Lateness = (isLeader: boolean, master: number, block: number) => number
 const TOGETHER: Lateness = () => 0
 const LEADER_LATE: Lateness = (isLeader) => (isLeader ? LATE_MS : 0)
 const LEADER_FIRST: Lateness = (isLeader) => (isLeader ? 0 : LATE_MS)
+/** Makes each master the leader in turn, before a block that the nodes get together. */
+const IN_TURNS: Lateness = (_, master, block) => (block % 4 === 2 * master ? LATE_MS : 0)
 
 async function start(
   t: TestContext,
@@ -51,7 +52,9 @@ async function start(
   const setImportDelay = (i: number, ms: number) =>
     Object.assign(cluster.clients[i]?.client.faults ?? {}, { importDelayMs: exactly(ms) })
   // These two listeners enclose those of the nodes, so that no repeated update delivers a block early.
-  consensus.onUpdate((i) => setImportDelay(i, lateness(readFeed().leader() === `master-${i}`)))
+  consensus.onUpdate((i) =>
+    setImportDelay(i, lateness(readFeed().leader() === `master-${i}`, i, consensus.highest())),
+  )
   const cluster = createCluster(
     {
       ...{ gateways: 0, masters, replicas: 0, streams: 1, isProduction: false, followNode: 'never' },
@@ -98,7 +101,8 @@ async function start(
     const decisions = replayForkChoice(cluster.monitor.records(), consensus.block)
     createPublishedOnceChecker({ world, network, consensus, cluster }).onEnd?.(decisions)
     assert.equal(world.violation(), undefined)
-    return { delayMs: median(delaysMs), frames: (frames.length - from) / new Set(frames.slice(from)).size }
+    const delayMs = delaysMs.toSorted((a, b) => a - b)[blocks >> 1] ?? NaN
+    return { delayMs, frames: (frames.length - from) / new Set(frames.slice(from)).size }
   }
 
   function atMost(what: string, value: number, max: number): void {
@@ -175,7 +179,7 @@ test('a rolling upgrade publishes each block once, and claims add no delay', asy
   const byRankMs = await checkFrames(LEADER_FIRST)
   assert.ok((await checkFrames(LEADER_LATE)) > 2 * byRankMs, 'the older release must wait for the leader')
   for (const { settings, process } of cluster.masters) {
-    await checkFrames()
+    await checkFrames(IN_TURNS, 2 * BLOCKS)
     process.kill('is upgraded')
     settings.isWithoutClaims = false
     process.start()
