@@ -3,7 +3,7 @@
  * the other, 200 ms after it, or at the same time. It reports the delay from the first node's fork choice update to the
  * gateway's `newHeads`, and the frames for each block.
  *
- * Flags: --feed, --blocks (for each case), and --other-release, the directory of a release that the second master runs.
+ * Flags: --feed, --blocks (for each case).
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createFeedMachine } from '#feed/fork-choice/machine.ts'
@@ -33,7 +33,7 @@ const LIMITS = { late_over_first: 1.2, frames_per_block: 1.1 }
 export const bench: Bench = {
   name: 'first-publisher',
   summary: "head delay if the leader's node is late or first, and frames for each block with two masters",
-  flags: ['feed', 'blocks', 'other-release'],
+  flags: ['feed', 'blocks'],
   async run(options) {
     const missing = needs('geth').skip
     if (missing !== undefined) options.log(`skipped: ${missing}`)
@@ -71,12 +71,6 @@ async function measure(feed: FeedKind, { flags, quick }: BenchOptions) {
     }),
     stop,
   )
-  const [release, second] = [flags['other-release'], cluster.masters[1]]
-  if (release !== undefined) {
-    await second?.stop()
-    second?.from(release)
-    await second?.start()
-  }
   await untilAt(cluster.gateway.url, (await net.produce()).number)
   const socket = await subscribe(cluster.gateway.url.replace('http', 'ws'), stack)
   const log = stack.adopt(await cluster.openFeed(), (it) => it.close())
