@@ -28,6 +28,7 @@ export class DroverProcess {
   #log = ''
   #procs: string | undefined
   #project = PROJECT
+  #env = process.env
   #more: readonly string[] = []
 
   constructor(...args: readonly string[]) {
@@ -41,7 +42,8 @@ export class DroverProcess {
   }
 
   /** Uses the source in another directory from the next start on. */
-  from(project: string): this {
+  from(project: string, env = process.env): this {
+    this.#env = env
     this.#project = project
     return this
   }
@@ -74,7 +76,7 @@ export class DroverProcess {
     // Node reads the limit at startup.
     const enter = ['/bin/sh', '-c', 'echo $$ > "$0"; exec "$@"', this.#procs ?? '']
     const [command, ...args] = this.#procs === undefined ? words : [...enter, ...words]
-    const child = spawn(command as string, args, { stdio: ['ignore', 'pipe', 'pipe', 'ipc'] })
+    const child = spawn(command as string, args, { env: this.#env, stdio: ['ignore', 'pipe', 'pipe', 'ipc'] })
     this.#child = child
     const keep = (bytes: Buffer): void => {
       this.#log = (this.#log + bytes.toString()).slice(-LOG_BYTES_MAX)

@@ -1,6 +1,6 @@
 /** What the parts of the benchmark share: their settings, and the ways to put geth and Drover on the slow disk. */
 import assert from 'node:assert/strict'
-import { mkdtempSync, statSync } from 'node:fs'
+import { globSync, mkdtempSync, statSync, truncateSync } from 'node:fs'
 import { join } from 'node:path'
 import { addNode, type Bed, copyDatabase, saveDatabase, startNode } from '#test/bench/workload/bed.ts'
 import { Deployment, type Member, type Path } from '#test/bench/workload/deployment.ts'
@@ -59,9 +59,14 @@ export async function startColdNode(
 ): Promise<GethNode> {
   const dir = mkdtempSync(join(runDir, 'geth-'))
   copyDatabase(join(bed.dir, 'node0'), join(dir, 'node0'))
+  // The write-ahead log has only bookkeeping, but its replay starts a compaction, whose tables would be on the fast disk.
+  for (const log of globSync(join(dir, '**/chaindata/*.log'))) truncateSync(log)
   const tables = disk.adopt(dir, '**/*.sst')
   const node = await addNode(Devnet.open(dir), ['--rpc.evmtimeout', '60s', '--http.api', 'eth,admin'])
   stack.defer(() => node.stop('SIGKILL'))
+  stack.defer(() =>
+    assert.deepEqual(globSync(join(dir, '**/*.sst')).sort(), tables.sort(), 'geth has written tables'),
+  )
   await untilIdle([node.pid as number])
   await disk.evict(tables)
   return node

@@ -15,6 +15,7 @@ import { addressOf, codeOf, shapeOf } from '#test/bench/scale/state.ts'
 import { addNode, type Bed, saveDatabase } from '#test/bench/workload/bed.ts'
 import { type Member, metricOf } from '#test/bench/workload/deployment.ts'
 import { keep } from '#test/bench/workload/keep.ts'
+import { stateSyncFlag } from '#test/bench/workload/other-checkout.ts'
 import { ratioOf, takeTurns } from '#test/bench/workload/rounds.ts'
 import { type Alloc, Devnet, genesisJson } from '#test/e2e/geth/devnet.ts'
 import { type Checkout, dataDirOf, deploy, type Rig, startColdNode } from './rig.ts'
@@ -36,7 +37,7 @@ export async function measureSync(entries: number, base: Rig): Promise<BenchRow[
   const replicas = await Promise.all(rig.checkouts.map((checkout) => attach({ ...rig, ...checkout }, stack)))
   const rounds: Sample[][] = []
   for (let round = 0; round < rig.rounds; round++) {
-    const samples = await takeTurns(round, replicas, (replica) => syncOnce(replica, rig))
+    const samples = await takeTurns(round, replicas, (sync) => sync())
     rig.log(
       `sync: ${samples.map(({ ms, reads }) => `${ms.toFixed(0)} ms and ${reads} reads`).join(' beside ')}`,
     )
@@ -55,20 +56,20 @@ export async function measureSync(entries: number, base: Rig): Promise<BenchRow[
   }))
 }
 
-/** Returns a stopped replica of a running cluster. */
-async function attach(rig: Rig & Checkout, stack: AsyncDisposableStack): Promise<Member> {
+/** Starts a cluster, and returns a function that measures a sync of its replica. */
+async function attach(rig: Rig & Checkout, stack: AsyncDisposableStack) {
   const { deployment } = await deploy('witness', rig, stack)
   const replica = await deployment.addEmptyReplica('r1')
   await replica.process.stop()
-  return replica
+  return () => syncOnce(replica, rig)
 }
 
-async function syncOnce(replica: Member, rig: Rig): Promise<Sample> {
+async function syncOnce(replica: Member, rig: Rig & Checkout): Promise<Sample> {
   await using turn = new AsyncDisposableStack()
   const node = await startColdNode(rig, turn)
   const { enode } = (await node.rpc('admin_nodeInfo')) as { enode: string }
   rmSync(join(dataDirOf(replica), 'synced-state'), { recursive: true, force: true })
-  const process = replica.process.withArgs('--state=sync', '--state-sync-enode', enode)
+  const process = replica.process.withArgs(stateSyncFlag(rig.project), '--state-sync-enode', enode)
   const [logFrom, deadlineMs] = [process.log.length, performance.now() + TIMEOUT_MS]
   const timeOf = async (line: string): Promise<number> => {
     for (; !process.log.includes(line, logFrom); await sleep(POLL_MS))

@@ -14,6 +14,7 @@ import { untilLinked } from '#test/support/wait-for-links.ts'
 import { type Bed, startNode } from './bed.ts'
 import { checkFrames } from './compare.ts'
 import { FrameReader } from './frame-reader.ts'
+import { environmentFor, stateSyncFlag } from './other-checkout.ts'
 
 /** How a master proves a block: with a witness from its node, on its own store, or without rules by a walk. */
 export type Path = 'witness' | 'local' | 'walk'
@@ -124,7 +125,11 @@ export class Deployment {
   ): Promise<Servers> {
     const { history = false, cache = false, project } = options
     const masters = ['--masters', this.#link('m1'), ...(cache ? [] : NO_CACHE)]
-    const sync = ['--state=sync', ...FULL_SPEED, ...(history ? ['--block-history', 'all'] : [])]
+    const sync = [
+      stateSyncFlag(project ?? this.#project),
+      ...FULL_SPEED,
+      ...(history ? ['--block-history', 'all'] : []),
+    ]
     const control = options.group ? await this.#addControlStore() : []
     const [replica, gateway] = await Promise.all([
       this.#start(id, ['replica', ...this.#memberFlags(id), ...masters, ...sync, '--port'], project),
@@ -247,7 +252,7 @@ export class Deployment {
     const member = {
       id,
       url: `http://127.0.0.1:${port}`,
-      process: project === undefined ? process : process.from(project),
+      process: project === undefined ? process : process.from(project, environmentFor(project)),
     }
     this.#members.push(member)
     await process.start(WAIT_MS)
