@@ -40,6 +40,8 @@ export interface SnapNode {
   readonly upgradesStatus?: boolean
   /** Called for each connection. */
   readonly onDial?: (address: PeerAddress, signal: AbortSignal) => void
+  /** Called as soon as a snap request is sent. */
+  onRequest?: () => void
   /** Returns undefined if the node has pruned the state. */
   stateOf(root: Hex): ServedState | undefined
   codeOf(hash: Hex): Uint8Array | undefined
@@ -96,6 +98,7 @@ export function snapDialer(node: SnapNode, clock: Clock): PeerDialer {
             accepted.resolve(announced !== undefined && equalBytes(keccak256(encodeRlp(header)), announced))
           } else if (code >= snapFrom) {
             const [id = [], ...request] = fields
+            node.onRequest?.()
             void accepted.promise.then((isAccepted) =>
               clock.after(node.delayMs(), () =>
                 isAccepted

@@ -26,6 +26,11 @@ export interface Source {
   slotCount(account: Uint8Array): Promise<number | undefined>
   /** Fetches bytecode by hash. The result may be a subset, in any order. */
   codes(hashes: readonly Uint8Array[]): Promise<readonly Uint8Array[]>
+  /**
+   * Pauses for the duty cycle. A source that has this method does not pause by itself, and is asked for its next
+   * range before the last one is stored, so that both sides work, and rest, at the same time.
+   */
+  readonly pause?: () => Promise<void>
 }
 
 /** A source that state sync may try. */

@@ -91,8 +91,8 @@ export function createSources(options: SourceOptions, deps: SourceDeps): () => S
     name: `replica ${address}`,
     async open(signal) {
       const sendRequest = await call(address, signal)
-      const throttle = createThrottle(syncDutyCyclePercent, deps.clock, signal)
-      return memberSource(address, (name, request) => throttle(() => sendRequest(name, request)), deps)
+      const pause = createThrottle(syncDutyCyclePercent, deps.clock, signal)
+      return memberSource(address, (name, request) => pause().then(() => sendRequest(name, request)), deps)
     },
   })
   const imported = importSource(deps.dump, deps)
@@ -129,12 +129,11 @@ function createNodeSources(options: SourceOptions, deps: SourceDeps): () => Sour
   const dial = async (peer: PeerAddress, signal: AbortSignal): Promise<Source> => {
     const chain = inSnapshot(deps.store, ownChain)
     const sendRequest = await dialSnap(peer, { ...deps, chain }, signal)
-    const throttle = createThrottle(syncDutyCyclePercent, deps.clock, signal)
-    return clientSource(
-      `P2P port ${peer.host}:${peer.port}`,
-      (what, fields) => throttle(() => sendRequest(what, fields)),
-      () => withSyncedState(deps.store, blockToRead),
-    )
+    const pivot = () => withSyncedState(deps.store, blockToRead)
+    return {
+      ...clientSource(`P2P port ${peer.host}:${peer.port}`, sendRequest, pivot),
+      pause: createThrottle(syncDutyCyclePercent, deps.clock, signal),
+    }
   }
   const masters = (): readonly string[] => deps.found?.().masters ?? options.masters
   let roundTrips = new Map<string, RoundTripView | undefined>()

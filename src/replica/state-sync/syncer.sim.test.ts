@@ -17,6 +17,7 @@ import { decodeJoinPoint } from '#store/base-state/join-point.ts'
 import { FIRST_ROW, OVERLAY } from '#store/base-state/local-layer.ts'
 import { Tag } from '#store/rows/rows.ts'
 import { inSnapshot } from '#store/store.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { silent } from '#io/logger.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { RoundTrip } from '#net/round-trip.ts'
@@ -109,6 +110,36 @@ test('state sync discards the changes from one replica if it resumes from anothe
   await world.untilSynced()
   assert.ok(pages > 1)
 })
+
+for (const percent of [10, 100])
+  test(`state sync stores ranges while the node reads, with one request at a time and for ${percent} % of the time`, async () => {
+    const world = new World(0)
+    const { clock, node } = world
+    const load = { busyMs: 0, untilMs: 0, concurrent: 0, writes: 0, overlapped: 0 }
+    node.delayMs = () => {
+      const ms = world.prng.between(1, 100)
+      if (clock.nowMs() < load.untilMs) load.concurrent++
+      load.busyMs += ms
+      load.untilMs = clock.nowMs() + ms
+      return ms
+    }
+    let isServing = false
+    node.onRequest = () => (isServing = true)
+    node.tamper = (response) => ((isServing = false), response)
+    const kv = memoryKeyValue()
+    const write: typeof kv.write = (...args) => {
+      load.writes++
+      if (isServing) load.overlapped++
+      return kv.write(...args)
+    }
+    const r1 = Object.assign(new Replica(world, { copy: { ...kv, write } }), {
+      dutyCyclePercent: percent,
+    }).start()
+    await clock.advance(200_000)
+    assert.deepEqual([r1.isWhole(), load.concurrent], [true, 0])
+    assert.ok(load.overlapped > load.writes / 3, JSON.stringify(load))
+    assert.ok(Math.abs((100 * load.busyMs) / load.untilMs - percent) < 1, JSON.stringify(load))
+  })
 
 test('state sync names accounts with extra fields as the reason why it cannot copy a chain', async () => {
   const [none, { header }] = [new Uint8Array(0), createChangingChain(createPrng(0)).first]

@@ -3,7 +3,7 @@
  * requests. It is the only writer of the synced state (store/base-state/synced-state.ts).
  *
  * It fetches ranges in key order from one source. After any Fault it resumes at the stored cursor with the
- * next source (failover.ts), so a kill or a lost connection costs one range.
+ * next source (failover.ts), so a kill or a lost connection costs at most two ranges.
  *
  * Invariant: a range is stored only after its bytecode, and only if the block at which it was read is
  * canonical in this store.
@@ -167,16 +167,23 @@ async function syncFrom(
   for (let { next } = mark; !isEnd(next) && !failover.hasBetterThan(candidate); ) {
     const from = next
     await progress.sampleSizes(source, from)
-    for await (const { readAt, ...range } of source.ranges(from, preparing)) {
+    const ranges = source.ranges(from, preparing)[Symbol.asyncIterator]()
+    for (let step = await ranges.next(); !step.done; ) {
+      const { readAt, ...range } = step.value
       // Not before the first range: a replica that waits for another on the same volume must leave it the space.
       deps.space.hold(bytesFrom(range.to, progress, deps))
       await fetchCodes(range, source, copy)
+      // Only after the codes, because a node serves a peer's requests in order.
+      await source.pause?.()
+      const ahead = source.pause && ranges.next()
+      ahead?.catch(() => {}) // it is awaited below, unless storing fails
       requireApplied(store, readAt)
       const secondsLeft = progress.estimate(range)
       addRange(copy, range, { readAt, secondsLeft })
       progress.added(range, { source: source.name, secondsLeft })
       failover.succeeded(candidate)
       next = range.to
+      step = await (ahead ?? ranges.next())
     }
     if (next === from) return failover.hadNothingNew(candidate)
   }

@@ -5,12 +5,13 @@ import { createThrottle, pauseAfter } from './throttle.ts'
 
 test('createThrottle limits requests and response processing to the duty cycle', async () => {
   const clock = createVirtualClock()
-  const throttle = createThrottle(10, clock, new AbortController().signal)
+  const pause = createThrottle(10, clock, new AbortController().signal)
   const startedMs: number[] = []
   const copy = async (): Promise<void> => {
     for (const ms of [10, 50, 1, 1]) {
-      await throttle(() => (startedMs.push(clock.nowMs()), clock.sleep(ms)))
-      await clock.sleep(30)
+      await pause()
+      startedMs.push(clock.nowMs())
+      await clock.sleep(ms + 30)
     }
   }
   await Promise.all([copy(), clock.advance(2_000)])

@@ -11,19 +11,16 @@ import type { Clock } from '#io/clock.ts'
  */
 const WORK_MS_MAX = 30_000
 
-export type Throttle = <T>(request: () => Promise<T>) => Promise<T>
-
 /**
- * Creates a throttle that pauses before each request, in proportion to the time since the previous pause.
+ * Creates a function that pauses in proportion to the time since the previous pause.
  *
  * @param percent the duty cycle: the share of time spent working, from 1 to 100
  */
-export function createThrottle(percent: number, clock: Clock, signal: AbortSignal): Throttle {
+export function createThrottle(percent: number, clock: Clock, signal: AbortSignal): () => Promise<void> {
   let resumedMs = clock.nowMs()
-  return async (request) => {
+  return async () => {
     if (percent < 100) await clock.sleep(pauseAfter(clock.nowMs() - resumedMs, percent), signal)
     resumedMs = clock.nowMs()
-    return request()
   }
 }
 

@@ -17,6 +17,7 @@ import { fractionBelow } from '#store/base-state/entries.ts'
 import type { ChunkReader } from '#store/chunks/lookup.ts'
 import { openStore } from '#store/open-store.ts'
 import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
+import { createThrottle } from '#store/progress/throttle.ts'
 import { inSnapshot } from '#store/store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -128,6 +129,7 @@ export class Replica {
   /** Sources to try before the one that `start` chooses. */
   preferred: SourceCandidate[] = []
   needsTrie = false
+  dutyCyclePercent = 100
   importTrie: TrieBuilderDeps['importTrie']
   readonly skipped: string[] = []
   readonly #log = {
@@ -237,7 +239,8 @@ export class Replica {
     const open = async (signal: AbortSignal) => {
       const deps = { clock, dialer: snapDialer(node, clock), chain: inSnapshot(this.store, ownChain) }
       const request = await dialSnap(parseEnode(ENODE), deps, signal)
-      return clientSource(name, request, () => withSyncedState(this.store, blockToRead))
+      const pause = createThrottle(this.dutyCyclePercent, clock, signal)
+      return { ...clientSource(name, request, () => withSyncedState(this.store, blockToRead)), pause }
     }
     return { name, open }
   }
