@@ -148,7 +148,7 @@ export async function runSeed(
 type Simulation = ReturnType<typeof createSimulation>
 
 /** Draws the scenario's parameters, and creates its processes, checkers and faults without starting them. */
-function createSimulation(options: ScenarioOptions, world: World) {
+export function createSimulation(options: ScenarioOptions, world: World) {
   const sizes = drawSizes(options, world.random.child('sizes'))
   const tries = drawTries(options, sizes, world.random.child('tries'))
   const blocksBefore = drawBlocksBefore(options, tries, world.random.child('attaching'))
@@ -329,7 +329,7 @@ function createOperators(options: ScenarioOptions, { world, network, cluster }: 
 }
 
 /** Creates the functions that advance virtual time. They stop at the first violation. */
-function createRunner(world: World, drive: Driver) {
+export function createRunner(world: World, drive: Driver) {
   const runUntil = async (untilMs: number): Promise<void> => {
     try {
       await drive(() => world.violation() === undefined && world.scheduler.turn(untilMs))

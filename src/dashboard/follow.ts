@@ -5,6 +5,7 @@
  * dashboard takes over while that gateway is unreachable. No member depends on the dashboard.
  */
 import type { Logger } from '#io/logger.ts'
+import { waitForTick } from '#io/ticks.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { DevCapabilities } from './contract.ts'
@@ -72,7 +73,7 @@ export function followCluster(
     }
   })
   scope.spawn('heartbeat', async (signal) => {
-    for (; ; subscribers.changed()) await clock.sleep(HEARTBEAT_MS, signal)
+    for (; ; subscribers.changed()) await waitForTick(clock, HEARTBEAT_MS, signal)
   })
   return () => ({ ...view, status: { ...view.status, at: time(), dev: subscribers.capabilities() } })
 }

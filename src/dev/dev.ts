@@ -155,7 +155,12 @@ export async function startCluster(values: DevOptions, deps: DevDeps): Promise<D
   )
   markStarted()
   if (anvil !== undefined) {
-    const traffic = startTraffic(anvil.http, rpc, { blockTimeMs: values.blockTimeMs, log }, scope)
+    const traffic = startTraffic(
+      anvil.http,
+      { gateways, balancer: rpc },
+      { blockTimeMs: values.blockTimeMs, log },
+      scope,
+    )
     await step('traffic', [traffic], () => 'token transfers, and the reads of a wallet')
   }
   const members = [...of('master'), ...of('replica'), ...of('gateway')].map(({ child }) => child)

@@ -10,15 +10,9 @@ const CALL_TIMEOUT_MS = 10_000
  *
  * @throws Error if the request fails or the response contains an error
  */
-export async function call(
-  url: JsonRpcUrl,
-  method: string,
-  params: readonly unknown[],
-  headers: Readonly<Record<string, string>> = {},
-): Promise<unknown> {
+export async function call(url: JsonRpcUrl, method: string, params: readonly unknown[]): Promise<unknown> {
   const response = await httpRequest(url, {
     body: JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }),
-    headers,
     timeoutMs: CALL_TIMEOUT_MS,
   })
   const body = jsonOf(response) as { result?: unknown; error?: { message: string } }

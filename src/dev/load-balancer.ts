@@ -4,7 +4,7 @@ import { httpRequest } from '#runtime/http-request.ts'
 import type { Scope } from '#lib/scope.ts'
 import { startProxy } from './proxy.ts'
 
-const CHECK_EVERY_MS = 200
+const CHECK_EVERY_MS = { ready: 1_000, notReady: 200 }
 const CHECK_TIMEOUT_MS = 2_000
 
 /**
@@ -33,7 +33,7 @@ export async function startLoadBalancer(
         const response = await httpRequest(url, { timeoutMs: CHECK_TIMEOUT_MS }).catch(() => undefined)
         if (response?.status === 200) ready.add(gateway)
         else ready.delete(gateway)
-        await sleep(CHECK_EVERY_MS, undefined, { signal })
+        await sleep(CHECK_EVERY_MS[ready.has(gateway) ? 'ready' : 'notReady'], undefined, { signal })
       }
     })
 }

@@ -11,14 +11,15 @@ import token from './token.json' with { type: 'json' }
 
 /** Transactions in each round. There is one round per block. */
 const TRANSFERS_PER_ROUND = 3
-const READS_PER_SECOND = 20
+/** A wallet sends its five reads together. */
+const REFRESHES_PER_SECOND = 4
 
 const SELECTORS = { mint: '0x40c10f19', transfer: '0xa9059cbb', balanceOf: '0x70a08231' } as const
 
 /** Deploys the token, then sends transactions to the node and reads to the gateways until `scope` closes. */
 export async function startTraffic(
   client: JsonRpcUrl,
-  gateway: JsonRpcUrl,
+  { gateways, balancer }: { readonly gateways: readonly JsonRpcUrl[]; readonly balancer: JsonRpcUrl },
   options: { readonly blockTimeMs: number; readonly log: Logger },
   scope: Scope,
 ): Promise<void> {
@@ -40,9 +41,9 @@ export async function startTraffic(
       await send(client, i === 0 ? { from: owner, to, value: amount } : { from: owner, to: address, data })
     }
   }
-  let reads = 0
+  let refreshes = 0
   const read = async (): Promise<void> => {
-    const holder = holders[Math.floor(reads / READS_PER_SECOND) % holders.length] as string
+    const holder = holders[Math.floor(refreshes++ / REFRESHES_PER_SECOND) % holders.length] as string
     const requests = [
       ['eth_blockNumber', []],
       ['eth_call', [{ to: address, data: SELECTORS.balanceOf + word(holder) }, 'latest']],
@@ -50,9 +51,13 @@ export async function startTraffic(
       ['eth_getBalance', [holder, 'latest']],
       ['eth_getLogs', [{ address }]],
     ] as const
-    const [method, params] = requests[reads++ % requests.length] as (typeof requests)[number]
-    // A connection for each read, so that the load balancer spreads them over the gateways.
-    await call(gateway, method, params, { connection: 'close' })
+    // Not through the load balancer, which could spread the reads only if each had a connection of its own.
+    const gateway = gateways[refreshes % gateways.length] as string
+    await Promise.all(
+      requests.map(([method, params]) =>
+        call(gateway, method, params).catch(() => call(balancer, method, params)),
+      ),
+    )
   }
 
   scope.spawn('send transfers', (signal) =>
@@ -61,7 +66,7 @@ export async function startTraffic(
     ),
   )
   scope.spawn('send reads', (signal) =>
-    repeat(read, 1_000 / READS_PER_SECOND, signal, (error) =>
+    repeat(read, 1_000 / REFRESHES_PER_SECOND, signal, (error) =>
       options.log.debug('generated read request failed', { error }),
     ),
   )

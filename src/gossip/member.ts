@@ -11,6 +11,7 @@ import { type Conditions, createConditions } from '#telemetry/conditions.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock, Timer } from '#io/clock.ts'
+import { onTick } from '#io/ticks.ts'
 import { type Logger, createProblemLog, type ProblemLog } from '#io/logger.ts'
 import type { Meter } from '#io/meter.ts'
 import type { Transport } from '#io/net/transport.ts'
@@ -282,7 +283,7 @@ export class Member {
 
   #tick(): void {
     const { membership, gossip, clock, metrics } = this.taskDeps
-    this.#timer = clock.after(TICK_MS, () => this.#tick())
+    this.#timer = onTick(clock, TICK_MS, () => this.#tick())
     const { report } = membership.own.facts
     if (report === undefined || membership.upMs() - report.version >= REPORT_INTERVAL_MS)
       this.#publishReport()

@@ -6,6 +6,7 @@
  * reserve is free.
  */
 import type { Clock } from './clock.ts'
+import { waitForTick } from './ticks.ts'
 import type { LimitTable } from '#lib/limit.ts'
 import type { Logger } from './logger.ts'
 import { type Memory, MEMORY_SOURCES, type MemoryUse } from './memory.ts'
@@ -41,8 +42,10 @@ export const memoryLimits = {
 
 const RESERVE_SHARE = memoryLimits.memoryReservePercent.value / 100
 const RESERVE_BYTES_MAX = memoryLimits.memoryReserveBytesMax.value
-/** How often memory usage is sampled. */
+/** How often memory usage is sampled near a limit, or while requests arrive. */
 export const MEMORY_POLL_INTERVAL_MS = 100
+/** More than a process can allocate and fill. */
+const GROWTH_BYTES_PER_MS = 2 * 1024 * 1024
 const READ_EVERY_BYTES = 4 * 1024 * 1024
 /** A shortage ends when this multiple of the reserve is free. */
 const RECOVERY_FACTOR = 1.5
@@ -73,7 +76,7 @@ export function createRoomCheck(memory: Memory): RoomCheck {
   }
 }
 
-/** Starts a guard that samples memory use every 100 ms, and exports it as metrics, until the scope closes. */
+/** Starts a guard that samples memory use, and exports it as metrics, until the scope closes. */
 export function startMemoryGuard(
   deps: {
     readonly memory: Memory
@@ -91,6 +94,7 @@ export function startMemoryGuard(
   let short = false
   let sampledMs = 0
   let unsampledBytes = 0
+  let intervalMs = MEMORY_POLL_INTERVAL_MS
   let reclaimedMs = Number.NEGATIVE_INFINITY
   let loggedMs = Number.NEGATIVE_INFINITY
   /** True if a shortage has been logged but its end has not. */
@@ -99,6 +103,7 @@ export function startMemoryGuard(
     sampledMs = clock.nowMs()
     unsampledBytes = 0
     const uses = memory.read()
+    intervalMs = sampleIntervalMs(uses)
     for (const { source, usedBytes, limitBytes } of uses) {
       metrics.used.set(usedBytes, { source })
       metrics.limit.set(limitBytes, { source })
@@ -127,7 +132,7 @@ export function startMemoryGuard(
   sample()
   scope.spawn('memory guard', async (signal) => {
     for (;;) {
-      await clock.sleep(MEMORY_POLL_INTERVAL_MS, signal)
+      await waitForTick(clock, intervalMs, signal)
       sample()
     }
   })
@@ -139,6 +144,12 @@ export function startMemoryGuard(
       return short
     },
   }
+}
+
+/** Returns how soon memory must be sampled again, so that no limit can reach its reserve unnoticed. */
+export function sampleIntervalMs(uses: readonly MemoryUse[]): number {
+  const leftMs = freeBytes(uses) / GROWTH_BYTES_PER_MS
+  return [1_000, 500].find((ms) => ms <= leftMs) ?? MEMORY_POLL_INTERVAL_MS
 }
 
 function reserveOf({ limitBytes }: MemoryUse): number {

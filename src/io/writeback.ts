@@ -3,22 +3,25 @@
  * may keep them for 30 s, during which the memory guard would hold every request.
  */
 import type { Clock } from './clock.ts'
+import { waitForTick } from './ticks.ts'
 import type { Memory } from './memory.ts'
-import { freeBytes, MEMORY_POLL_INTERVAL_MS } from './memory-guard.ts'
+import { freeBytes, sampleIntervalMs } from './memory-guard.ts'
 
 /** Room for the pages that a few large blocks change during a flush. */
 const HEADROOM_BYTES = 64 * 1024 * 1024
+const INTERVAL_MS_MIN = 200
 
 /** Calls `flush`, one call at a time, whenever memory is close to its reserve. Runs until the signal aborts. */
 export async function flushUnderPressure(
   flush: () => Promise<void>,
-  { memory, clock }: { readonly memory: Pick<Memory, 'read'>; readonly clock: Pick<Clock, 'sleep'> },
+  { memory, clock }: { readonly memory: Pick<Memory, 'read'>; readonly clock: Clock },
   signal: AbortSignal,
 ): Promise<void> {
-  for (;;) {
-    await clock.sleep(2 * MEMORY_POLL_INTERVAL_MS, signal)
+  for (let intervalMs = INTERVAL_MS_MIN; ; ) {
+    await waitForTick(clock, intervalMs, signal)
     // No other limit counts the pages of files.
     const cgroups = memory.read().filter(({ source }) => source.startsWith('cgroup'))
+    intervalMs = Math.max(INTERVAL_MS_MIN, sampleIntervalMs(cgroups))
     if (freeBytes(cgroups) < HEADROOM_BYTES) await flush()
   }
 }

@@ -19,7 +19,7 @@ import {
 } from '#link/codec/link.ts'
 import type { MasterStatus, PendingForm, PendingTransaction } from '#link/codec/master-status.ts'
 import { LINK_VERSIONS } from '#net/versions.ts'
-import { fromUtf8 } from '#lib/bytes.ts'
+import { equalBytes, fromUtf8 } from '#lib/bytes.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
 import type { RpcError } from '#rpc/errors.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
@@ -121,6 +121,8 @@ export function createLink(
   const subscriptions = trackSubscriptions(connection)
   let lastStatus: ReturnType<Link['lastStatus']>
   let wasUnreachable = false
+  /** Most statuses of a master repeat the previous one, and are not decoded again. */
+  let decoded: { readonly bytes: Uint8Array; readonly status: MasterStatus } | undefined
   const link: Link = {
     ...endpoint,
     member: { ...decodeMember(host.about), name: host.name, cluster: host.cluster ?? '' },
@@ -145,7 +147,9 @@ export function createLink(
     ended.resolve(cause)
   })
   connection.onMessage((bytes) => {
-    const message = decodeToCaller(bytes)
+    const message = decoded && equalBytes(bytes, decoded.bytes) ? decoded.status : decodeToCaller(bytes)
+    if (message.kind === 'masterStatus' && message !== decoded?.status)
+      decoded = { bytes: new Uint8Array(bytes), status: message }
     if (message.kind === 'status' || message.kind === 'masterStatus') {
       lastStatus = { status: message, atMs: deps.clock.nowMs() }
       deps.onStatus(link, message)

@@ -8,6 +8,7 @@ import { serveExchange } from '#net/exchange.ts'
 import type { Caller, ServerIdentity } from '#net/handshake-machine.ts'
 import { listenForServices } from '#net/listen.ts'
 import type { Timer } from '#io/clock.ts'
+import { onTick } from '#io/ticks.ts'
 import type { Connection } from '#io/net/transport.ts'
 import { encodeMember } from '#link/codec/hello.ts'
 import { encodeToCaller, HEARTBEATS_FOR_OPERATORS, STATUS_INTERVAL_MS } from '#link/codec/link.ts'
@@ -74,7 +75,7 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
   const heartbeat = (): void => {
     pushStatus(++heartbeats % HEARTBEATS_FOR_OPERATORS === 0)
     if (draining !== undefined && [...callers].every((caller) => caller.isIdle())) done.resolve()
-    timer = deps.clock.after(STATUS_INTERVAL_MS, heartbeat)
+    timer = onTick(deps.clock, STATUS_INTERVAL_MS, heartbeat)
   }
 
   const exchanges = new Set<Connection>()

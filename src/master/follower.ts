@@ -295,6 +295,7 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
     fromFeed,
   })
   startBackgroundTasks(session, { ...joinedFeed, maintenance, walker }, scope)
+  scope.defer(statusSource.onChange(() => chain.prefetcher?.wake()))
   scope.spawn('prefetch witnesses', async (until) =>
     chain.prefetcher?.run(() => backlogOf(session, chain), until),
   )

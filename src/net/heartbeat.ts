@@ -1,7 +1,7 @@
 /**
- * Heartbeats on an authenticated connection. Both ends send one at a fixed interval, measure the round trip with it,
- * and notice when the peer falls silent. TCP cannot do this: its keep-alive is inactive while data is unacknowledged,
- * and Linux retransmits for 15 minutes.
+ * Heartbeats on an authenticated connection. Both ends send one in each interval unless they have just sent something
+ * else, measure the round trip with pings, and notice when the peer falls silent. TCP cannot do this: its
+ * keep-alive is inactive while data is unacknowledged, and Linux retransmits for 15 minutes.
  *
  * A heartbeat is a message of two bytes that begins with 0xff, which no service sends, so other messages pass without
  * a header or a copy. Any received byte is a sign of life, even in the middle of a long message. Silence is counted
@@ -9,6 +9,7 @@
  */
 import { Fault } from '#lib/fault.ts'
 import type { Clock, Timer } from '#io/clock.ts'
+import { onTick } from '#io/ticks.ts'
 import type { Connection } from '#io/net/transport.ts'
 import { afterGrace } from '#io/pauses.ts'
 import type { Caller } from './handshake-machine.ts'
@@ -16,6 +17,8 @@ import type { PeerId, PeerTable } from './peers.ts'
 import { RoundTrip, type RoundTripView } from './round-trip.ts'
 
 export const HEARTBEAT_INTERVAL_MS = 500
+/** Interval of pings while the round trip is steady. Otherwise there is one in each heartbeat interval. */
+const STEADY_PING_INTERVAL_MS = 4 * HEARTBEAT_INTERVAL_MS
 /** Silence after which a server drops a caller. It cannot tell a dead caller from a paused one, so it waits long. */
 export const CALLER_SILENCE_MS_MAX = 30_000
 /** A peer sends one ping per interval. The limit bounds the responses to a peer that does not read them. */
@@ -26,7 +29,7 @@ const PROGRESS_BYTES_MIN = 16 * 1024
 const MARK = 0xff
 const PING = Uint8Array.of(MARK, 0)
 const PONG = Uint8Array.of(MARK, 1)
-/** Takes the place of a ping while the previous one is unanswered. */
+/** A heartbeat that needs no response. */
 const KEEP_ALIVE = Uint8Array.of(MARK, 2)
 
 /** An authenticated connection with heartbeats, which its handlers never see. */
@@ -111,33 +114,43 @@ export function startHeartbeats(
   let receivedAtTick = received()
   let silentIntervals = 0
   let pings = 0
+  let sentMs = 0
+  let pingTimer: Timer | undefined
   let pingSentMs: number | undefined
   let failure: Fault | undefined
   let lost: { readonly cause: unknown } | undefined
   let onLost: ((cause: unknown) => void) | undefined
   let isEnded = false
 
-  const sendHeartbeat = (): void => {
-    raw.send(pingSentMs === undefined ? PING : KEEP_ALIVE)
-    pingSentMs ??= clock.nowMs()
+  const send: Connection['send'] = (...parts) => {
+    sentMs = clock.nowMs()
+    raw.send(...parts)
+  }
+  // Not on a tick, where the round trip would include the periodic work of both ends.
+  const ping = (): void => {
+    pingSentMs = clock.nowMs()
+    send(PING)
   }
   const takeHeartbeat = (kind: number | undefined): void => {
     if (kind === PING[1]) {
       if (++pings > PINGS_PER_INTERVAL_MAX) throw new Fault('net/protocol', `${raw.peer} sent too many pings`)
-      raw.send(PONG)
-    } else if (kind === PONG[1] && pingSentMs !== undefined) {
-      roundTrip.add(clock.nowMs() - pingSentMs)
+      send(PONG)
+    } else if (kind === PONG[1] && pingSentMs !== undefined && !isEnded) {
+      const elapsedMs = clock.nowMs() - pingSentMs
+      roundTrip.add(elapsedMs)
       pingSentMs = undefined
+      const intervalMs = roundTrip.isSteady() ? STEADY_PING_INTERVAL_MS : HEARTBEAT_INTERVAL_MS
+      pingTimer = clock.after(intervalMs - (elapsedMs % intervalMs), ping)
     }
   }
   const tick = (): void => {
-    timer = clock.after(HEARTBEAT_INTERVAL_MS, tick)
+    timer = onTick(clock, HEARTBEAT_INTERVAL_MS, tick)
     const isQuiet = received() === receivedAtTick
     if (!isQuiet && silentIntervals > 0) onResumed?.()
     silentIntervals = isQuiet ? silentIntervals + 1 : 0
     receivedAtTick = received()
     pings = 0
-    sendHeartbeat()
+    if (clock.nowMs() - sentMs >= HEARTBEAT_INTERVAL_MS / 2) send(KEEP_ALIVE)
     if (connection.isSilent()) onSilent(connection, giveUp)
   }
   const giveUp: GiveUp = (reason) => {
@@ -150,12 +163,14 @@ export function startHeartbeats(
     if (isEnded) return
     isEnded = true
     timer.cancel()
+    pingTimer?.cancel()
     unlist?.(failure)
     onEnd?.()
   }
 
   const connection: PeerConnection = {
     ...raw,
+    send,
     roundTrip,
     silentMs: () => (received() === receivedAtTick ? silentIntervals * HEARTBEAT_INTERVAL_MS : 0),
     isSilent: () => connection.silentMs() >= HEARTBEAT_INTERVAL_MS + 2 * roundTrip.timeoutMs(),
@@ -176,13 +191,13 @@ export function startHeartbeats(
       raw.close(how)
     },
   }
-  let timer = clock.after(HEARTBEAT_INTERVAL_MS, tick)
+  let timer = onTick(clock, HEARTBEAT_INTERVAL_MS, tick)
   const unlist = peers?.add(peer, connection)
   raw.onLost((cause) => {
     end()
     lost = { cause: failure ?? cause }
     onLost?.(lost.cause)
   })
-  sendHeartbeat()
+  ping()
   return connection
 }

@@ -10,6 +10,8 @@ const MARGIN_MS_MIN = 200
 const TIMEOUT_MS_MAX = 5_000
 /** Samples from which the minimum is taken. */
 const WINDOW = 16
+/** A delay of this size is far within the margin of the timeout. */
+const JITTER_MS_MAX = MARGIN_MS_MIN / 10
 
 /** The read-only methods of {@link RoundTrip}. */
 export type RoundTripView = Pick<RoundTrip, 'smoothedMs' | 'minMs' | 'timeoutMs'>
@@ -46,6 +48,12 @@ export class RoundTrip {
   /** Returns the shortest recent round trip, which reflects distance rather than load. */
   minMs(): number | undefined {
     return this.#minMs
+  }
+
+  /** Returns true if the window is full, and further samples like the last one would hardly change the estimate. */
+  isSteady(): boolean {
+    const lastMs = this.#recentMs[WINDOW - 1] ?? Infinity
+    return Math.max(lastMs, this.#smoothedMs ?? 0) - (this.#minMs ?? 0) < JITTER_MS_MAX
   }
 
   /** Returns the time after which an immediate response is overdue. */

@@ -1,6 +1,7 @@
 /** Process metrics that the standard `process_*` series lack: version, anonymous memory, disk usage and failing jobs. */
 import { directoryBytes, ownUsage } from '#io/node/process/usage.ts'
 import type { Clock } from '#io/clock.ts'
+import { waitForTick } from '#io/ticks.ts'
 import type { Meter } from '#io/meter.ts'
 import { ownRelease } from './release.ts'
 import { BACKGROUND_JOBS } from '#io/logger.ts'
@@ -38,6 +39,6 @@ export async function measureProcess(
       diskMeasuredMs = clock.nowMs()
       disk.set(await directoryBytes(dataPath))
     }
-    await clock.sleep(READ_EVERY_MS, signal)
+    await waitForTick(clock, READ_EVERY_MS, signal)
   }
 }

@@ -2,6 +2,7 @@
 import { BroadcastChannel, threadId } from 'node:worker_threads'
 import type { Scope } from '#lib/scope.ts'
 import type { Clock } from '#io/clock.ts'
+import { waitForTick } from '#io/ticks.ts'
 import { type PeerStatus, PeerTable } from '#net/peers.ts'
 
 const CHANNEL = 'drover peers'
@@ -31,7 +32,7 @@ export function createThreadPeers(clock: Clock, scope: Scope): PeerTable {
   scope.spawn('report peers', async (signal) => {
     const channel = new BroadcastChannel(CHANNEL)
     try {
-      for (; ; await clock.sleep(REPORT_INTERVAL_MS, signal))
+      for (; ; await waitForTick(clock, REPORT_INTERVAL_MS, signal))
         channel.postMessage({ threadId, rows: peers.list() } satisfies Report)
     } finally {
       channel.postMessage({ threadId, rows: [] } satisfies Report)

@@ -24,6 +24,7 @@ import { STATUS_VERSIONS } from '#net/versions.ts'
 import { countersOf } from '#dashboard/model/traffic.ts'
 import { standardSnapshot } from '#telemetry/node/prometheus.ts'
 import { type MetricsSnapshot, samplesOf } from '#telemetry/metrics/meter-registry.ts'
+import { waitForTick } from '#io/ticks.ts'
 
 const MEASURE_EVERY_MS = 2_000
 /** A peer that has not been dialled for this long is no longer needed, so its last failure says nothing. */
@@ -103,7 +104,7 @@ export async function serveReports(
     'Damaged feed or control store: 1 while this process has found damage in their files.',
   )
   scope.spawn('count unreachable peers', async (signal) => {
-    for (; ; await clock.sleep(MEASURE_EVERY_MS, signal)) {
+    for (; ; await waitForTick(clock, MEASURE_EVERY_MS, signal)) {
       if (disk) spare?.set(freeDiskBytes(disk.dataPath) - disk.freeDiskBytesMin)
       const { peers, damage } = report()
       damaged.set(Number(damage !== undefined))

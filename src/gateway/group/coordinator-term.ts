@@ -80,9 +80,17 @@ export class CoordinatorTerm {
     return this.#deps.clock.nowMs() < this.state.authorityUntilMs
   }
 
+  /** Returns true if there is no other gateway, and the control store has the served head. */
+  isIdle(): boolean {
+    const { phase, ledger, gateways } = this.state
+    const isAlone = gateways.size === 1 && this.followers.isEmpty()
+    return isAlone && phase.kind === 'open' && sameHead(phase.served, ledger.floor) && !this.isWriting()
+  }
+
   tick(): void {
     const { tickMs, heartbeatMs, closeTimeoutMs } = this.followers.times
-    if (++this.#ticks % Math.round(heartbeatMs / tickMs) === 0) this.followers.sendHeartbeats()
+    if (++this.#ticks % Math.round(heartbeatMs / tickMs) === 0 || this.isIdle())
+      this.followers.sendHeartbeats()
     this.#usage.sweep()
     for (const from of this.followers.silent()) this.step({ kind: 'lost', from })
     // The first tick may follow the `close` at once.

@@ -116,6 +116,11 @@ export class Followers {
     if (message.missing.length === 0) this.send(self.id, message)
   }
 
+  /** Returns true if no other gateway votes or is in contact. */
+  isEmpty(): boolean {
+    return this.#followers.size === 0 && promisersOf(this.authority).length === 0
+  }
+
   /** Returns the voters whose promise has expired. */
   missing(): string[] {
     const nowMs = this.#deps.clock.nowMs()

@@ -6,6 +6,7 @@
  * Invariant: at any moment, all gateways that may bind a new request bind it to the same head.
  */
 import type { Burst } from '#chain/block/head-context.ts'
+import { waitForTick } from '#io/ticks.ts'
 import type { HeadMove } from '#chain/block/head-move.ts'
 import { Fault } from '#lib/fault.ts'
 import type { GroupStore } from './store.ts'
@@ -256,15 +257,19 @@ export class GatewayGroup implements Head {
 
   async #run(scope: Scope, onListening: () => void): Promise<void> {
     const { clock } = this.#deps
-    const { tickMs, takeoverMs } = this.#route.times
+    const { tickMs, heartbeatMs, takeoverMs } = this.#route.times
     const listener = await this.#connections.listen()
     const election = (this.#election = this.#createElection(listener.address, scope))
     onListening()
+    const pause = (): Promise<void> =>
+      election.lead?.isIdle()
+        ? waitForTick(clock, heartbeatMs, scope.signal)
+        : clock.sleep(tickMs, scope.signal)
     // Neither ticks nor shutdown wait for the control store.
     let turn: Promise<void> | undefined
     let saving: Promise<void> | undefined
     try {
-      for (; ; await clock.sleep(tickMs, scope.signal)) {
+      for (; ; await pause()) {
         this.#tick()
         turn ??= this.#tolerate(election.step()).then(() => (turn = undefined))
         saving ??= this.#tolerate(election.tick()).then(() => (saving = undefined))

@@ -318,6 +318,7 @@ export class LeaderElection {
   #readIntervalMs(): number {
     const { clock, route } = this.#deps
     const { tickMs, heartbeatMs, takeoverMs } = route.times
+    if (this.lead?.isIdle()) return 3 * heartbeatMs // in time to clear a doubt
     if (this.lead !== undefined) return this.lead.isWriting() ? tickMs : heartbeatMs
     if (this.#isServed()) return this.#settings.leaseDurationMs
     return clock.nowMs() < this.#servedMs + takeoverMs ? tickMs : heartbeatMs

@@ -32,10 +32,10 @@ import { lacksState } from '#link/partial-state.ts'
 
 /** The pause after a check: some time for each call to a node, or a multiple of the time that the node has worked. */
 const PACES = {
-  firstRound: { callMs: 1_100, workFactor: 10 },
-  later: { callMs: 3_000, workFactor: 100 },
+  firstRound: { callMs: 1_100, workFactor: 10, minMs: 100 },
+  later: { callMs: 3_000, workFactor: 100, minMs: 500 },
 }
-const PAUSE_MS = { min: 100, idle: 1_000, max: 300_000 }
+const PAUSE_MS = { idle: 1_000, max: 300_000 }
 const FORK_POLL_MS = 30_000
 /** Findings outlast a restart of their master, and the first round of another coordinator. */
 const HANDOVER_MS = 600_000
@@ -118,7 +118,7 @@ export class SelfCheck {
       const nodes = isResponsible() && !isShort() ? masters.ordered() : []
       const pauses: number[] = []
       for (const master of nodes) if (this.#isCheckable(master)) pauses.push(await this.#step(master, signal))
-      dueMs = clock.nowMs() + (pauses.length === 0 ? PAUSE_MS.idle : Math.max(PAUSE_MS.min, ...pauses))
+      dueMs = clock.nowMs() + (pauses.length === 0 ? PAUSE_MS.idle : Math.max(...pauses))
     }
   }
 
@@ -141,8 +141,8 @@ export class SelfCheck {
       this.#deps.log.warn('a self-check failed', { error: messageOf(error) })
       check.cost.calls++
     }
-    const { callMs, workFactor } = PACES[this.#rounds.get(master.address)?.pace ?? 'later']
-    return Math.min(Math.max(check.cost.calls * callMs, check.cost.ms * workFactor), PAUSE_MS.max)
+    const { callMs, workFactor, minMs } = PACES[this.#rounds.get(master.address)?.pace ?? 'later']
+    return Math.min(Math.max(minMs, check.cost.calls * callMs, check.cost.ms * workFactor), PAUSE_MS.max)
   }
 
   #forgetObsolete(): void {
@@ -201,6 +201,7 @@ export class SelfCheck {
     const { suspect, tries, queue, version } = round
     const example = queue.shift() as Example
     Object.assign(round, { suspect: undefined, tries: 0 })
+    while (queue[0] !== undefined && !this.#isWanted(queue[0], master)) queue.shift()
     if (!this.#isWanted(example, master)) return
     const repeat = (next: Suspect | undefined) =>
       Object.assign(round, { queue: [example, ...queue], suspect: next, tries: tries + 1 })

@@ -13,6 +13,7 @@ import { gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayConditions } from '#gateway/metrics.ts'
 import type { LinksView } from '#gateway/routing/links.ts'
 import type { Clock } from '#io/clock.ts'
+import { waitForTick } from '#io/ticks.ts'
 import type { Link } from '#link/client.ts'
 import {
   type PublicCondition,
@@ -78,7 +79,7 @@ export class Health {
       if (Number.isFinite(this.#maxLag?.lagSeconds) && !this.#isReadingTimestamp) void this.#readTimestamp()
       this.syncStatus()
       this.#reportDuplicateIds()
-      await this.#deps.clock.sleep(CHECK_INTERVAL_MS, signal).catch(() => {}) // aborted: the loop ends
+      await waitForTick(this.#deps.clock, CHECK_INTERVAL_MS, signal).catch(() => {}) // aborted: the loop ends
     }
   }
 

@@ -6,6 +6,7 @@
  * finishes can serve the next.
  */
 import { linksOf, stateServers } from '#gossip/membership/discovery.ts'
+import { waitForTick } from '#io/ticks.ts'
 import { ignoreFault } from '#gossip/net/requests.ts'
 import type { TaskDeps } from './deps.ts'
 
@@ -35,7 +36,7 @@ export async function holdStateSlot(
       while (progress !== undefined && clock.nowMs() - movedMs < STALL_MS) {
         await sendRequest(peer, { kind: 'stateSlot', action: 'hold' })
         client.setServers([link])
-        await clock.sleep(RENEW_EVERY_MS, signal)
+        await waitForTick(clock, RENEW_EVERY_MS, signal)
         if (client.progress() !== progress) [progress, movedMs] = [client.progress(), clock.nowMs()]
       }
     } finally {
@@ -45,7 +46,7 @@ export async function holdStateSlot(
     return peer
   }
   let last: string | undefined
-  for (; ; await clock.sleep(RENEW_EVERY_MS, signal)) {
+  for (; ; await waitForTick(clock, RENEW_EVERY_MS, signal)) {
     if (client.progress() === undefined) continue
     // A replica that is based on a snapshot serves that snapshot instead of state sync.
     const servers = stateServers(membership).filter(

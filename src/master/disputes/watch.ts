@@ -4,6 +4,7 @@
  * differs.
  */
 import { faultCode } from '#lib/fault.ts'
+import { waitForTick } from '#io/ticks.ts'
 import type { Dispute } from '#feed/fork-choice/effects.ts'
 import { describeDispute } from '#feed/fork-choice/disputes/disputes.ts'
 import type { FrameReader } from '#master/feed/feed-frames.ts'
@@ -36,7 +37,7 @@ export async function watchAgreement(session: Session, deps: Deps, signal: Abort
       session.processedHead = undefined // the walker has work even if the node has no new block
       session.headChanged.notify()
     }
-    await session.deps.clock.sleep(session.options.heartbeatMs, signal)
+    await waitForTick(session.deps.clock, session.options.heartbeatMs, signal)
   }
 }
 

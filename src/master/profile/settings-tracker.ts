@@ -11,6 +11,7 @@ import type { ClientSettings } from '#chain/client-settings.ts'
 import { Backoff } from '#lib/backoff.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
+import { waitForTick } from '#io/ticks.ts'
 import type { Logger } from '#io/logger.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { retryingClient } from '#master/client/retrying-client.ts'
@@ -95,7 +96,7 @@ export class SettingsTracker {
   async followSettings(signal: AbortSignal): Promise<void> {
     const { clock } = this.#deps
     while (!signal.aborted) {
-      await clock.sleep(CHECK_INTERVAL_MS, signal)
+      await waitForTick(clock, CHECK_INTERVAL_MS, signal)
       const isReconnected = !this.#hasFailed && this.#client.connection?.().id !== this.#connection
       if (this.#client.connected() && (isReconnected || clock.nowMs() >= this.#dueMs)) await this.probe()
     }

@@ -7,6 +7,7 @@ import type { BlockHash } from '#chain/block/block-ref.ts'
 import { Backoff } from '#lib/backoff.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
+import { waitForTick } from '#io/ticks.ts'
 import type { Logger } from '#io/logger.ts'
 import type { SideChains } from '#link/codec/master-status.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
@@ -147,7 +148,7 @@ export class ProfileTracker {
     let [retryAtMs, routineAtMs] = [clock.nowMs(), nextRoutineMs()]
     let seen = this.#connection
     while (!signal.aborted) {
-      await clock.sleep(CHECK_INTERVAL_MS, signal)
+      await waitForTick(clock, CHECK_INTERVAL_MS, signal)
       onChecked()
       if (!this.#client.connected()) continue
       const connection = this.#client.connection?.().id

@@ -4,6 +4,7 @@
  * not reported.
  */
 import { notReadyReason } from '#telemetry/condition-table.ts'
+import { waitForTick } from '#io/ticks.ts'
 import { explainNoState } from '#master/profile/remedies.ts'
 import type { Session } from './session.ts'
 import { masterLimits } from '#master/limits.ts'
@@ -26,7 +27,7 @@ export async function watchHealth(session: Session, signal: AbortSignal): Promis
   let inSyncAtMs = clock.nowMs()
   while (!signal.aborted) {
     const dueMs = clock.nowMs() + options.heartbeatMs
-    await clock.sleep(options.heartbeatMs, signal).catch(() => {})
+    await waitForTick(clock, options.heartbeatMs, signal).catch(() => {})
     if (signal.aborted) return
     // A late check means that this process was paused, which is not the fault of the feed or the node.
     const lateMs = Math.max(0, clock.nowMs() - dueMs - options.heartbeatMs)

@@ -54,6 +54,10 @@ function setup(t: TestContext, { bytesMax = 1e9, freeBytesMin = 0, timesOut = fa
     stop.abort()
     rmSync(dir, { recursive: true })
   })
+  const update = (change: Partial<typeof at>): void => {
+    Object.assign(at, change)
+    prefetcher.wake()
+  }
   const prove = async (number: number, ms = 2 * WITNESS_MS): Promise<void> => {
     const [outcome] = await Promise.all([
       prefetcher.get(hashAt(number), () => fetchWitness(client, hashAt(number))),
@@ -64,14 +68,17 @@ function setup(t: TestContext, { bytesMax = 1e9, freeBytesMin = 0, timesOut = fa
     ])
     at.proven = number
   }
-  const settle = (change: Partial<typeof at>) => Object.assign(at, change) && clock.advance(10_000)
-  return { at, clock, prove, settle, files: () => globSync(`${dir}/*`) }
+  const settle = (change: Partial<typeof at>) => {
+    update(change)
+    return clock.advance(10_000)
+  }
+  return { at, update, clock, prove, settle, files: () => globSync(`${dir}/*`) }
 }
 
 test('a node that imports faster than the master proves builds each witness once, one at a time', async (t) => {
-  const { at, prove, settle, files } = setup(t)
+  const { at, prove, settle, files, update } = setup(t)
   for (let number = 1; number <= 300; number++) {
-    at.head = Math.min(300, 3 * number)
+    update({ head: Math.min(300, 3 * number) })
     await prove(number, 800)
   }
   await settle({})
@@ -116,8 +123,8 @@ test('a damaged witness is requested again', async (t) => {
 })
 
 test('the prover waits for a prefetch of another block', async (t) => {
-  const { at, clock, prove } = setup(t)
-  at.head = 50
+  const { at, clock, prove, update } = setup(t)
+  update({ head: 50 })
   await clock.advance(1.5 * WITNESS_MS)
   assert.equal(at.inFlight, 1)
   await prove(5)

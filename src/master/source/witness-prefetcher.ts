@@ -17,6 +17,7 @@ import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchRef } from '#master/client/fetch.ts'
 import { fetchWitness, type WitnessMethod, type WitnessOutcome } from '#master/client/fetch-witness.ts'
 import { masterLimits } from '#master/limits.ts'
+import { createNotify } from '#master/notify.ts'
 import { isTimeout } from '#master/client/calls.ts'
 
 /** The chain walker prefetches this many blocks in memory. */
@@ -54,6 +55,7 @@ export class WitnessPrefetcher {
   readonly #deps: PrefetchDeps
   readonly #noRoom: ProblemLog
   readonly #kept = new Map<BlockHash, { readonly number: number; readonly spool: Spool }>()
+  readonly #changed = createNotify()
   #requested: BlockHash[] = []
   #proverRequests = 0
   /** The witness that is in flight, or that waits for room on the disk. */
@@ -82,6 +84,11 @@ export class WitnessPrefetcher {
     return 'witness' in outcome ? outcome : ((await this.#read(hash)) ?? outcome)
   }
 
+  /** Wakes `run`, which sleeps while the master keeps up. Call it whenever the backlog may have grown. */
+  wake(): void {
+    this.#changed.notify()
+  }
+
   /** Prefetches whenever the master is behind, until the signal is aborted. */
   async run(backlog: () => Backlog, signal: AbortSignal): Promise<void> {
     const { clock, log } = this.#deps
@@ -96,7 +103,10 @@ export class WitnessPrefetcher {
         if (isTimeout(error)) await clock.sleep(TIMEOUT_PAUSE_MS, signal)
         return 'failed'
       })
+      const { head, proven } = backlog()
+      const isDone = head - proven <= LAG_BLOCKS_MIN && this.#kept.size === 0 && this.#pending === undefined
       if (result === 'advanced') backoff.reset()
+      else if (isDone) await this.#changed.wait(signal)
       else await clock.sleep(result === 'idle' ? POLL_INTERVAL_MS : backoff.nextMs(), signal)
     }
   }

@@ -6,6 +6,7 @@ import { statSync } from 'node:fs'
 import type { Runtime } from '#runtime/runtime.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { BackgroundJob } from '#io/logger.ts'
+import { waitForTick } from '#io/ticks.ts'
 
 const POLL_INTERVAL_MS = 1_000
 
@@ -37,7 +38,7 @@ export function watchChanges(
   let seen = fingerprintOf(paths)
   scope.spawn(`watch ${paths.join()}`, async (signal) => {
     for (;;) {
-      await clock.sleep(POLL_INTERVAL_MS, signal)
+      await waitForTick(clock, POLL_INTERVAL_MS, signal)
       const fingerprint = fingerprintOf(paths)
       if (fingerprint === seen) continue
       seen = fingerprint

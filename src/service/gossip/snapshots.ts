@@ -1,5 +1,6 @@
 /** Announces the snapshots that a member can serve in its member record, and keeps that list up to date. */
 import type { Runtime } from '#runtime/runtime.ts'
+import { waitForTick } from '#io/ticks.ts'
 import type { Member } from '#gossip/member.ts'
 import { collectFault, type Repository } from '#snapshot/repository/repository.ts'
 import { type SnapshotOffer, OFFERS_MAX } from '#gossip/codec/facts.ts'
@@ -19,7 +20,7 @@ export function offerSnapshots(
 ): void {
   scope.spawn('offer snapshots', async (signal) => {
     // A manifest can be megabytes in size, so read the manifests only when the listing changes.
-    for (let offered: string | undefined = ''; ; await clock.sleep(POLL_INTERVAL_MS, signal)) {
+    for (let offered: string | undefined = ''; ; await waitForTick(clock, POLL_INTERVAL_MS, signal)) {
       const listed = isComplete() ? await collectFault([], repository.first.list('manifests')) : undefined
       const names = (listed ?? []).map(({ file, writtenAtMs }) => `${file} ${writtenAtMs}`).join()
       if (names === offered) continue

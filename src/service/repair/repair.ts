@@ -31,6 +31,7 @@ import { ifPossible } from '#io/node/disk/if-possible.ts'
 import type { ScrubThreadData } from './workers/scrub.ts'
 import { floorOf, type FloorOptions } from '#io/storage/disk-floor.ts'
 import { addChecksums } from '#store/lmdb/add-checksums.ts'
+import { waitForTick } from '#io/ticks.ts'
 
 const POLL_INTERVAL_MS = 1_000
 /** The condition outlasts a repair by this long, so that monitoring sees even a quick one. */
@@ -93,7 +94,7 @@ async function watch(options: RepairOptions, deps: RepairDeps, signal: AbortSign
   })
   const forwardChunks = forwardDamagedChunks(options, scope)
   let wasMarked = false
-  for (let reportedUntilMs = 0; ; await clock.sleep(POLL_INTERVAL_MS, signal)) {
+  for (let reportedUntilMs = 0; ; await waitForTick(clock, POLL_INTERVAL_MS, signal)) {
     const damage = damageIn(options)
     // A writer that finds damage while it opens its store replaces it at once, so a marker must last to count.
     if (damage !== undefined && wasMarked) deps.onDamage(damage)

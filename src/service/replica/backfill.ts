@@ -3,6 +3,7 @@
  * writer of the store.
  */
 import type { FeedSettings } from '#runtime/feed.ts'
+import { waitForTick } from '#io/ticks.ts'
 import type { GenesisSettings } from '#runtime/genesis-file.ts'
 import type { Scope } from '#lib/scope.ts'
 import { freeDiskBytes } from '#io/node/disk/free-space.ts'
@@ -39,7 +40,7 @@ export function startBackfill(
   const hasFreeSpace = (): boolean => freeDiskBytes(options.dataPath) > floorOf('backfill', options)
   const commit: BackfillDeps['commit'] = (change) => hasFreeSpace() && deps.commit(change)
   scope.spawn('backfill blocks', async (signal) => {
-    if (fillsOnlyGaps) while (!hasGap()) await clock.sleep(POLL_INTERVAL_MS, signal)
+    if (fillsOnlyGaps) while (!hasGap()) await waitForTick(clock, POLL_INTERVAL_MS, signal)
     await runBackfill(
       { window, fillsOnlyGaps, loadPercent: options.syncDutyCyclePercent },
       { ...deps, masters, workers, hasFreeSpace, commit },

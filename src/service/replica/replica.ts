@@ -3,6 +3,7 @@
  * threads serve JSON-RPC.
  */
 import { type GenesisSettings, readChainConfig } from '#runtime/genesis-file.ts'
+import { waitForTick } from '#io/ticks.ts'
 import { configText } from '#chain/fork/later-forks.ts'
 import { resolveChainId, feedOpener, type FeedSettings } from '#runtime/feed.ts'
 import { createRuntime } from '#runtime/runtime.ts'
@@ -23,9 +24,9 @@ import { storeLimits } from '#store/lmdb/limits.ts'
 import { claimPort } from '#io/node/net/port-claim.ts'
 import { reservePort } from '#io/node/net/reserve-port.ts'
 import { reduceGcFrequency, createProcessMemory } from '#io/node/memory/memory.ts'
-import { SHARED_MEMORY_BYTES, shareMemory } from '#io/node/memory/shared.ts'
+import { readShared, SHARED_MEMORY_BYTES, shareMemory } from '#io/node/memory/shared.ts'
 import { lowerPriority, V8_HELPERS } from '#io/node/thread/priority.ts'
-import { MEMORY_POLL_INTERVAL_MS } from '#io/memory-guard.ts'
+import { sampleIntervalMs } from '#io/memory-guard.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { type StateSyncOptions, syncsFromNode } from '#replica/state-sync/options.ts'
 import { lockLocalChunks, locationKind, usesSnapshots } from '#service/snapshot/locations.ts'
@@ -106,8 +107,10 @@ export async function runReplica({
     const memory = new SharedArrayBuffer(SHARED_MEMORY_BYTES)
     const processMemory = createProcessMemory({ maxBytes: values.memoryMaxBytes })
     shareMemory(processMemory, memory)
-    const memoryTimer = setInterval(() => shareMemory(processMemory, memory), MEMORY_POLL_INTERVAL_MS)
-    scope.defer(() => clearInterval(memoryTimer))
+    scope.spawn('sample memory', async (signal) => {
+      for (; ; shareMemory(processMemory, memory))
+        await waitForTick(runtime.clock, sampleIntervalMs(readShared(memory)), signal)
+    })
     const threads = await startReplicaThreads(
       {
         replica,

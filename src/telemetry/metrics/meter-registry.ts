@@ -9,6 +9,8 @@ import type { Labels, LabelSets, ScrapableMeter } from '#io/meter.ts'
 export interface MeterRegistry extends ScrapableMeter {
   /** Copies the current values into plain data that can be posted to another thread. */
   snapshot(): MetricsSnapshot
+  /** Like `snapshot`, but only the metrics that were declared or recorded since the last call. */
+  takeChanges(): MetricsSnapshot
   /** Adds the counters and histograms of a snapshot to this registry, and ignores its gauges. */
   absorb(snapshot: MetricsSnapshot): void
   /** Lists the samples, one on each line, for tests to match against. */
@@ -98,6 +100,11 @@ export function createMeterRegistry(): MeterRegistry {
       }
     },
     snapshot,
+    takeChanges() {
+      const changed = [...metrics.values()].filter(({ isChanged }) => isChanged)
+      for (const metric of changed) metric.isChanged = false
+      return changed.map((metric) => metric.snapshot())
+    },
     absorb(other) {
       for (const { series, ...descriptor } of other) {
         if (descriptor.type === 'gauge') continue
@@ -139,6 +146,7 @@ export function samplesOf({ name, buckets, series }: MetricSnapshot): readonly S
 
 class Metric {
   readonly descriptor: Descriptor
+  isChanged = true
   readonly #byKey = new Map<string, Series>()
   readonly #byIdentity = new WeakMap<Labels, Series>()
   #lastLabels: Labels | undefined
@@ -149,6 +157,7 @@ class Metric {
   }
 
   series(labels = NO_LABELS): Series {
+    this.isChanged = true
     if (labels !== this.#lastLabels) {
       this.#last = this.#byIdentity.get(labels) ?? this.#findOrCreate(labels)
       this.#lastLabels = labels

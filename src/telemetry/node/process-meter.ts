@@ -1,6 +1,6 @@
 /**
  * The meters of a running process. The main thread has a `ProcessMeter`, and each worker thread has a meter that is
- * connected to it by a message port. Threads post a snapshot when the main thread requests one, which it does every
+ * connected to it by a message port. Threads post what has changed when the main thread requests it, which it does every
  * second and for every scrape. Any thread can serve `/metrics`: it forwards the scrape to the main thread.
  */
 import { getHeapStatistics } from 'node:v8'
@@ -8,6 +8,7 @@ import { MessageChannel, type MessagePort } from 'node:worker_threads'
 import { messageOf } from '#lib/fault.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { Clock } from '#io/clock.ts'
+import { waitForTick } from '#io/ticks.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Collect, CollectingMeter, Meter, ScrapableMeter } from '#io/meter.ts'
 import { createMeterRegistry, type MetricsSnapshot, sampleLine } from '#telemetry/metrics/meter-registry.ts'
@@ -38,7 +39,7 @@ interface ThreadMethods {
   requestSnapshot(): void
 }
 interface MainMethods {
-  snapshot(snapshot: MetricsSnapshot): void
+  snapshot(changes: MetricsSnapshot): void
   scrape(): Promise<string>
 }
 
@@ -69,7 +70,7 @@ export function createProcessMeter({
   })
   scope.spawn('collect thread metrics', async (signal) => {
     for (;;) {
-      await clock.sleep(SNAPSHOT_INTERVAL_MS, signal)
+      await waitForTick(clock, SNAPSHOT_INTERVAL_MS, signal)
       void threads.refresh()
     }
   })
@@ -82,7 +83,12 @@ export function createProcessMeter({
       const { port1: port, port2: remote } = new MessageChannel()
       const channel = new Channel<MainMethods, ThreadMethods>(createMailbox(port))
       const thread = threads.add(() => channel.notify('requestSnapshot', undefined))
-      channel.serve({ snapshot: (snapshot) => thread.receive(snapshot), scrape: render })
+      const latest = new Map<string, MetricsSnapshot[number]>()
+      const snapshot = (changes: MetricsSnapshot): void => {
+        for (const metric of changes) latest.set(metric.name, metric)
+        thread.receive([...latest.values()])
+      }
+      channel.serve({ snapshot, scrape: render })
       port.on('close', () => thread.remove())
       port.unref()
       return remote
@@ -91,8 +97,8 @@ export function createProcessMeter({
     threadTotal(name) {
       const series = threads
         .snapshots()
-        .flat()
-        .flatMap((metric) => (metric.name === name ? metric.series : []))
+        .flatMap((metrics) => metrics.filter((metric) => metric.name === name))
+        .flatMap((metric) => metric.series)
       return series.length === 0 ? undefined : series.reduce((sum, { value }) => sum + value, 0)
     },
   }
@@ -123,7 +129,7 @@ export function createThreadMeter(port: MessagePort, kind: ThreadKind, scope: Sc
   const main = new Channel<ThreadMethods, MainMethods>(createMailbox(port))
   const postSnapshot = (): void => {
     measureThread()
-    main.notify('snapshot', own.snapshot())
+    main.notify('snapshot', own.takeChanges())
   }
   main.serve({ requestSnapshot: postSnapshot })
   scope.defer(() => {

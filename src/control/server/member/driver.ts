@@ -4,6 +4,7 @@
  */
 import { Fault } from '#lib/fault.ts'
 import type { Timer } from '#io/clock.ts'
+import { onTick } from '#io/ticks.ts'
 import type { DialDeps } from '#net/dial.ts'
 import { takeEffects } from '#control/raft/effects.ts'
 import { NO_MEMBER, memberRoleOf } from '#control/raft/membership.ts'
@@ -26,6 +27,8 @@ const OFFER_ELECTIONS = 2
 const STUCK_ELECTIONS_MAX = 4
 /** Split votes happen on fast disks too, so the first elections keep the normal timeout. */
 const PROMPT_TERMS = 2
+/** The only member of a store sends no heartbeats, and needs ticks only to expire leases and watches. */
+const ALONE_TICK_MS = 100
 
 export const dataLossFault = (id: number): Fault =>
   new Fault(
@@ -154,16 +157,20 @@ export class Driver {
    * timer that fires early is set again. Ticks are longer than that minimum if a voter is far away.
    */
   #tickAt(dueMs: number): void {
-    const { clock, settings } = this.member
+    const { raft, clock, settings } = this.member
     const electionMs = Math.max(settings.electionMs, ELECTION_ROUND_TRIPS * this.peers.farthestVoterMs())
     const tickMs = electionMs / settings.electionTicks
-    this.#timer = clock.after(Math.ceil(dueMs - clock.nowMs()), () =>
+    const onDue = (): void =>
       this.#guarded(() => {
         if (clock.nowMs() < dueMs) return this.#tickAt(dueMs)
-        this.#tick(tickMs)
+        this.#tick(isAlone ? Math.max(tickMs, ALONE_TICK_MS) : tickMs)
         this.#tickAt(clock.nowMs() + tickMs)
-      }),
-    )
+      })
+    const isAlone =
+      raft.role.kind === 'leader' && [...raft.role.progress.keys()].every((id) => id === settings.id)
+    this.#timer = isAlone
+      ? onTick(clock, ALONE_TICK_MS, onDue)
+      : clock.after(Math.ceil(dueMs - clock.nowMs()), onDue)
   }
 
   #tick(tickMs: number): void {

@@ -15,15 +15,15 @@ test('releaseWhenIdle releases memory once a grown thread is idle, and not again
   }
   const stop = new AbortController()
   const ended = releaseWhenIdle({ use: () => ({ ...use }), release, clock }, stop.signal)
-  const releasesAfter = async (mib: number, busyMs: number): Promise<number> => {
+  const releasesAfter = async (mib: number, busyMs: number, ms = 250): Promise<number> => {
     Object.assign(use, { bytes: mib * MIB, busyMs: use.busyMs + busyMs })
-    await clock.advance(250)
+    await clock.advance(ms)
     return releases
   }
   assert.equal(await releasesAfter(80, 0), 0, 'little growth')
-  assert.equal(await releasesAfter(300, 200), 0, 'busy')
+  assert.equal(await releasesAfter(300, 200, 750), 0, 'busy')
   assert.equal(await releasesAfter(300, 0), 1)
-  assert.equal(await releasesAfter(100, 0), 1, 'the rest is in use')
+  assert.equal(await releasesAfter(100, 0, 750), 1, 'the rest is in use')
   stop.abort()
   await assert.rejects(ended)
 })

@@ -5,8 +5,9 @@
  */
 import { getHeapStatistics } from 'node:v8'
 import type { Clock } from '#io/clock.ts'
+import { waitForTick } from '#io/ticks.ts'
 
-const CHECK_EVERY_MS = 250
+const CHECK_EVERY_MS = { busy: 250, idle: 1_000 }
 /** A thread is idle if it was busy for less than this share of the time between two checks. */
 const IDLE_SHARE = 0.1
 /** Well above the size of an EVM's full code cache. */
@@ -39,14 +40,15 @@ export async function releaseWhenIdle(
     use,
     release,
     clock,
-  }: { readonly use: () => ThreadUsage; readonly release: () => void; readonly clock: Pick<Clock, 'sleep'> },
+  }: { readonly use: () => ThreadUsage; readonly release: () => void; readonly clock: Clock },
   signal: AbortSignal,
 ): Promise<void> {
   let { bytes: leastBytes, busyMs } = use()
-  for (;;) {
-    await clock.sleep(CHECK_EVERY_MS, signal)
+  for (let isIdle = false; ; ) {
+    const sinceMs = clock.nowMs()
+    await waitForTick(clock, CHECK_EVERY_MS[isIdle ? 'idle' : 'busy'], signal)
     const now = use()
-    const isIdle = now.busyMs - busyMs < IDLE_SHARE * CHECK_EVERY_MS
+    isIdle = now.busyMs - busyMs < IDLE_SHARE * (clock.nowMs() - sinceMs)
     busyMs = now.busyMs
     leastBytes = Math.min(leastBytes, now.bytes)
     if (!isIdle || now.bytes < leastBytes + GROWN_BYTES_MIN) continue

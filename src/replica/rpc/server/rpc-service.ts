@@ -39,7 +39,7 @@ import { type Draining, type LinkServer, startLinkServer } from '#link/server.ts
 import type { LinkServerOptions, LinkServerDeps } from '#link/server-deps.ts'
 import { ApplierClient } from './applier-client.ts'
 import { createFilterStore } from '#link/filter-store.ts'
-import { linkStatus } from './link-status.ts'
+import { createStatusReader } from './link-status.ts'
 import { createRetryCounter } from '#rpc/retry-metrics.ts'
 
 export interface RpcServiceOptions extends RpcHandlerOptions {
@@ -250,8 +250,9 @@ async function openLink(
   }
   const { served } = rpcHandler
   const isShort = (): boolean => memory?.isShort() === true
+  const readStatus = createStatusReader()
   const status: LinkServerDeps['status'] = () =>
-    linkStatus({
+    readStatus({
       store,
       sharedStatus,
       served,

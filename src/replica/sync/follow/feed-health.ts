@@ -8,6 +8,7 @@
  * avoid flapping, it returns only after it has been at the feed's end for a while.
  */
 import type { RecordLog } from '#io/record-log/record-log.ts'
+import { waitForTick } from '#io/ticks.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import { syncLimits } from '#replica/sync/limits.ts'
 import { type ChainWatchDeps, createChainWatch } from './chain-watch.ts'
@@ -87,7 +88,7 @@ export function createFeedHealth(
         checkEnd(nowMs)
         checkChain(nowMs - receivedMs < STALLED_MS_MIN && !conditions.has('feed/unreachable'))
         checkFeed(nowMs)
-        await clock.sleep(CHECK_INTERVAL_MS, signal).catch(() => {}) // aborted: the loop ends
+        await waitForTick(clock, CHECK_INTERVAL_MS, signal).catch(() => {}) // aborted: the loop ends
       }
     },
   }
@@ -142,7 +143,12 @@ function createEndWatch(deps: FeedHealthDeps, onRecords: () => void) {
   }
   return (nowMs: number): void => {
     const [feed, position] = [deps.feed(), deps.position()]
-    if (isPolling || feed === undefined || position === undefined || nowMs - polledMs < END_POLL_INTERVAL_MS)
+    if (
+      isPolling ||
+      feed === undefined ||
+      position === undefined ||
+      nowMs - polledMs < END_POLL_INTERVAL_MS - CHECK_INTERVAL_MS / 2
+    )
       return
     polledMs = nowMs
     isPolling = true

@@ -7,6 +7,7 @@
  * (`feed/too-old`).
  */
 import type { Clock } from '#io/clock.ts'
+import { waitForTick } from '#io/ticks.ts'
 import type { Conditions } from '#telemetry/conditions.ts'
 import type { LogBounds } from '#io/record-log/record-log.ts'
 import type { ApplierMetrics, ReplicaCondition } from '#replica/sync/metrics.ts'
@@ -74,6 +75,6 @@ export async function watchRetentionMargin(
   }
   while (!signal.aborted) {
     await poll()
-    await clock.sleep(CHECK_INTERVAL_MS, signal).catch(() => {}) // aborted: the loop ends
+    await waitForTick(clock, CHECK_INTERVAL_MS, signal).catch(() => {}) // aborted: the loop ends
   }
 }

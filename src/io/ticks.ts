@@ -1,0 +1,65 @@
+/**
+ * Timer coalescing for periodic work. Waking a thread costs more than most periodic tasks do, so they run at multiples
+ * of their interval in wall-clock time, and those that are due together share one timer. The heartbeats of different
+ * peers then arrive together too.
+ *
+ * Invariant: whatever the wall clock does, a tick is due after at least half of its interval, and at most all of it,
+ * give or take the slack. Timeouts and rate limits need `Clock.after`, which is never that early.
+ */
+import type { Clock, Timer } from './clock.ts'
+
+/** Timers and the wall clock count whole milliseconds, so a tick may come just before its multiple. */
+const SLACK_MS = 2
+
+interface Tick {
+  readonly dueMs: number
+  readonly timer: Timer
+  readonly tasks: Set<{ readonly callback: () => void }>
+}
+
+/** The pending ticks of each clock: about one for each distinct interval. */
+const pending = new WeakMap<Clock, Set<Tick>>()
+
+/** Runs `callback` once, at the next multiple of `intervalMs`. */
+export function onTick(clock: Clock, intervalMs: number, callback: () => void): Timer {
+  const ticks = pending.get(clock) ?? new Set()
+  pending.set(clock, ticks)
+  const leftMs = intervalMs + SLACK_MS - ((clock.wallMs() + SLACK_MS) % intervalMs)
+  const tick = findOrAdd(ticks, clock, Math.max(leftMs, intervalMs / 2))
+  const task = { callback }
+  tick.tasks.add(task)
+  return {
+    cancel() {
+      tick.tasks.delete(task)
+      if (tick.tasks.size === 0 && ticks.delete(tick)) tick.timer.cancel()
+    },
+  }
+}
+
+/** Waits for the next multiple of `intervalMs`. Rejects with the signal's reason if it is aborted first. */
+export function waitForTick(clock: Clock, intervalMs: number, signal: AbortSignal): Promise<void> {
+  return new Promise((resolve, reject) => {
+    signal.throwIfAborted()
+    const onAbort = (): void => {
+      timer.cancel()
+      reject(signal.reason)
+    }
+    const timer = onTick(clock, intervalMs, () => {
+      signal.removeEventListener('abort', onAbort)
+      resolve()
+    })
+    signal.addEventListener('abort', onAbort, { once: true })
+  })
+}
+
+function findOrAdd(ticks: Set<Tick>, clock: Clock, delayMs: number): Tick {
+  const dueMs = clock.nowMs() + delayMs
+  for (const tick of ticks) if (Math.abs(tick.dueMs - dueMs) < SLACK_MS) return tick
+  const timer = clock.after(delayMs, () => {
+    ticks.delete(tick)
+    for (const { callback } of tick.tasks) callback()
+  })
+  const tick: Tick = { dueMs, timer, tasks: new Set() }
+  ticks.add(tick)
+  return tick
+}
