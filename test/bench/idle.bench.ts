@@ -64,6 +64,7 @@ async function startDev(
   const ports = [`--port=${await freePort()}`, `--dashboard-port=${await freePort()}`]
   const child = spawn(process.execPath, [join(project, 'bin', 'drover.mjs'), 'dev', ...args, ...ports], {
     cwd: project,
+    env: { ...process.env, DROVER_FOLLOW_NODE: undefined }, // both run on their defaults
     stdio: ['ignore', 'ignore', 'inherit', 'ipc'],
   })
   const exited = once(child, 'exit')

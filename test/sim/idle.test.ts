@@ -8,7 +8,7 @@ import { createWorld } from '#sim/world/world.ts'
 import { createDriver } from './runner/in-process.ts'
 
 /** Timers and deliveries of all processes. One more loop of 100 ms in each replica or gateway exceeds it. */
-const EVENTS_PER_SECOND_MAX = 99_999
+const EVENTS_PER_SECOND_MAX = 1_210
 /** Allows for the network's delay, which also extends the timeout. */
 const EVICTION_MS_MAX = STATUS_TIMEOUT_MS.min + 20
 
