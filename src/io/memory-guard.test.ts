@@ -101,3 +101,22 @@ test('the guard counts every shortage but rate-limits the log lines', async () =
   )
   await close()
 })
+
+test('without requests, the guard samples less often the more memory is free', async () => {
+  for (const [limitMB, intervalMs] of [
+    [1_000, 100],
+    [2_000, 500],
+    [8_000, 1_000],
+  ] as const) {
+    await using scope = openScope('test')
+    const clock = createVirtualClock()
+    let reads = -1
+    const read = (): MemoryUse[] => (reads++, [{ source: 'system', usedBytes: 0, limitBytes: limitMB * MB }])
+    startMemoryGuard(
+      { memory: { read, reclaim() {} }, clock, log: silent, meter: createMeterRegistry() },
+      scope,
+    )
+    await clock.advance(2_000)
+    assert.equal(reads, 2_000 / intervalMs)
+  }
+})
