@@ -308,7 +308,7 @@ testBothBuilds('a halt without a frame does not report the frame of an earlier r
 /** Loops 500 times over memory, storage, a subcall and a precompile, and returns a sum that includes the block number. */
 const SUMMING = code(`500 JUMPDEST
   DUP1 SLOAD 0 MLOAD ADD NUMBER ADD 0 MSTORE DUP1 DUP1 SSTORE
-  32 32 0 0 ${toHex(address(2))} GAS STATICCALL POP 32 64 64 0 2 GAS STATICCALL POP
+  32 32 0 0 ${toHex(address(2))} GAS STATICCALL POP 32 64 2048 0 2 GAS STATICCALL POP
   1 SWAP1 SUB DUP1 3 JUMPI 96 0 RETURN`)
 
 testBothBuilds(

@@ -80,11 +80,10 @@ test('no precompile starts a thread pool, which would take CPU from light calls'
   assert.deepEqual(started, [])
 })
 
-/** Corrupts the implementation's output, and checks whether the call's output changes. */
+/** Corrupts the implementation's output, and checks whether the WebAssembly EVM's output changes. */
 function isHandledBy(implementation: NativeCode | undefined, one: Case): boolean {
   assert.ok(implementation !== undefined, 'the native code loads')
   const spoiled: NativeCode = {
-    ...implementation,
     precompile: (...given) => Math.min(implementation.precompile(...given), 4),
   }
   const outcome = withNativeCode(spoiled, () => callPrecompile(one))

@@ -46,7 +46,10 @@ export function linkedCrates(): Crate[] {
 /** Formats the list of crates, followed by each distinct licence text, including those of bundled C code. */
 export function licenceTexts(crates: readonly Crate[]): string {
   const licenceFiles = crates.flatMap(({ name, manifest_path }) =>
-    globSync('**/{LICENSE,LICENCE,COPYING,NOTICE}*', { cwd: dirname(manifest_path), withFileTypes: true })
+    globSync('**/{LICENSE,LICENCE,COPYING,COPYRIGHT,NOTICE}*', {
+      cwd: dirname(manifest_path),
+      withFileTypes: true,
+    })
       .filter((file) => file.isFile())
       .map((file) => ({ name, text: readFileSync(join(file.parentPath, file.name), 'utf8').trim() })),
   )

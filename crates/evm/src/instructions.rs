@@ -2,7 +2,7 @@
 //!
 //! Timeouts and time slices use fuel: the host is polled whenever the fuel runs out. Fuel is consumed with gas, across all
 //! frames. It is checked at every JUMPDEST, which each loop passes, at calls, and after instructions that may be slow. A
-//! precompile, which may take several milliseconds, uses up all fuel.
+//! precompile may take several milliseconds, so all but the cheapest use up all fuel.
 //!
 //! The host can answer a poll by suspending the execution. revm keeps all frames on the heap, so it is enough to leave
 //! the frame loop between two instructions (rules/mod.rs).

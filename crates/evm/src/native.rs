@@ -12,7 +12,7 @@ use crate::{
 };
 use revm::{
     interpreter::CallInputs,
-    precompile::{PrecompileHalt, PrecompileOutput},
+    precompile::{u64_to_address, PrecompileHalt, PrecompileOutput, PrecompileSpecId, Precompiles},
     primitives::{hardfork::SpecId, Bytes, B256},
 };
 use std::{cell::Cell, ptr::null, slice};
@@ -170,6 +170,17 @@ pub(crate) mod imports {
 
 pub(crate) fn read_code(hash: &B256) -> Result<Bytes, HostError> {
     prepare(Import::Code, [], &[hash.as_slice()]).bytes(&[]).map(Bytes::from).ok_or(HostError)
+}
+
+/// No precompile of this price runs for so long that the host would move it to another thread.
+const SHORT_GAS_MAX: u64 = 20_000;
+
+/// Runs a precompile without the round trip to the host, which takes longer than a hash does. Returns `None`, before any
+/// work, if it costs more than `gas` or `SHORT_GAS_MAX`.
+pub(crate) fn run_short_precompile(spec: SpecId, number: u16, gas: u64, input: &[u8]) -> Option<PrecompileOutput> {
+    let precompile = Precompiles::new(PrecompileSpecId::from_spec_id(spec)).get(&u64_to_address(number.into()))?;
+    let output = precompile.execute(input, gas.min(SHORT_GAS_MAX), 0).ok()?;
+    (!output.halt_reason().is_some_and(|reason| reason.is_oog())).then_some(output)
 }
 
 /// Has the WebAssembly module run a precompile that failed or costs too much for native code. Errors thus have a single

@@ -16,6 +16,8 @@ use revm::{
 const ECRECOVER: u16 = 1;
 /// The identity precompile only copies, which is cheaper than a call to the host.
 const IDENTITY: u16 = 4;
+/// Up to this price, the fuel of the call covers a precompile too.
+const UNPOLLED_GAS_MAX: u64 = 500;
 
 /// A precompile that differs from Ethereum's at the same fork.
 #[derive(Clone, PartialEq)]
@@ -103,7 +105,6 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
         else {
             return Ok(None);
         };
-        exhaust_fuel();
         let [.., high, low] = precompile.address().into_array();
         let number = u16::from_be_bytes([high, low]);
         let price = match version {
@@ -124,6 +125,10 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
                 _ => precompile.execute(&input, inputs.gas_limit, inputs.reservoir).map_err(|error| error.to_string())?,
             }
         };
+        // The host reports no gas if it has refused to run the precompile.
+        if !output.is_success() || !(1..=UNPOLLED_GAS_MAX).contains(&output.gas_used) {
+            exhaust_fuel();
+        }
         if let Some(gas) = price.filter(|_| output.halt_reason().is_none()) {
             output.gas_used = gas;
         }

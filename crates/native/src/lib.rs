@@ -1,4 +1,4 @@
-//! A Node addon that runs the EVM and revm's precompiles natively, the latter on libsecp256k1 and blst. It also provides
+//! A Node addon that runs the EVM and revm's precompiles natively, on libsecp256k1, blst, AWS-LC and mcl. It also provides
 //! keccak-256 and a few system calls. Only EVM instances have state, so all threads share the addon.
 //!
 //! It returns only successful precompile results. In every other case the WebAssembly module runs the precompile again,
@@ -6,6 +6,7 @@
 #![feature(alloc_error_hook)]
 
 mod allocator;
+mod crypto;
 pub mod evm;
 pub mod process;
 pub mod sockets;

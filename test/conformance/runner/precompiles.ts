@@ -54,12 +54,14 @@ const PRECOMPILES: Record<string, readonly [address: number, fork: Fork]> = {
 const ENOUGH_GAS = 1n << 50n
 /** Random inputs are derived from vectors up to this gas cost, and run with at most twice as much gas. */
 const DRAWN_GAS_MAX = 80_000
-/** The field moduli and group orders of secp256k1 and BN254. */
+/** The field moduli and group orders of secp256k1, BN254 and P-256. */
 const EDGES = [
   0xfffffffffffffffffffffffffffffffffffffffffffffffffffffffefffffc2fn,
   0xfffffffffffffffffffffffffffffffebaaedce6af48a03bbfd25e8cd0364141n,
   0x30644e72e131a029b85045b68181585d97816a916871ca8d3c208c16d87cfd47n,
   0x30644e72e131a029b85045b68181585d2833e84879b9709143e1f593f0000001n,
+  0xffffffff00000001000000000000000000000000ffffffffffffffffffffffffn,
+  0xffffffff00000000ffffffffffffffffbce6faada7179e84f3b9cac2fc632551n,
 ]
 
 export const IMPLEMENTATIONS: Readonly<Record<string, NativeCode | undefined>> = {
@@ -93,6 +95,11 @@ export function readCases(dir: string, file: string): Case[] {
     input: fromHex(`0x${vector.Input}`),
     gas: ENOUGH_GAS,
   }))
+}
+
+export function modexpInput(base: Uint8Array, exponent: Uint8Array, modulus: Uint8Array): Uint8Array {
+  const operands = [base, exponent, modulus]
+  return concatBytes(...operands.map(({ length }) => bigintTo(BigInt(length), 32)), ...operands)
 }
 
 interface Comparison {
