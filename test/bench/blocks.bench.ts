@@ -15,10 +15,9 @@ import { Lookup, type StateView } from '#chain/state-view.ts'
 import { NO_ROWS } from '#chain/trie/state-trie.ts'
 import { createSenderPool } from '#service/master/sender-pool.ts'
 import { executeBlock } from '#evm/block/execute-block.ts'
-import { bigintTo, toHex } from '#lib/bytes.ts'
+import { toHex } from '#lib/bytes.ts'
 import { openScope } from '#lib/scope.ts'
 import { needs, testData } from '#test/support/prerequisites.ts'
-import { callPrecompile, readCases } from '#test/conformance/runner/precompiles.ts'
 import {
   blockFiles,
   type Codes,
@@ -30,15 +29,6 @@ import { integerFlag, exitWithError } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 import { pin } from './pinned-process.ts'
 
-/** The precompiles to measure, as pairs of a public test vector file and the name of a vector in it. */
-const PRECOMPILES = [
-  ['ecRecover', 'ValidKey'],
-  ['modexp', 'eip_example1'],
-  ['bn256ScalarMul', 'cdetrio1'],
-  ['bn256Pairing', 'jeff1'],
-  ['pointEvaluation', 'pointEvaluation1'],
-] as const
-const CALLS = 50
 /**
  * Small blocks are repeated within a turn, because a single run of 50 µs would only measure the context
  * switch.
@@ -61,13 +51,10 @@ interface Row extends BenchRow {
 
 export const bench: Bench = {
   name: 'blocks',
-  summary: 'CPU time of mainnet blocks and expensive precompiles vs. geth’s state processor (requires Go)',
+  summary: 'CPU time of mainnet blocks vs. geth’s state processor (requires Go)',
   flags: ['dir', 'only', 'warm-ms'],
   async run({ quick, flags, log }) {
-    const { skip } = needs(
-      'precompiles',
-      ...(flags['dir'] === undefined ? (['mainnet-blocks'] as const) : []),
-    )
+    const { skip } = needs(...(flags['dir'] === undefined ? (['mainnet-blocks'] as const) : []))
     if (skip !== undefined) exitWithError('bench', skip)
     const { dir = testData('mainnet-blocks'), only = '' } = flags
     const rounds = quick ? 3 : 7
@@ -90,12 +77,7 @@ export const bench: Bench = {
     const sum = (figure: 'us' | 'geth_us'): number => rows.reduce((all, row) => all + row[figure], 0)
     const all = rowOf(`${rows.length} blocks`, sum('us'), sum('geth_us'))
     return {
-      rows: [
-        ...rows,
-        all,
-        ...(await measurePrecompiles(peer.send, rounds)),
-        await measureSenderRecovery(blocks),
-      ],
+      rows: [...rows, all, await measureSenderRecovery(blocks)],
       more: { ratio: all.ratio, worst: Math.max(...rows.map(({ ratio }) => ratio)) },
     }
   },
@@ -185,25 +167,6 @@ function copyRow(row: Uint8Array | undefined, out: Uint8Array): Lookup {
 }
 
 type Texts = Record<string, string>
-
-/**
- * Measures the precompiles. For Drover this is a whole `eth_call` without JSON, for geth only the precompile.
- */
-async function measurePrecompiles(geth: Geth, rounds: number): Promise<Row[]> {
-  const rows: Row[] = []
-  for (const [file, name] of PRECOMPILES) {
-    const cases = readCases(testData('precompiles'), `${file}.json`)
-    const call = cases.find(({ vector }) => vector?.Name === name) ?? assert.fail(`no vector ${name}`)
-    const command = {
-      precompile: toHex(bigintTo(BigInt(call.address), 20)),
-      input: toHex(call.input),
-      calls: CALLS,
-    }
-    const ours = () => assert.equal(callPrecompile(call).kind, 'returned')
-    rows.push(await measureAlternately(file, rounds, { calls: CALLS, ours, geth: () => geth(command) }))
-  }
-  return rows
-}
 
 /**
  * Measures sender recovery as `drover import` does it: in a pool thread, which decodes each transaction

@@ -1,5 +1,5 @@
 /**
- * Starts the servers of the fees benchmark: geth with a chain of full blocks, and a replica that has applied
+ * Starts the servers of the fees and precompiles benchmarks: geth with a chain of full blocks, and a replica that has applied
  * the same blocks from a feed.
  */
 import assert from 'node:assert/strict'

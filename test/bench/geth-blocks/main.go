@@ -29,12 +29,10 @@ import (
 	"github.com/holiman/uint256"
 )
 
-// An order loads a block or calls a precompile. Any other runs the loaded block, Calls times.
+// An order loads a block. Any other runs the loaded block, Calls times.
 type order struct {
-	Load       *record
-	Precompile *common.Address
-	Input      hexutil.Bytes
-	Calls      int
+	Load  *record
+	Calls int
 }
 
 func main() {
@@ -54,11 +52,6 @@ func main() {
 		case next.Load != nil:
 			loaded = next.Load
 			must(rlp.DecodeBytes(loaded.Block, &loaded.block))
-		case next.Precompile != nil:
-			for range next.Calls {
-				_, err := vm.PrecompiledContractsPrague[*next.Precompile].Run(next.Input)
-				must(err)
-			}
 		default:
 			for range next.Calls {
 				loaded.run()
