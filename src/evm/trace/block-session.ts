@@ -3,6 +3,7 @@
  * calls run first, then each transaction in order, optionally with a watcher.
  */
 import type { Block } from '#chain/block/frame.ts'
+import type { StateChanges } from '#chain/delta/delta.ts'
 import { StagedState } from '#chain/delta/staged-state.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
 import type { StateView } from '#chain/state-view.ts'
@@ -24,8 +25,10 @@ export interface Replay {
   readonly rules: Rules
   /** The state of the block's parent. */
   readonly view: StateView
-  /** If set, `view` is instead the state before this transaction, and `replayBlock` starts there. */
+  /** If set, `view` is instead the state before this transaction, and the replay starts there. */
   readonly startIndex?: number
+  /** The number of logs before `startIndex`. */
+  readonly logsBefore?: number
   readonly pace: Pace
 }
 
@@ -50,15 +53,15 @@ export function replayBlock<T>(replay: Replay, run: (next: NextTransaction) => T
 }
 
 /**
- * Replays the transactions before `index` and returns the resulting state with the number of logs that they
- * emitted, or a failure if state is missing.
+ * Replays the transactions before `index` and returns the resulting state with their changes and the number of
+ * their logs, or a failure if state is missing.
  *
  * @param index `end` replays all, followed by the system calls that collect requests (EIP-7685)
  */
 export function stateBeforeTransaction(
   replay: Replay,
   index: number | 'end',
-): { readonly view: StateView; readonly logs: number } | Failure {
+): { readonly view: StateView; readonly changes: StateChanges; readonly logs: number } | Failure {
   const { rules, pace } = replay
   const view = startState(replay)
   const evm = threadEvm()
@@ -68,7 +71,7 @@ export function stateBeforeTransaction(
   try {
     const next = inOrder(evm, replay)
     const count = index === 'end' ? replay.block.transactions.length : index
-    for (let i = 0; i < count && failure === undefined; i++) {
+    for (let i = replay.startIndex ?? 0; i < count && failure === undefined; i++) {
       pace()
       const outcome = next()
       if ('logs' in outcome) logs += outcome.logs.length
@@ -84,8 +87,9 @@ export function stateBeforeTransaction(
     if (!isComplete) evm.abandon()
   }
   const state = new StagedState(view)
-  state.apply(changesFrom(evm.finish(), view, rules))
-  return { view: state, logs }
+  const changes = changesFrom(evm.finish(), view, rules)
+  state.apply(changes)
+  return { view: state, changes, logs }
 }
 
 /** Returns the parent's state, with the irregular state change of the DAO fork if this is its block. */

@@ -22,6 +22,7 @@ import { ClientCalls } from '#replica/rpc/trace-state/client-calls.ts'
 import { type Position, PRESTATE_TRACER, PrestateView } from '#replica/rpc/trace-state/prestate-view.ts'
 import { prestateCalls, type RawCall } from '#replica/rpc/trace-state/prestate-call.ts'
 import { replayOf, stateAfter } from './replayed-block.ts'
+import { resumeReplay } from './resume-replay.ts'
 import { type TracedRange, traceTransactions } from './trace-block.ts'
 import type { Tracer, TracerDeps } from './tracer.ts'
 import {
@@ -135,7 +136,13 @@ function storeSource(context: RpcContext): TraceSource {
         header: replay.block.header,
         rules: replay.rules,
         ommers: () => snapshot.block(number)?.ommers ?? [],
-        trace: (tracing, output) => traceTransactions(context, replay, { ...tracing, ...range }, output),
+        trace: (tracing, output) =>
+          traceTransactions(
+            context,
+            resumeReplay(context, replay, range.first),
+            { ...tracing, ...range },
+            output,
+          ),
       }
     },
     withState: (number, calls, trace) => trace(stateAfter(context, number, calls)),

@@ -1,0 +1,119 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import '#test/support/wasm.ts'
+import type { Fork } from '#chain/fork/rules.ts'
+import { Lookup, type StateView } from '#chain/state-view.ts'
+import { contractAddressOf } from '#chain/transaction/sender.ts'
+import type { Transaction } from '#chain/transaction/transaction.ts'
+import { code } from '#evm/testing/bytecode.ts'
+import {
+  address,
+  createWorld,
+  nextBlock,
+  type WorldAccount,
+  type WorldTransaction,
+} from '#evm/testing/world.ts'
+import type { Replay } from '#evm/trace/block-session.ts'
+import { fromUtf8, toHex } from '#lib/bytes.ts'
+import { unpaced } from '#lib/pace.ts'
+import { createPrng } from '#lib/prng.ts'
+import { createResultCache } from '#replica/rpc/view/result-cache.ts'
+import { createTraceBudget } from '#replica/rpc/view/trace-output.ts'
+import { JsonBytes } from '#rpc/encode/json-bytes.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createTracer } from './create-tracer.ts'
+import { resumeReplay, STEP_TRANSACTIONS } from './resume-replay.ts'
+import { traceTransactions } from './trace-block.ts'
+
+const LAST = 4 * STEP_TRANSACTIONS + 3
+const COUNTER = code('0 SLOAD 1 ADD 0 SSTORE 0 0 LOG0')
+const CREATION = code(`${toHex(COUNTER)} 0 MSTORE ${COUNTER.length} ${32 - COUNTER.length} RETURN`)
+const ACCOUNTS: Record<number, WorldAccount> = {
+  1: { balance: 10n ** 20n },
+  2: { code: COUNTER },
+  3: { code: code('0 SLOAD ISZERO 0 SSTORE'), storage: { 0: 1n } },
+  4: { code: code('0 SLOAD SELFDESTRUCT'), storage: { 0: 77n }, balance: 5n },
+  5: {},
+  6: { code: code('1 0 SSTORE 0 0 LOG0 0 JUMP') },
+}
+const TRACERS = [
+  { tracer: 'callTracer', tracerConfig: { withLog: true } },
+  { tracer: 'prestateTracer', tracerConfig: { includeEmpty: true } },
+  { tracer: 'prestateTracer', tracerConfig: { diffMode: true } },
+]
+
+for (const fork of ['homestead', 'london', 'osaka', 'amsterdam'] as const)
+  test(`a resumed replay gives the same traces as one from the start of the block, in ${fork}`, () => {
+    const [replay, context] = [drawReplay(fork), createContext()]
+    assert.equal(resumeReplay(context, replay, LAST), replay)
+    for (let index = 0; index <= LAST; index++)
+      assert.equal(tracesOf(resumeReplay(context, replay, index), index), tracesOf(replay, index))
+    const unreadable = failingAt(0, replay.view, () => assert.fail('a cached step was executed'))
+    assert.equal(resumeReplay(context, { ...replay, view: unreadable }, LAST).startIndex, LAST - 3)
+  })
+
+test('resumeReplay caches nothing of a step in which a read throws or finds a key missing', () => {
+  const replay = drawReplay('osaka')
+  const expected = tracesOf(replay, LAST)
+  for (const fail of [() => assert.fail('unreadable'), () => Lookup.missing])
+    for (let reads = 0; reads < 16; reads++) {
+      const context = createContext()
+      resumeReplay(context, replay, LAST)
+      assert.throws(() =>
+        resumeReplay(context, { ...replay, view: failingAt(reads, replay.view, fail) }, LAST),
+      )
+      assert.equal(tracesOf(resumeReplay(context, replay, LAST), LAST), expected)
+    }
+})
+
+function createContext() {
+  const cache = createResultCache(1e6, createMeterRegistry())
+  return { cache, nowMs: () => 0, pace: unpaced, snapshot: { hasPartialState: true } }
+}
+
+/** Draws a block that calls the accounts above and an absent one, creates contracts and calls those. */
+function drawReplay(fork: Fork): Omit<Replay, 'pace'> {
+  const [world, prng, from] = [createWorld(ACCOUNTS, fork), createPrng(fork), address(1)]
+  const targets = [2, 3, 4, 5, 6, 7].map(address)
+  const drawn = Array.from({ length: LAST + 1 }, (_, nonce): WorldTransaction => {
+    if (nonce % 20 > 0) return { from, nonce, to: prng.pick(targets), value: prng.chance(0.2) ? 1n : 0n }
+    const creation = { from, nonce, data: CREATION }
+    targets.push(
+      contractAddressOf(
+        nextBlock(world, [creation]).transactions[0] as Transaction,
+        from,
+        undefined,
+      ) as Uint8Array,
+    )
+    return creation
+  })
+  const block = nextBlock(world, drawn)
+  const transactions = block.transactions.map((one) => ({
+    ...one,
+    type: 0 as const,
+    gasPrice: 2n * 10n ** 9n,
+  }))
+  return { rules: world.rules, view: world.view, block: { ...block, transactions } }
+}
+
+function failingAt(reads: number, view: StateView, fail: () => Lookup): StateView {
+  let left = reads
+  return {
+    account: (who, out) => (left-- > 0 ? view.account(who, out) : fail()),
+    slot: (who, key, out) => (left-- > 0 ? view.slot(who, key, out) : fail()),
+    code: (hash) => view.code(hash),
+    blockHash: (number, out) => view.blockHash(number, out),
+  }
+}
+
+function tracesOf(replay: Omit<Replay, 'pace'>, index: number): string {
+  const out = new JsonBytes()
+  for (const config of TRACERS)
+    traceTransactions(
+      createContext(),
+      replay,
+      { tracer: (deps) => createTracer(config, deps), first: index, last: index, around: (_, run) => run() },
+      { out, budget: createTraceBudget() },
+    )
+  return fromUtf8(out.view())
+}
