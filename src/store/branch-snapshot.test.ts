@@ -116,6 +116,7 @@ function dumpSnapshot(snapshot: Snapshot, last: number): unknown {
       number: hash && snapshot.numberOf(hash),
       block: snapshot.block(number),
       raw: snapshot.rawBlock(number),
+      summary: snapshot.blockSummary(number),
       receipts: snapshot.receipts(number),
       receiptList: snapshot.receiptList(number),
       state: number > last ? undefined : stateAt(snapshot, number),

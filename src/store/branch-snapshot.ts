@@ -23,6 +23,7 @@ import { blockSize } from './rows/block-size.ts'
 import { groupOf } from './rows/body-rows.ts'
 import { encodeLog, LOG_ADDRESS_AT, LOG_FIXED_BYTES } from './codec/receipt.ts'
 import type { ChangedKeys, RawBlock, Snapshot, StoredLog, StoredReceipt } from './snapshot.ts'
+import { summaryOf } from './stored-block.ts'
 import { proofsOf } from './trie/proofs.ts'
 
 const TOPIC_BYTES = 32
@@ -164,6 +165,12 @@ function blockReaders(snapshot: Snapshot, at: ReadAt) {
       ) ?? false,
     annex: (number) => at(number, blockAnnexOf, (n) => snapshot.annex(n)),
     rawBlock: (number, header) => at(number, annexedRawOf, (n) => snapshot.rawBlock(n, header)),
+    blockSummary: (number) =>
+      at(
+        number,
+        ({ block }) => summaryOf(rawOf(block)),
+        (n) => snapshot.blockSummary(n),
+      ),
     visitTransactions: (number, visit) =>
       at(
         number,
@@ -220,11 +227,11 @@ function receiptReaders(snapshot: Snapshot, at: ReadAt) {
           ),
         (n) => snapshot.receiptList(n),
       ),
-    receipt: (number, index, list) =>
+    receipt: (number, index) =>
       at(
         number,
         (frame) => receiptsOf(frame)[index] as StoredReceipt,
-        (n) => snapshot.receipt(n, index, list),
+        (n) => snapshot.receipt(n, index),
       ),
     logs: (number, visit) =>
       at(

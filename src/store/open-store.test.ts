@@ -136,10 +136,8 @@ test('Snapshot.receipt agrees with Snapshot.receipts for logs of any length', ()
     all.map((receipt) => receipt.logs),
     logs,
   )
-  const list = snapshot.receiptList(1)
-  assert.ok(list)
-  for (const [index, receipt] of all.entries()) assert.deepEqual(snapshot.receipt(1, index, list), receipt)
-  assert.equal(snapshot.receipt(1, all.length, list), undefined)
+  for (const [index, receipt] of all.entries()) assert.deepEqual(snapshot.receipt(1, index), receipt)
+  assert.equal(snapshot.receipt(1, all.length), undefined)
   const context = snapshot.logContext(1)
   assert.equal(context?.hash, snapshot.hashAt(1))
   assert.equal(context?.timestamp, snapshot.header(1)?.timestamp)

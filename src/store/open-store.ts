@@ -61,6 +61,7 @@ import { StateCache } from './state-cache.ts'
 import type { Store } from './store.ts'
 import {
   readBlockFrame,
+  readBlockSummary,
   readRawBlock,
   readStoredBlock,
   readStoredReceipt,
@@ -338,6 +339,7 @@ function bindSnapshot(
     isWithoutRules: (number) => hasHeader(number) && isWithoutRules(tx, number),
     annex: (number) => (hasHeader(number) ? readBlockAnnex(tx, number) : undefined),
     rawBlock: (number, header) => (hasBlock(number) ? readRawBlock(tx, number, compress, header) : undefined),
+    blockSummary: (number) => (hasBlock(number) ? readBlockSummary(tx, number, compress) : undefined),
     visitTransactions(number, visit) {
       for (const group of hasBlock(number) ? readGroups(tx, number, compress) : [])
         visitTransactions(group, visit)
@@ -353,7 +355,8 @@ function bindSnapshot(
       return list && decodeGasUsed(list)
     },
     receiptList: (number) => (hasBlock(number) ? readReceiptList(tx, number, compress) : undefined),
-    receipt: (number, index, list) => readStoredReceipt(tx, { number, index }, { list, logRow }),
+    receipt: (number, index) =>
+      hasBlock(number) ? readStoredReceipt(tx, { number, index }, { compress, logRow }) : undefined,
     transaction: (hash: Hash32) => findTransaction(tx, hash, hasBlock),
     logs(number, visit, firstIndex) {
       if (hasBlock(number)) visitLogs(tx, number, visit, logRow, firstIndex)

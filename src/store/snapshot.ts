@@ -153,6 +153,8 @@ export interface Snapshot {
    * Pass `header` if it is known.
    */
   rawBlock(number: number, header?: Header): RawBlock | undefined
+  /** Reads what a block has beside its header and transactions, at a cost that does not depend on their number. */
+  blockSummary(number: number): BlockSummary | undefined
   /** Visits a block's transactions in order, without copying. The cheapest way to read a few fields. */
   visitTransactions(number: number, visit: TransactionVisitor): void
   /**
@@ -171,9 +173,10 @@ export interface Snapshot {
   receipts(number: number, pace?: Pace): readonly StoredReceipt[] | undefined
   /** Reads the gas used by each transaction of a block, which is much cheaper than reading its receipts. */
   gasUsed(number: number): readonly number[] | undefined
-  /** Reads a block's encoded receipts, from which `receipt` decodes single ones. */
+  /** Reads a block's encoded receipts. */
   receiptList(number: number): Uint8Array | undefined
-  receipt(number: number, index: number, list: Uint8Array): StoredReceipt | undefined
+  /** Reads one receipt with its logs, at a cost that does not depend on the size of its block. */
+  receipt(number: number, index: number): StoredReceipt | undefined
   /** The position of a transaction on the canonical chain. */
   transaction(hash: Hash32): { readonly number: number; readonly index: number } | undefined
   /**
@@ -223,6 +226,10 @@ export interface StoredBlock {
   readonly extraElements?: readonly Uint8Array[]
   /** Length of the block's RLP, for `size` in eth_getBlock. */
   readonly size: number
+}
+
+export interface BlockSummary extends Omit<StoredBlock, 'header' | 'transactions' | 'senders'> {
+  readonly transactionCount: number
 }
 
 export interface RawBlock extends Omit<StoredBlock, 'transactions'> {

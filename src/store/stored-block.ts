@@ -11,12 +11,17 @@ import { type Pace, unpaced } from '#lib/pace.ts'
 import type { Compressor } from '#io/compress.ts'
 import type { ReadTx } from '#io/storage/key-value.ts'
 import { blockSize } from './rows/block-size.ts'
-import { type Provenance, readBody } from './rows/body-rows.ts'
+import { type Provenance, readBody, readBodySummary } from './rows/body-rows.ts'
 import { decodeTransactionAnnex, withRawReceipt } from './codec/annex.ts'
-import { readBlockAnnex, readHeader, readReceiptRows, readTransactionHashes } from './rows/chain-rows.ts'
-import { decodeReceipt } from './codec/receipt.ts'
+import {
+  readBlockAnnex,
+  readHeader,
+  readReceiptRow,
+  readReceiptRows,
+  readTransactionHashes,
+} from './rows/chain-rows.ts'
 import { copyLog, type LogRow, visitLogs, visitSomeLogs } from './log-index/log-rows.ts'
-import type { RawBlock, StoredBlock, StoredReceipt } from './snapshot.ts'
+import type { BlockSummary, RawBlock, StoredBlock, StoredReceipt } from './snapshot.ts'
 
 type Reads = Pick<ReadTx, 'get' | 'seek' | 'next'>
 
@@ -44,6 +49,30 @@ export function readRawBlock(
   return { ...block, hashes: hashes.slice(0, block.transactions.length), size: blockSize(block) }
 }
 
+/** Implements `Snapshot.blockSummary`. */
+export function readBlockSummary(tx: Reads, number: number, compress: Compressor): BlockSummary | undefined {
+  const summary = readBodySummary(tx, number, compress)
+  if (summary === undefined) {
+    const block = readRawBlock(tx, number, compress)
+    return block && summaryOf(block)
+  }
+  const { count, size, last } = summary
+  return summaryOf({ ...last, ommers: last.ommers.map((rlp) => headerFromRlp(rlp)), size }, count)
+}
+
+export function summaryOf(
+  { transactions, ommers, withdrawals, extraElements, size }: Omit<RawBlock, 'header' | 'hashes'>,
+  transactionCount = transactions.length,
+): BlockSummary {
+  return {
+    transactionCount,
+    ommers,
+    size,
+    ...(withdrawals && { withdrawals }),
+    ...(extraElements && { extraElements }),
+  }
+}
+
 export function readStoredReceipts(
   tx: Reads,
   number: number,
@@ -67,16 +96,16 @@ export function readStoredReceipts(
   })
 }
 
-/** Reads one receipt of an encoded list, with its logs. */
+/** Reads one receipt, with its logs. */
 export function readStoredReceipt(
   tx: Reads,
   { number, index }: { readonly number: number; readonly index: number },
-  { list, logRow }: { readonly list: Uint8Array; readonly logRow: LogRow },
+  { compress, logRow }: { readonly compress: Compressor; readonly logRow: LogRow },
 ): StoredReceipt | undefined {
-  const found = decodeReceipt(list, index)
+  const found = readReceiptRow(tx, { number, index }, compress)
   if (found === undefined) return undefined
-  const { row, gasBefore, firstLogIndex } = found
-  const { type, outcome, cumulativeGasUsed, logCount, contractAddress, extra } = row
+  const { gasBefore, firstLogIndex } = found.position
+  const { type, outcome, cumulativeGasUsed, logCount, contractAddress, extra } = found.row
   const logs: Log[] = []
   const indexes: number[] = []
   for (let i = 0; i < logCount; i++) indexes.push(firstLogIndex + i)

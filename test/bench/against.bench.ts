@@ -90,6 +90,6 @@ async function loadWorkloads(project: string) {
       const context = createReceiptContext(block.header)
       const receiptsJson = () =>
         encodedJson((out) => sources.forEach((one) => writeReceipt(out, context, one))).free?.()
-      return { execute, receiptsJson, blockJson: () => encodedBlock(stored, 'full').free?.() }
+      return { execute, receiptsJson, blockJson: () => encodedBlock(stored).free?.() }
     })
 }

@@ -4,54 +4,56 @@
  */
 import type { Withdrawal } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
-import { toHex } from '#lib/bytes.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
-import { headerJson, quantityText, withdrawalJson } from './encode.ts'
+import { headerJson, withdrawalJson } from './encode.ts'
 import type { EncodedResult } from '#rpc/response.ts'
-import { encodedJson, JSON_TEXT, type JsonBytes } from './json-bytes.ts'
+import { encodedJson, JSON_TEXT, type JsonBytes, memberNames } from './json-bytes.ts'
 import { type TransactionContext, createTransactionContext, writeTransaction } from './transaction-bytes.ts'
 
-/** A block whose transactions are still in their canonical encoding. */
-export interface RawBlockData {
+/** A block with only the hashes of its transactions. */
+export interface BlockWithHashes {
   readonly header: Header
-  /** `hashes`, `transactions` and `senders` have the same length and order. */
   readonly hashes: readonly Uint8Array[]
-  readonly transactions: readonly Uint8Array[]
-  readonly senders: readonly Uint8Array[]
   readonly ommers: readonly Header[]
   readonly withdrawals?: readonly Withdrawal[]
   readonly size: number
+}
+
+/** A block whose transactions are still in their canonical encoding. */
+export interface RawBlockData extends BlockWithHashes {
+  /** `hashes`, `transactions` and `senders` have the same length and order. */
+  readonly transactions: readonly Uint8Array[]
+  readonly senders: readonly Uint8Array[]
   readonly extraOf?: TransactionContext['extraOf']
 }
 
 /**
- * Encodes a block as the result of `eth_getBlockBy*`, with full transactions or their hashes.
+ * Encodes a block as the result of `eth_getBlockBy*`, with full transactions if it has them.
  *
  * @param pace called before each full transaction; it may throw to stop the encoding
  */
-export function encodedBlock(
-  block: RawBlockData,
-  transactions: 'full' | 'hashes',
-  pace: Pace = unpaced,
-): EncodedResult {
-  return encodedJson((out) => writeBlock(out, block, { transactions, pace }))
-}
-
-function writeBlock(
-  out: JsonBytes,
-  block: RawBlockData,
-  { transactions, pace }: { readonly transactions: 'full' | 'hashes'; readonly pace: Pace },
-): void {
+export function encodedBlock(block: BlockWithHashes | RawBlockData, pace: Pace = unpaced): EncodedResult {
   const { header, hashes, ommers, size, withdrawals } = block
-  const head = JSON.stringify({ ...headerJson(header), size: quantityText(size) })
-  out.text(`${head.slice(0, -1)},"transactions":[`)
-  if (transactions === 'full') writeTransactions(out, block, pace)
-  else out.text(hashes.map((hash) => `"${toHex(hash)}"`).join())
-  const tail = {
-    uncles: ommers.map(({ hash }) => hash),
-    ...(withdrawals && { withdrawals: withdrawals.map(withdrawalJson) }),
+  return encodedJson((out) => {
+    out.text(JSON.stringify(headerJson(header)).slice(0, -1))
+    out.put(N.size).integer(size).put(N.transactions).put(JSON_TEXT.openList)
+    if ('transactions' in block) writeTransactions(out, block, pace)
+    else writeHashes(out, hashes)
+    const tail = {
+      uncles: ommers.map(({ hash }) => hash),
+      ...(withdrawals && { withdrawals: withdrawals.map(withdrawalJson) }),
+    }
+    out.text(`],${JSON.stringify(tail).slice(1)}`)
+  })
+}
+const N = memberNames('size', 'transactions')
+
+/** Writes hashes as the elements of a JSON array. */
+export function writeHashes(out: JsonBytes, hashes: readonly Uint8Array[]): void {
+  for (let i = 0; i < hashes.length; i++) {
+    if (i > 0) out.put(JSON_TEXT.comma)
+    out.hex(hashes[i] as Uint8Array)
   }
-  out.text(`],${JSON.stringify(tail).slice(1)}`)
 }
 
 function writeTransactions(

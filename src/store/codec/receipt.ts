@@ -43,25 +43,37 @@ export function encodeReceipts(
   return out.done()
 }
 
-/**
- * Decodes one receipt of an encoded list, with the cumulative gas and log count of the receipts before it.
- * Returns undefined if `index` is out of range.
- */
-export function decodeReceipt(
-  bytes: Uint8Array,
-  index: number,
-): { readonly row: ReceiptRow; readonly gasBefore: bigint; readonly firstLogIndex: number } | undefined {
-  if (index >= getU32(bytes, 0)) return undefined
-  let at = 4
+/** The offset of a receipt in its encoded list, and the totals of the receipts before it. */
+export interface ReceiptPosition {
+  readonly at: number
+  readonly firstLogIndex: number
+  readonly gasBefore: bigint
+}
+
+export const FIRST_RECEIPT: ReceiptPosition = { at: 4, firstLogIndex: 0, gasBefore: 0n }
+
+/** Returns the position `count` receipts after `from`, or at the end of `bytes` if that comes first. */
+export function skipReceipts(bytes: Uint8Array, from: ReceiptPosition, count: number): ReceiptPosition {
+  let { at, firstLogIndex } = from
   let gasAt: number | undefined
-  let firstLogIndex = 0
-  for (let i = 0; i < index; i++) {
+  for (let i = 0; i < count && at < bytes.length; i++) {
     gasAt = at + (bytes[at + 1] === STATE_ROOT ? 34 : 2)
     firstLogIndex += getU32(bytes, gasAt + 8)
     at = gasAt + 13 + tailBytes(bytes[gasAt + 12] as number)
   }
-  const gasBefore = gasAt === undefined ? 0n : new ByteReader(bytes, gasAt).u64()
-  return { row: readRow(new ByteReader(bytes, at)), gasBefore, firstLogIndex }
+  return gasAt === undefined ? from : { at, firstLogIndex, gasBefore: new ByteReader(bytes, gasAt).u64() }
+}
+
+/** Decodes the receipt `count` receipts after `from`, or returns undefined if `bytes` ends before it. */
+export function decodeReceipt(
+  bytes: Uint8Array,
+  from: ReceiptPosition,
+  count: number,
+): { readonly row: ReceiptRow; readonly position: ReceiptPosition } | undefined {
+  const position = skipReceipts(bytes, from, count)
+  return position.at < bytes.length
+    ? { row: readRow(new ByteReader(bytes, position.at)), position }
+    : undefined
 }
 
 /** Decodes only the gas used by each receipt of an encoded list. */
@@ -80,13 +92,8 @@ export function decodeGasUsed(bytes: Uint8Array): number[] {
 
 /** Counts the receipts of an encoded list and their logs, without decoding them. */
 export function countReceiptsAndLogs(bytes: Uint8Array): number {
-  let count = getU32(bytes, 0)
-  for (let left = count, at = 4; left > 0; left--) {
-    const gasAt = at + (bytes[at + 1] === STATE_ROOT ? 34 : 2)
-    count += getU32(bytes, gasAt + 8)
-    at = gasAt + 13 + tailBytes(bytes[gasAt + 12] as number)
-  }
-  return count
+  const count = getU32(bytes, 0)
+  return count + skipReceipts(bytes, FIRST_RECEIPT, count).firstLogIndex
 }
 
 export function decodeReceipts(bytes: Uint8Array): ReceiptRow[] {

@@ -5,7 +5,7 @@
  */
 import type { Log } from '#chain/transaction/receipt.ts'
 import { assert } from '#lib/assert.ts'
-import { release } from '#lib/bytes.ts'
+import { copyOf, release } from '#lib/bytes.ts'
 import type { ReadTx, Row } from '#io/storage/key-value.ts'
 import { getU32, putU32, u32 } from '#store/codec/bytes.ts'
 import { LOG_ADDRESS_AT, LOG_FIXED_BYTES } from '#store/codec/receipt.ts'
@@ -112,12 +112,13 @@ export function visitSomeLogs(
 
 /** Copies a stored log into a `Log` that stays valid after the visitor returns. */
 export function copyLog({ bytes, addressAt, topicsAt, topicCount, dataAt, dataTo }: StoredLog): Log {
-  const own = bytes.slice(addressAt, dataTo)
-  const view = (from: number, to: number): Uint8Array => own.subarray(from - addressAt, to - addressAt)
   const topics: Uint8Array[] = []
-  for (let i = 0; i < topicCount; i++)
-    topics.push(view(topicsAt + TOPIC_BYTES * i, topicsAt + TOPIC_BYTES * (i + 1)))
-  return { address: view(addressAt, topicsAt), topics, data: view(dataAt, dataTo) }
+  for (let i = 0; i < topicCount; i++) topics.push(copyOf(bytes, topicsAt + TOPIC_BYTES * i, TOPIC_BYTES))
+  return {
+    address: copyOf(bytes, addressAt, topicsAt - addressAt),
+    topics,
+    data: copyOf(bytes, dataAt, dataTo - dataAt),
+  }
 }
 
 function seekLog(tx: Seeks, number: number, logIndex: number): Row {

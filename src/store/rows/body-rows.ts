@@ -1,20 +1,26 @@
 /**
  * Stores block bodies. Transactions are compressed in groups, so that reading one decompresses only a few
- * others. Each group is encoded as a body of its own, and the last group includes the ommers and withdrawals.
+ * others. Each group is encoded as a body of its own. The last group has the ommers and withdrawals, and no transactions.
+ * The index has what would otherwise take a pass over the whole block.
  *
- *     value = provenance 35 ‖ 0xff ‖ group count 4 ‖ offset of each group and of the end, 4 each ‖ groups
+ *     value = provenance 35 ‖ 0xff ‖ group count 4 ‖ offset of each group and of the end, 4 each ‖ index ‖ groups
+ *     index = transaction count 4 ‖ block size 4 ‖ position of each group's first receipt
+ *     position = offset in the list of receipts 4 ‖ logs before it 4 ‖ gas before it 8
  *
- * A small body is `provenance 35 ‖ its only group`.
+ * A small body is `provenance 35 ‖ its only group`. Earlier releases wrote no index, and had transactions in the last
+ * group. They follow the offsets, and so can read this layout too.
  */
 import { type Block, type Frame, LEVELS, SOURCES } from '#chain/block/frame.ts'
 import { assert } from '#lib/assert.ts'
-import { concatBytes } from '#lib/bytes.ts'
+import { concatBytes, copyOf } from '#lib/bytes.ts'
 import type { Compressor } from '#io/compress.ts'
 import type { ReadTx } from '#io/storage/key-value.ts'
 import { type Body, decodeBody, encodeBody } from '#store/codec/body.ts'
-import { ByteReader, getU32, u32 } from '#store/codec/bytes.ts'
+import { ByteReader, ByteWriter, getU32, u32 } from '#store/codec/bytes.ts'
+import { FIRST_RECEIPT, type ReceiptPosition, skipReceipts } from '#store/codec/receipt.ts'
 import { getParts, getRange, partKey } from '#store/parts.ts'
 import type { Status } from '#store/meta.ts'
+import { blockSize } from './block-size.ts'
 
 export const GROUP_TRANSACTIONS = 32
 
@@ -23,6 +29,10 @@ const PROVENANCE_BYTES = 35
 /** Marks a body with several groups. It takes the position of the codec byte. */
 const GROUPED = 0xff
 const OFFSETS_AT = PROVENANCE_BYTES + 5
+const TOTALS_BYTES = 8
+const POSITION_BYTES = 16
+/** The length of what `pack` puts before the bytes. */
+export const PACK_PREFIX_BYTES = 5
 
 type Gets = Pick<ReadTx, 'get'>
 
@@ -34,26 +44,89 @@ export interface Group<T = Uint8Array> extends Pick<Body, 'senders' | 'annexes'>
 /** Facts about a frame that are stored so that undo can return the original frame. */
 export type Provenance = Pick<Frame, 'senders' | 'source' | 'level' | 'deltaHash'>
 
+/** @param receipts the block's encoded list of receipts */
 export function bodyValue(
   frame: Provenance & { readonly block: Block & Pick<Body, 'annexes'> },
+  receipts: Uint8Array,
   compress: Compressor,
 ): Uint8Array {
   const { block } = frame
-  const count = Math.max(1, Math.ceil(block.transactions.length / GROUP_TRANSACTIONS))
-  const groups = Array.from({ length: count }, (_, i) => {
-    const rest = i === count - 1 ? block : { header: block.header, ommers: [] }
-    return pack(encodeBody({ ...rest, ...groupOf(block, i) }), compress)
-  })
-  if (count === 1) return concatBytes(encodeProvenance(frame), ...groups)
-  let at = OFFSETS_AT + 4 * (count + 1)
+  const last = Math.ceil(block.transactions.length / GROUP_TRANSACTIONS)
+  if (last <= 1) return concatBytes(encodeProvenance(frame), pack(encodeBody(block), compress))
+  const groups = Array.from({ length: last }, (_, i) =>
+    pack(encodeBody({ header: block.header, ommers: [], ...groupOf(block, i) }), compress),
+  )
+  groups.push(pack(encodeBody({ ...block, ...groupOf(block, last) })))
+  const index = encodeIndex(block, receipts, groups.length)
+  let at = indexAt(groups.length) + index.length
   const offsets = [at, ...groups.map(({ length }) => (at += length))]
   return concatBytes(
     encodeProvenance(frame),
     Uint8Array.of(GROUPED),
-    u32(count),
+    u32(groups.length),
     ...offsets.map(u32),
+    index,
     ...groups,
   )
+}
+
+function encodeIndex(block: Block, receipts: Uint8Array, groupCount: number): Uint8Array {
+  const out = new ByteWriter(TOTALS_BYTES + POSITION_BYTES * groupCount)
+  out.u32(block.transactions.length)
+  out.u32(blockSize({ ...block, transactions: block.transactions.map(({ raw }) => raw) }))
+  for (let i = 0, position = FIRST_RECEIPT; i < groupCount; i++) {
+    out.u32(position.at)
+    out.u32(position.firstLogIndex)
+    out.u64(position.gasBefore)
+    position = skipReceipts(receipts, position, GROUP_TRANSACTIONS)
+  }
+  return out.done()
+}
+
+function indexAt(groupCount: number): number {
+  return OFFSETS_AT + 4 * (groupCount + 1)
+}
+
+/** Returns a reader for `length` bytes of a body's index, or undefined if there is no index or it is shorter. */
+function readIndex(
+  tx: Gets,
+  number: number,
+  { at, length }: { readonly at: number; readonly length: number },
+): ByteReader | undefined {
+  const row = tx.get('bodies', partKey(u32(number), 0))
+  if (row?.[PROVENANCE_BYTES] !== GROUPED) return undefined
+  const from = indexAt(getU32(row, PROVENANCE_BYTES + 1)) + at
+  const to = from + length
+  if (to > getU32(row, OFFSETS_AT)) return undefined
+  return new ByteReader(
+    to <= row.length ? copyOf(row, from, length) : getRange(tx, 'bodies', u32(number), { from, to }),
+  )
+}
+
+/** Reads the totals and the last group of a body, or returns undefined if it has no index. */
+export function readBodySummary(
+  tx: Gets,
+  number: number,
+  compress: Compressor,
+): { readonly count: number; readonly size: number; readonly last: Body } | undefined {
+  const index = readIndex(tx, number, { at: 0, length: TOTALS_BYTES })
+  if (index === undefined) return undefined
+  const count = index.u32()
+  const group = Math.ceil(count / GROUP_TRANSACTIONS)
+  return { count, size: index.u32(), last: readGroup(tx, { number, group }, compress) }
+}
+
+/** Locates a group's receipts in the block's list, or returns undefined if the index does not have them. */
+export function locateReceipts(
+  tx: Gets,
+  number: number,
+  group: number,
+): (ReceiptPosition & { readonly to: number }) | undefined {
+  const index = readIndex(tx, number, {
+    at: TOTALS_BYTES + POSITION_BYTES * group,
+    length: POSITION_BYTES + 4,
+  })
+  return index && { at: index.u32(), firstLogIndex: index.u32(), gasBefore: index.u64(), to: index.u32() }
 }
 
 export function readBody(
@@ -97,11 +170,11 @@ export function readGroup(
   tx: Gets,
   { number, group }: { readonly number: number; readonly group: number },
   compress: Compressor,
-): Group {
+): Body {
   const range = (from: number, to: number): Uint8Array => getRange(tx, 'bodies', u32(number), { from, to })
   const head = range(PROVENANCE_BYTES, OFFSETS_AT)
   const isGrouped = head[0] === GROUPED
-  if (group >= (isGrouped ? getU32(head, 1) : 1)) return { senders: [], transactions: [] }
+  if (group >= (isGrouped ? getU32(head, 1) : 1)) return { senders: [], transactions: [], ommers: [] }
   if (!isGrouped) return decodeBody(readGroups(tx, number, compress)[0] as Uint8Array)
   const offsets = range(OFFSETS_AT + 4 * group, OFFSETS_AT + 4 * group + 8)
   return decodeBody(unpack(range(getU32(offsets, 0), getU32(offsets, 4)), compress))
@@ -151,5 +224,5 @@ export function pack(raw: Uint8Array, compress?: Compressor): Uint8Array {
 export function unpack(packed: Uint8Array, compress: Compressor): Uint8Array {
   const codec = CODECS[packed[0] as number]
   assert(codec !== undefined, 'a packed row must have a known codec')
-  return compress.decompress(codec, packed.subarray(5), getU32(packed, 1))
+  return compress.decompress(codec, packed.subarray(PACK_PREFIX_BYTES), getU32(packed, 1))
 }

@@ -13,9 +13,23 @@ import { concatBytes, equalBytes, fromHex, toHex } from '#lib/bytes.ts'
 import type { Compressor } from '#io/compress.ts'
 import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { getU32, putU32, u32 } from '#store/codec/bytes.ts'
-import { decodeReceipts, encodeLog, encodeReceipts, type ReceiptRow } from '#store/codec/receipt.ts'
+import {
+  decodeReceipt,
+  decodeReceipts,
+  encodeLog,
+  encodeReceipts,
+  FIRST_RECEIPT,
+  type ReceiptRow,
+} from '#store/codec/receipt.ts'
 import { getParts, getRange, PART_BYTES, partKey, appendParts, removeParts } from '#store/parts.ts'
-import { bodyValue, pack, unpack } from './body-rows.ts'
+import {
+  bodyValue,
+  GROUP_TRANSACTIONS,
+  locateReceipts,
+  pack,
+  PACK_PREFIX_BYTES,
+  unpack,
+} from './body-rows.ts'
 import {
   type BlockAnnex,
   blockAnnexIn,
@@ -55,13 +69,13 @@ export function putBlock(into: BlockSink, frame: Omit<Frame, 'delta'>, compress:
   const hashes = [...transactions.map((transaction) => transaction.hash), ...uncommitted]
   putHeader(into, header, { hashes, annex })
   const body = annex ? { ...frame.block, annexes: encodeTransactionAnnexes(frame) } : frame.block
-  appendParts(into, 'bodies', block, bodyValue({ ...frame, block: body }, compress))
   const created = transactions.map((transaction, i) =>
     contractAddressOf(transaction, senders[i] as Address, frame.receipts[i]),
   )
-  // Not compressed: a receipt takes 15 bytes here, and decompressing the list would cost more than the rest
-  // of a response.
-  appendParts(into, 'receipts', block, pack(encodeReceipts(frame.receipts, created)))
+  const receipts = encodeReceipts(frame.receipts, created)
+  appendParts(into, 'bodies', block, bodyValue({ ...frame, block: body }, receipts, compress))
+  // Not compressed: a receipt takes 15 bytes here, and the body's index points into the list.
+  appendParts(into, 'receipts', block, pack(receipts))
   const key = logPrefix(header.number, 0)
   let logIndex = 0
   frame.receipts.forEach((receipt, index) => {
@@ -157,6 +171,25 @@ export function readNumber(tx: Gets, hash: BlockHash): number | undefined {
 export function readReceiptRows(tx: Gets, number: number, compress: Compressor): ReceiptRow[] | undefined {
   const bytes = readReceiptList(tx, number, compress)
   return bytes && decodeReceipts(bytes)
+}
+
+/** Reads one receipt. If the body has an index, only the receipts of its group are read. */
+export function readReceiptRow(
+  tx: Gets,
+  { number, index }: { readonly number: number; readonly index: number },
+  compress: Compressor,
+): ReturnType<typeof decodeReceipt> {
+  const group = locateReceipts(tx, number, Math.floor(index / GROUP_TRANSACTIONS))
+  if (group === undefined) {
+    const list = readReceiptList(tx, number, compress)
+    return list && decodeReceipt(list, FIRST_RECEIPT, index)
+  }
+  const { at, to, firstLogIndex, gasBefore } = group
+  const bytes = getRange(tx, 'receipts', u32(number), {
+    from: PACK_PREFIX_BYTES + at,
+    to: PACK_PREFIX_BYTES + to,
+  })
+  return decodeReceipt(bytes, { at: 0, firstLogIndex, gasBefore }, index % GROUP_TRANSACTIONS)
 }
 
 /** Reads the encoded list of all receipts of a block. */

@@ -2,9 +2,8 @@
 import { blobBaseFee } from '#chain/block/fees.ts'
 import type { Rules } from '#chain/fork/rules.ts'
 import type { Header } from '#chain/header/header.ts'
-import { assert } from '#lib/assert.ts'
 import type { EncodedResult } from '#rpc/response.ts'
-import { encodedBlock } from '#rpc/encode/block-bytes.ts'
+import { type BlockWithHashes, encodedBlock } from '#rpc/encode/block-bytes.ts'
 import { headerJson, type Json, ommerJson, quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
 import {
@@ -19,10 +18,11 @@ import {
 } from '#rpc/decode/params.ts'
 import { encodedJson, type JsonBytes, jsonBytes } from '#rpc/encode/json-bytes.ts'
 import { type ReceiptContext, createReceiptContext, writeReceipt } from '#rpc/encode/receipt-bytes.ts'
+import { createTransactionContext, type TransactionContext } from '#rpc/encode/transaction-bytes.ts'
 import type { BlockAnnex } from '#store/codec/annex.ts'
 import { countReceiptsAndLogs } from '#store/codec/receipt.ts'
 import { GROUP_TRANSACTIONS } from '#store/rows/body-rows.ts'
-import type { RawBlock, StoredReceipt } from '#store/snapshot.ts'
+import type { BlockSummary, StoredReceipt } from '#store/snapshot.ts'
 import {
   forwardByRules,
   type RpcContext,
@@ -82,25 +82,6 @@ function requestedBlock(context: RpcContext, params: unknown, selector: typeof N
   return blockResult(context, ...readParams(params, selector, FULL))
 }
 
-export function blockAt(context: RpcContext, selector: BlockSelector): RawBlock | undefined {
-  const { cache, snapshot } = context
-  const number = findNumber(context, selector)
-  if (number === undefined) return undefined
-  return cache.get(`block ${snapshot.hashAt(number)}`, () => {
-    const block = snapshot.rawBlock(number)
-    return (
-      block && {
-        ...block,
-        heldBytes: block.size + annexBytes(block) + block.transactions.length * TRANSACTION_VIEWS_BYTES,
-      }
-    )
-  })
-}
-
-function annexBytes({ annexes = [] }: RawBlock): number {
-  return annexes.reduce((sum, { length }) => sum + length, 0)
-}
-
 /**
  * Memory per transaction: the views of its bytes, hash and sender, and the bloom data cached for its logs.
  */
@@ -114,25 +95,24 @@ export interface LoadedTransaction {
   readonly sender: Uint8Array
   readonly index: number
   readonly annex: Uint8Array | undefined
-  readonly block: BlockEncoding & {
-    /** The block's receipts in their stored encoding. */
-    readonly receipts: Uint8Array
-  }
+  readonly block: BlockEncoding
 }
 
-/** What the receipts of a block are encoded with: the block's annex if it has one, and otherwise its rules. */
+/** What a block's transactions and receipts are encoded with: its annex if it has one, and otherwise its rules. */
 interface BlockEncoding {
   readonly header: Header
   readonly annex: BlockAnnex | undefined
+  readonly transactionContext: TransactionContext
   readonly receiptContext: ReceiptContext
   readonly blobGasPrice: bigint | undefined
 }
 
 function encodingOf(context: RpcContext, header: Header): BlockEncoding {
   const annex = context.snapshot.annex(header.number)
+  const transactionContext = createTransactionContext(header)
   if (annex !== undefined) {
     const receiptContext = createReceiptContext(header, undefined, annex.changes)
-    return { header, annex, receiptContext, blobGasPrice: undefined }
+    return { header, annex, transactionContext, receiptContext, blobGasPrice: undefined }
   }
   const { config } = context
   const rules =
@@ -141,6 +121,7 @@ function encodingOf(context: RpcContext, header: Header): BlockEncoding {
   return {
     header,
     annex,
+    transactionContext,
     receiptContext: receiptContextOf(context, header, rules),
     blobGasPrice: blobPriceOf(header, rules),
   }
@@ -169,11 +150,15 @@ export function transactionAt(
   const cached = cache.get(`group ${group} ${snapshot.hashAt(number)}`, () => {
     const { senders, transactions, annexes } = snapshot.transactionGroup(number, group) ?? {}
     if (senders === undefined || transactions?.[0] === undefined) return undefined
-    const [header, receipts] = [headerAt(context, number), snapshot.receiptList(number)]
-    if (receipts === undefined) throw missingReceipts(number)
     const views = transactions.length * TRANSACTION_VIEWS_BYTES
-    const heldBytes = GROUP_BYTES + transactions[0].buffer.byteLength + receipts.length + views
-    return { senders, transactions, annexes, block: { receipts, ...encodingOf(context, header) }, heldBytes }
+    const heldBytes = GROUP_BYTES + transactions[0].buffer.byteLength + views
+    return {
+      senders,
+      transactions,
+      annexes,
+      block: encodingOf(context, headerAt(context, number)),
+      heldBytes,
+    }
   })
   const [raw, sender] = [
     cached?.transactions[index % GROUP_TRANSACTIONS],
@@ -185,6 +170,12 @@ export function transactionAt(
   return undefined
 }
 
+function receiptAt({ snapshot }: RpcContext, number: number, index: number): StoredReceipt {
+  const receipt = snapshot.receipt(number, index)
+  if (receipt === undefined) throw missingReceipts(number)
+  return receipt
+}
+
 function missingReceipts(number: number): Error {
   return failed('internal', `the receipts of block ${number} are not in the store`)
 }
@@ -192,8 +183,7 @@ function missingReceipts(number: number): Error {
 /** Encodes the receipt of one transaction without building the block's other receipts. */
 export function receiptOf(context: RpcContext, transaction: LoadedTransaction, hash: Uint8Array): Uint8Array {
   const { raw, sender, index, annex, block } = transaction
-  const receipt = context.snapshot.receipt(block.header.number, index, block.receipts)
-  assert(receipt !== undefined, 'a transaction has its receipt')
+  const receipt = receiptAt(context, block.header.number, index)
   return jsonBytes((out) => writeStoredReceipt(out, block, { raw, hash, sender, index, annex }, receipt))
 }
 
@@ -243,16 +233,8 @@ function receiptContextOf({ snapshot }: RpcContext, header: Header, rules: Rules
 }
 
 /** Returns a lazy reader for the `extra` fields of a block's receipts, by transaction index. */
-export function extraReader(
-  { snapshot }: RpcContext,
-  number: number,
-): (index: number) => StoredReceipt['extra'] {
-  let list: Uint8Array | undefined
-  return (index) => {
-    list ??= snapshot.receiptList(number)
-    if (list === undefined) throw missingReceipts(number)
-    return snapshot.receipt(number, index, list)?.extra
-  }
+export function extraReader(context: RpcContext, number: number): (index: number) => StoredReceipt['extra'] {
+  return (index) => receiptAt(context, number, index).extra
 }
 
 function blobPriceOf(header: Header, { blob }: Rules): bigint | undefined {
@@ -265,14 +247,20 @@ function blockResult(context: RpcContext, selector: BlockSelector, full: boolean
   const transactions = full ? 'full' : 'hashes'
   const encoded = context.cache.encoded(`${transactions} ${context.snapshot.hashAt(number)}`, () => {
     if (full) offloadLargeBlock(context, number)
-    const block = context.snapshot.rawBlock(number)
+    const block = full ? context.snapshot.rawBlock(number) : blockWithHashes(context, number)
     if (block === undefined) return undefined
     const [annex, extraOf] = [context.snapshot.annex(number), extraReader(context, number)]
     return annex === undefined
-      ? encodedBlock({ ...block, extraOf }, transactions, context.pace)
-      : encodedOpaqueBlock({ ...block, annex }, transactions, { extraOf, pace: context.pace })
+      ? encodedBlock({ ...block, extraOf }, context.pace)
+      : encodedOpaqueBlock({ ...block, annex }, { extraOf, pace: context.pace })
   })
   return encoded ?? null
+}
+
+function blockWithHashes(context: RpcContext, number: number): (BlockSummary & BlockWithHashes) | undefined {
+  const summary = context.snapshot.blockSummary(number)
+  const hashes = summary && context.snapshot.transactionHashes(number)
+  return summary && hashes && { header: headerAt(context, number), hashes, ...summary }
 }
 
 /**
@@ -292,22 +280,31 @@ function headerOf(context: RpcContext, selector: BlockSelector): Json {
 }
 
 function ommerAt(context: RpcContext, selector: BlockSelector, index: number): Json {
-  const ommer = blockAt(context, selector)?.ommers[index]
+  const ommer = summaryAt(context, selector)?.ommers[index]
   if (ommer?.hasUnknownFields) throw needsExecutionClient('the fields of uncles')
   return ommer === undefined ? null : ommerJson(ommer)
 }
 
-function transactionCount({ header, transactions, annexes }: RawBlock, { snapshot }: RpcContext): number {
-  if (annexes !== undefined || transactions.length === 0) requireCommitted(snapshot.annex(header.number))
-  return transactions.length
+type NumberedSummary = BlockSummary & { readonly number: number }
+
+function summaryAt(context: RpcContext, selector: BlockSelector): NumberedSummary | undefined {
+  const number = findNumber(context, selector)
+  if (number === undefined) return undefined
+  const summary = context.snapshot.blockSummary(number)
+  return summary && { number, ...summary }
+}
+
+function transactionCount(block: NumberedSummary, { snapshot }: RpcContext): number {
+  requireCommitted(snapshot.annex(block.number))
+  return block.transactionCount
 }
 
 function counting(
   selectorParam: typeof NUMBER,
-  count: (block: RawBlock, context: RpcContext) => number,
+  count: (block: NumberedSummary, context: RpcContext) => number,
 ): Handler {
   return (params, context) => {
-    const block = blockAt(context, ...readParams(params, selectorParam))
+    const block = summaryAt(context, ...readParams(params, selectorParam))
     return block === undefined ? null : quantityText(count(block, context))
   }
 }

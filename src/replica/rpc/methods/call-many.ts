@@ -47,7 +47,7 @@ function stateInsideBlock(
   const number = findNumber(context, where)
   if (number === undefined) return undefined
   requireRules(context, number)
-  const count = context.snapshot.rawBlock(number)?.transactions.length
+  const count = context.snapshot.blockSummary(number)?.transactionCount
   if (count === undefined) throw prunedHistory(context)
   if (transactionIndex === count) return undefined
   const replay = { ...replayOf(context, number, transactionIndex), pace: evmPace(context) }

@@ -19,6 +19,7 @@ import {
   ownTransaction,
   withChanges,
 } from '#rpc/encode/opaque-json.ts'
+import { type BlockWithHashes, writeHashes } from '#rpc/encode/block-bytes.ts'
 import { type ReceiptContext, writeReceipt } from '#rpc/encode/receipt-bytes.ts'
 import {
   createTransactionContext,
@@ -34,7 +35,7 @@ import {
   type TransactionAnnex,
   withRawReceipt,
 } from '#store/codec/annex.ts'
-import type { RawBlock, StoredReceipt } from '#store/snapshot.ts'
+import type { BlockSummary, RawBlock, StoredReceipt } from '#store/snapshot.ts'
 import { isSystem } from '#chain/transaction/transaction.ts'
 import type { Pace } from '#lib/pace.ts'
 import { needsExecutionClient } from '#replica/rpc/view/rpc-context.ts'
@@ -83,8 +84,7 @@ export function requireWithdrawals(annex: BlockAnnex | undefined): void {
 }
 
 export function encodedOpaqueBlock(
-  block: RawBlock & AnnexedHeader,
-  transactions: 'full' | 'hashes',
+  block: (RawBlock | (BlockSummary & BlockWithHashes)) & AnnexedHeader,
   { extraOf, pace }: { readonly extraOf: ExtraOf; readonly pace: Pace },
 ): EncodedResult {
   const { annex, header, hashes } = block
@@ -98,7 +98,7 @@ export function encodedOpaqueBlock(
   const write = opaqueTransactionWriter(createTransactionContext(header, extraOf), annex)
   return encodedJson((out) => {
     out.text(`${fields.slice(0, -1)},"transactions":[`)
-    if (transactions === 'hashes') out.text(hashes.map((hash) => `"${toHex(hash)}"`).join())
+    if (!('transactions' in block)) writeHashes(out, hashes)
     else
       for (const index of hashes.keys()) {
         pace()

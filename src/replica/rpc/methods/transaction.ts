@@ -12,7 +12,7 @@ import {
   readParams,
   required,
 } from '#rpc/decode/params.ts'
-import { createTransactionContext, writeTransaction } from '#rpc/encode/transaction-bytes.ts'
+import { writeTransaction } from '#rpc/encode/transaction-bytes.ts'
 import {
   type RpcContext,
   findNumber,
@@ -105,7 +105,7 @@ function transactionResult(
   knownHash?: Uint8Array,
 ): EncodedResult {
   const { number } = block.header
-  const blockFields = createTransactionContext(block.header, extraReader(context, number))
+  const blockFields = { ...block.transactionContext, extraOf: extraReader(context, number) }
   if (block.annex !== undefined) {
     // It need not be the hash of the bytes.
     const hash = knownHash ?? (context.snapshot.logContext(number)?.transactionHash(index) as Uint8Array)

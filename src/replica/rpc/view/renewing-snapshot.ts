@@ -190,6 +190,7 @@ function facade(underlying: Underlying): Omit<Snapshot, keyof ReturnType<typeof 
     isWithoutRules: (number) => underlying.current.isWithoutRules(kept(number)),
     annex: (number) => underlying.current.annex(kept(number)),
     rawBlock: (number, header) => underlying.current.rawBlock(kept(number), header),
+    blockSummary: (number) => underlying.current.blockSummary(kept(number)),
     visitTransactions: (number, visit) => underlying.current.visitTransactions(kept(number), visit),
     transactionGroup: (number, group) => underlying.current.transactionGroup(kept(number), group),
     logContext(number) {
@@ -201,7 +202,7 @@ function facade(underlying: Underlying): Omit<Snapshot, keyof ReturnType<typeof 
     receipts: (number, pace) => reading((from) => from.receipts(kept(number), pace)),
     gasUsed: (number) => underlying.current.gasUsed(kept(number)),
     receiptList: (number) => underlying.current.receiptList(kept(number)),
-    receipt: (number, index, list) => underlying.current.receipt(kept(number), index, list),
+    receipt: (number, index) => underlying.current.receipt(kept(number), index),
     transaction: (hash) => underlying.current.transaction(hash),
     logs: (number, visit, firstIndex) => reading((from) => from.logs(kept(number), visit, firstIndex)),
     indexedLogs: (search, range, visit) =>
