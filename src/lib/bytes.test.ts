@@ -10,6 +10,7 @@ import {
   equalBytes,
   fromHex,
   shortLived,
+  shortLivedUtf8,
   sortedBy,
   toHex,
   trimZeros,
@@ -79,4 +80,13 @@ test("copyOf matches slice below and above V8's on-heap size limit", () => {
     const copy = copyOf(bytes, 7, length)
     assert.deepEqual([copy, copy.buffer.byteLength], [bytes.slice(7, 7 + length), length])
   }
+})
+
+test('shortLivedUtf8 equals TextEncoder, wherever a character outside ASCII is', () => {
+  const ascii = fc.string({ maxLength: 80, size: 'max' })
+  fc.assert(
+    fc.property(ascii, fc.constantFrom('', 'é', '\u0141', '😀', '\ud800'), ascii, (...parts) =>
+      assert.deepEqual(shortLivedUtf8(parts.join('')), new TextEncoder().encode(parts.join(''))),
+    ),
+  )
 })

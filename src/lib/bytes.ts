@@ -230,6 +230,21 @@ export function utf8(text: string): Uint8Array {
   return encoder.encode(text)
 }
 
+/** Writes a string into `out`, which has a byte for each character. Returns false unless the string is ASCII. */
+export function tryAsciiInto(text: string, out: Uint8Array): boolean {
+  return encoder.encodeInto(text, out).read === text.length
+}
+
+/** Encodes a string as UTF-8 into a {@link shortLived} array. */
+export function shortLivedUtf8(text: string): Uint8Array {
+  const out = shortLived(text.length)
+  if (text.length > HEAP_BYTES_MAX) return tryAsciiInto(text, out) ? out : utf8(text)
+  // The encoder would move so short an array off V8's heap.
+  let all = 0
+  for (let i = 0; i < text.length; i++) all |= out[i] = text.charCodeAt(i)
+  return all < 128 ? out : utf8(text)
+}
+
 /**
  * Decodes UTF-8 strictly.
  *

@@ -3,7 +3,7 @@
  * they can share, which is everything but the id.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
-import { type ByteParts, joinParts, utf8 } from '#lib/bytes.ts'
+import { type ByteParts, fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
 import type { Link } from '#link/client.ts'
 import type { RouteResult } from '#gateway/routing/router.ts'
 import type { ForwardItem, ResponseItem } from '#rpc/response.ts'
@@ -36,6 +36,8 @@ export interface SharedResponse {
 }
 
 const SHORT_START = '{"jsonrpc":"2.0","id":1'
+/** Enough for a UUID as the id. */
+const KEPT_START_MAX = 64
 /** The errors that a retry may avoid. */
 const TRANSIENT: readonly unknown[] = [CODE.limit, CODE.timeout, CODE.internal]
 
@@ -76,8 +78,7 @@ export function toSharedResponse(
   const blocks = item?.kind === 'forward' ? item.blocks : undefined
   const text = item && sharedText(item)
   if (text === undefined) return undefined
-  // Copy the bytes, because a view would keep a long id in memory.
-  const rest = typeof text === 'string' ? text.slice(start.length) : joinParts(text).slice(utf8(start).length)
+  const rest = restOf(text, start)
   // The caller's own id may be too long for these two.
   const short = typeof rest === 'string' ? SHORT_START + rest : [SHORT_START, rest]
   const code = errorCodeIn(short)
@@ -94,6 +95,15 @@ export function toSharedResponse(
     verifiedNumber: response.verifiedNumber,
     statusThen: statusOf(from),
   }
+}
+
+/** Returns what follows `start`. A slice keeps its whole source in memory, so the text after a long id is copied. */
+function restOf(text: string | ByteParts, start: string): string | Uint8Array {
+  const isShort = start.length <= KEPT_START_MAX
+  if (typeof text === 'string')
+    return isShort ? text.slice(start.length) : fromUtf8(utf8(text.slice(start.length)))
+  const rest = joinParts(text).subarray(utf8(start).length)
+  return isShort ? rest : rest.slice()
 }
 
 function sharedText(item: ResponseItem): string | ByteParts | undefined {

@@ -4,7 +4,7 @@
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
-import { fromHex, fromUtf8, toHex, utf8 } from '#lib/bytes.ts'
+import { fromHex, fromUtf8, shortLived, toHex, tryAsciiInto, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 
 const HASH_BYTES = 32
@@ -29,9 +29,9 @@ export class BlockMemo {
 
 /** Short messages share a slab, because allocating a small array costs more than filling it. */
 const SLAB_BYTES = 16 * 1024
-/** A message that is expected to be longer gets its own array. */
+/** A message that is expected to be longer is not put into it. */
 const IN_SLAB_BYTES_MAX = 1_024
-/** Up to this length a loop is faster than a text encoder, which allocates an array. */
+/** Up to this length a loop is faster than a text encoder. */
 const LOOPED_CHARACTERS_MAX = 128
 let slab = new Uint8Array(SLAB_BYTES)
 let slabUsed = 0
@@ -47,7 +47,7 @@ export class LinkWriter {
 
   constructor(expectedBytes = FIRST_BYTES) {
     if (expectedBytes > IN_SLAB_BYTES_MAX) {
-      this.#bytes = new Uint8Array(expectedBytes)
+      this.#bytes = shortLived(expectedBytes)
       this.#end = expectedBytes
       return
     }
@@ -89,22 +89,19 @@ export class LinkWriter {
     return this.text(codes.join(' '))
   }
 
-  /** Writes length-prefixed UTF-8. Short ASCII text is copied directly, without an encoder. */
+  /** Writes length-prefixed UTF-8. ASCII is written in place. */
   text(text: string): this {
     const { length } = text
-    if (length > LOOPED_CHARACTERS_MAX) return this.sized(utf8(text))
     const before = this.#length - this.#from
-    let at = this.u32(length).#grow(length)
+    const at = this.u32(length).#grow(length)
     const bytes = this.#bytes
-    for (let i = 0; i < length; i++) {
-      const code = text.charCodeAt(i)
-      if (code > 127) {
-        this.#length = this.#from + before
-        return this.sized(utf8(text))
-      }
-      bytes[at++] = code
-    }
-    return this
+    if (length <= LOOPED_CHARACTERS_MAX) {
+      let all = 0
+      for (let i = 0; i < length; i++) all |= bytes[at + i] = text.charCodeAt(i)
+      if (all < 128) return this
+    } else if (tryAsciiInto(text, bytes.subarray(at, at + length))) return this
+    this.#length = this.#from + before
+    return this.sized(utf8(text))
   }
 
   /** Writes a u32 length followed by the bytes. */

@@ -330,7 +330,7 @@ test('ResponseCollector reuses the chunks of freed or dropped responses', () => 
     release: (chunk) => void free.add(chunk),
   }
   const collector = createResponseCollector(counted)
-  for (const length of [2_000, 20_000, 60_000, 160_000, 300_000])
+  for (const length of [9_000, 20_000, 60_000, 160_000, 300_000])
     for (const batch of [false, true]) {
       const parts = [utf8('x'.repeat(length))]
       const items = batch

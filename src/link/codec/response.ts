@@ -6,7 +6,7 @@
  * Neither end concatenates long data: sent pieces are views of the encoded bytes, and received pieces are
  * held in pooled chunks.
  */
-import { concatBytes, fromUtf8, joinParts, type ByteParts, utf8 } from '#lib/bytes.ts'
+import { concatBytes, fromUtf8, joinParts, type ByteParts, shortLivedUtf8 } from '#lib/bytes.ts'
 import type { BufferPool } from '#lib/buffer-pool.ts'
 import { TransientMap } from '#lib/transient-map.ts'
 import { type ForwardItem, type ResponseItem, RETRY_CAUSES, type RpcResponse } from '#rpc/response.ts'
@@ -15,8 +15,8 @@ import { BlockMemo, LinkReader, LinkWriter, malformed } from './bytes.ts'
 
 /** Maximum payload of a piece, which is at most 64 KiB with its envelope. */
 export const PIECE_BYTES_MAX = 64 * 1024 - 16
-/** Longer items are not decoded to strings, because the gateway passes them on without reading them. */
-const TEXT_BYTES_MAX = 1_024
+/** Longer items stay bytes. The HTTP server writes shorter ones, such as most receipts, as strings anyway. */
+const TEXT_BYTES_MAX = 8_192
 /**
  * Limit on the bytes that a receiver buffers for all incomplete responses of one link. A replica's long
  * single response is streamed instead.
@@ -65,7 +65,7 @@ export function encodeResponse(response: RpcResponse, memo?: BlockMemo): Uint8Ar
     else if (item.kind === 'retry')
       out.text(item.json).u8(RETRY_CAUSES.indexOf(item.cause)).optionalU64(item.block)
     else if (item.kind === 'encoded') {
-      const parts = item.parts.map((part) => (typeof part === 'string' ? utf8(part) : part))
+      const parts = item.parts.map((part) => (typeof part === 'string' ? shortLivedUtf8(part) : part))
       out.u32(parts.reduce((sum, { length }) => sum + length, 0))
       for (const part of parts) {
         if (part.length <= COPIED_BYTES_MAX) {
@@ -88,10 +88,17 @@ function writeForward(out: LinkWriter, { reason, otherwise, blocks, prunedBelow 
     else out.u8(1).block(block)
 }
 
-/** Estimates the encoded size, assuming ASCII text and excluding encoded items. */
+/** Estimates the size up to the first part that is not copied, assuming ASCII text. */
 function expectedBytes({ items }: RpcResponse): number {
   let bytes = 64
-  for (const item of items) bytes += item.kind === 'responded' ? 5 + item.json.length : 64
+  for (const item of items) {
+    bytes += item.kind === 'responded' ? 5 + item.json.length : 64
+    if (item.kind !== 'encoded') continue
+    for (const { length } of item.parts) {
+      if (length > COPIED_BYTES_MAX) return bytes
+      bytes += length
+    }
+  }
   return bytes
 }
 

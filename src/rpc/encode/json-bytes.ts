@@ -4,7 +4,7 @@
  * responsible for valid JSON, including commas.
  */
 import { assert } from '#lib/assert.ts'
-import { release, utf8 } from '#lib/bytes.ts'
+import { release, shortLivedCopy, shortLivedUtf8, utf8 } from '#lib/bytes.ts'
 import { EncodedResult } from '#rpc/response.ts'
 
 const FIRST_BYTES = 4_096
@@ -74,12 +74,12 @@ const pool: JsonBytes[] = []
 /** The length of the last returned result. A new array starts with this size. */
 let initialBytes = FIRST_BYTES
 
-/** Runs `write` on a pooled buffer and returns a copy of its output. */
+/** Runs `write` on a pooled buffer and returns a short-lived copy of its output. */
 export function jsonBytes(write: (out: JsonBytes) => void): Uint8Array {
   const out = pool.pop() ?? new JsonBytes(initialBytes) // a nested call gets another array
   try {
     write(out)
-    return out.copy()
+    return shortLivedCopy(out.view())
   } finally {
     returnToPool(out)
   }
@@ -163,7 +163,7 @@ export class JsonBytes {
   /** Writes any string. Short ASCII strings are written character by character. */
   text(text: string): this {
     const { length } = text
-    if (length > LOOPED_BYTES_MAX) return this.raw(utf8(text))
+    if (length > LOOPED_BYTES_MAX) return this.raw(shortLivedUtf8(text))
     const at = this.#grow(length)
     const out = this.#bytes
     for (let i = 0; i < length; i++) {
