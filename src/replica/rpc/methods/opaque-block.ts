@@ -7,7 +7,7 @@ import type { Header } from '#chain/header/header.ts'
 import { systemTypeOf } from '#chain/transaction/system-types.ts'
 import { decodeAnyTransaction } from '#chain/transaction/transaction-rlp.ts'
 import { assert } from '#lib/assert.ts'
-import { equalBytes, toHex } from '#lib/bytes.ts'
+import { equalBytes } from '#lib/bytes.ts'
 import type { Json } from '#rpc/encode/encode.ts'
 import { encodedJson, JSON_TEXT, type JsonBytes } from '#rpc/encode/json-bytes.ts'
 import {

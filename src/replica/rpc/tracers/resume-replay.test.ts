@@ -21,6 +21,7 @@ import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { createTraceBudget } from '#replica/rpc/view/trace-output.ts'
 import { JsonBytes } from '#rpc/encode/json-bytes.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { dropInstances } from '#wasm/evm.ts'
 import { createTracer } from './create-tracer.ts'
 import { resumeReplay, STEP_TRANSACTIONS } from './resume-replay.ts'
 import { traceTransactions } from './trace-block.ts'
@@ -48,6 +49,9 @@ for (const fork of ['homestead', 'london', 'osaka', 'amsterdam'] as const)
     assert.equal(resumeReplay(context, replay, LAST), replay)
     for (let index = 0; index <= LAST; index++)
       assert.equal(tracesOf(resumeReplay(context, replay, index), index), tracesOf(replay, index))
+    dropInstances() // the EVM has cached the created code
+    for (let index = LAST; index >= 2 * STEP_TRANSACTIONS; index--)
+      tracesOf(resumeReplay(context, replay, index), index)
     const unreadable = failingAt(0, replay.view, () => assert.fail('a cached step was executed'))
     assert.equal(resumeReplay(context, { ...replay, view: unreadable }, LAST).startIndex, LAST - 3)
   })

@@ -7,7 +7,6 @@
  * snapshot is shared for longer than SHARED_MS_MAX, because an old reader prevents LMDB from reusing pages.
  * Frequently decoded data, such as the head's header and state view, is cached with the snapshot.
  */
-import type { Header } from '#chain/header/header.ts'
 import type { StateView } from '#chain/state-view.ts'
 import type { Clock, Timer } from '#io/clock.ts'
 import type { Snapshot } from '#store/snapshot.ts'
@@ -17,7 +16,7 @@ import type { RepairMarker } from '#store/base-state/repair-marker.ts'
 
 /** Age up to which new requests share a snapshot. With SNAPSHOT_MS_MAX it stays under one second. */
 const SHARED_MS_MAX = 250
-const HEADERS_MAX = 64
+const MEMOIZED_BLOCKS_MAX = 64
 
 export interface SharedSnapshots {
   /** Returns an up-to-date snapshot, which the caller must release. */
@@ -67,20 +66,14 @@ export function createSharedSnapshots(
 }
 
 function share(snapshot: Snapshot, release: () => void): Shared {
-  const headers = new Map<number, Header | undefined>()
   let lastState: { readonly number: number; readonly view: StateView } | undefined
   let lastFlag: { readonly number: number; readonly isWithoutRules: boolean } | undefined
   let repairMarker: RepairMarker | undefined
   const facade: Snapshot = {
     ...snapshot,
     repairMarker: () => (repairMarker ??= snapshot.repairMarker()),
-    header(number) {
-      const known = headers.get(number)
-      if (known !== undefined) return known
-      const header = snapshot.header(number)
-      if (headers.size < HEADERS_MAX) headers.set(number, header)
-      return header
-    },
+    header: memoized((number) => snapshot.header(number)),
+    hashAt: memoized((number) => snapshot.hashAt(number)),
     rawBlock: (number) => snapshot.rawBlock(number, facade.header(number)),
     isWithoutRules(number) {
       if (lastFlag?.number !== number) lastFlag = { number, isWithoutRules: snapshot.isWithoutRules(number) }
@@ -93,4 +86,15 @@ function share(snapshot: Snapshot, release: () => void): Shared {
     release,
   }
   return { snapshot, facade, users: 0 }
+}
+
+function memoized<T>(read: (number: number) => T): (number: number) => T {
+  const values = new Map<number, T>()
+  return (number) => {
+    const known = values.get(number)
+    if (known !== undefined) return known
+    const value = read(number)
+    if (values.size < MEMOIZED_BLOCKS_MAX) values.set(number, value)
+    return value
+  }
 }
