@@ -1,6 +1,7 @@
 /**
  * The benchmark of record: a provider's requests and full blocks on a state of 2.6 million accounts and slots,
- * beside geth. docs/reference/benchmarks.md describes the method.
+ * beside geth, and beside reth if DROVER_RETH names a binary.
+ * docs/reference/benchmarks.md describes the method.
  *
  *   --only NAME,…  `heads`, `latency`, `mix`, or kinds of requests (workload/requests.ts)
  *   --beside DIR   also measures the replica of another installed checkout
@@ -16,7 +17,7 @@ import { Deployment } from './workload/deployment.ts'
 import { measureHeads } from './workload/heads.ts'
 import { isExecuting, LOADS } from './workload/requests.ts'
 import { createRunDir } from './workload/run-dir.ts'
-import { bundleCheckout, measureServing } from './workload/serving.ts'
+import { bundleCheckout, measureServing, PAIRS } from './workload/serving.ts'
 
 const PARTS = ['heads', ...LOADS, 'latency']
 const PLANS = {
@@ -58,7 +59,7 @@ export const bench: Bench = {
     const latencySeconds = parts.includes('latency') ? plan.seconds : undefined
     const serving =
       loads.length > 0 || latencySeconds !== undefined
-        ? await measureServing(witness, bed, { ...plan, loads, latencySeconds, beside })
+        ? await measureServing(witness, bed, { ...plan, loads, latencySeconds, beside, runDir })
         : []
 
     const ratioAt = (server: string, what: string) =>
@@ -69,6 +70,11 @@ export const bench: Bench = {
       more: { leaves: bed.leaves, geth: gethVersionOf(GETH) ?? 'unknown' },
       headline: {
         mix: rounded(ratioAt('replica', 'mix')),
+        mix_cached: rounded(ratioAt(PAIRS.cached, 'mix')),
+        mix_reth: rounded(ratioAt('reth', 'mix')),
+        receipt: rounded(ratioAt(PAIRS.cached, 'receipt')),
+        transaction: rounded(ratioAt(PAIRS.cached, 'transaction')),
+        block_hashes: rounded(ratioAt(PAIRS.uncached, 'blockHashes')),
         worst: rounded(executing.length > 0 ? Math.max(...executing) : undefined),
         head_delay: rounded(heads?.headDelay),
         node_cost: rounded(heads?.nodeCost),

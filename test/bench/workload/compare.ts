@@ -8,6 +8,8 @@ const EXCERPT = { before: 100, after: 300 }
 
 export interface ServerResponse extends RawResponse {
   readonly server: string
+  /** Another execution client must have a result, but its fields and gas estimates are its own. */
+  readonly mayDiffer?: true | undefined
 }
 
 export interface PublishedFrame extends Pick<Frame, 'level' | 'source'> {
@@ -23,11 +25,12 @@ export function compareResponses(request: string, responses: readonly ServerResp
   const fail = (reason: string): never => assert.fail(`${reason}\nrequest: ${excerpt(request, 0)}`)
   const equal: Buffer[] = []
   let expected: unknown
-  for (const { server, headers, body } of responses) {
+  for (const { server, headers, body, mayDiffer } of responses) {
     if ('x-drover-forwarded' in headers) fail(`${server} forwarded the request`)
     if (equal.some((other) => other.equals(body))) continue
     const response = JSON.parse(body.toString())
     if ((response.result ?? null) === null) fail(`${server} has no result: ${excerpt(body.toString(), 0)}`)
+    if (mayDiffer) continue
     expected ??= response
     if (!isDeepStrictEqual(response, expected))
       fail(`${server} differs from geth ${firstDifference(response, expected, '')}`)

@@ -9,8 +9,7 @@ import { compareResponses, type ServerResponse } from './compare.ts'
 import { startCpuMeter, untilIdle, watchMemory } from './meter.ts'
 import { ratioOf, takeTurns } from './rounds.ts'
 
-export interface Server {
-  readonly server: string
+export interface Server extends Pick<ServerResponse, 'server' | 'mayDiffer'> {
   readonly url: string
   /** All processes that work on a request, beginning with the one that receives it. */
   readonly pids: readonly [number, ...number[]]
@@ -25,6 +24,7 @@ export interface CpuPlan {
   readonly connections: number
   /** Draws the request bodies of a round. */
   draw(): readonly string[]
+  afterWarmUp?(): Promise<void>
 }
 
 export interface CpuResult {
@@ -49,6 +49,7 @@ export async function measureCpu(servers: readonly Server[], plan: CpuPlan): Pro
   const figures = servers.map(({ server }) => ({ server, us: [] as number[], peaksMb: [] as number[] }))
   let turnsTaken = 0
   for (let round = 0; round < plan.warmUpRounds + plan.rounds; round++) {
+    if (round === plan.warmUpRounds) await plan.afterWarmUp?.()
     const bodies = plan.draw()
     const totals = servers.map(() => ({ cpuMs: 0, peakMb: 0 }))
     for (const some of Map.groupBy(bodies, (_, i) => i % plan.turnsPerRound).values()) {
@@ -80,14 +81,14 @@ export async function measureCpu(servers: readonly Server[], plan: CpuPlan): Pro
 
 /** Sends the requests to one server, and measures its processes until they are idle. */
 export async function runTurn(
-  { server, url, pids }: Server,
+  { server, url, pids, mayDiffer }: Server,
   bodies: readonly string[],
   connections: number,
 ): Promise<Turn> {
   const responses: ServerResponse[] = []
   const queue = bodies.entries()
   const connection = async (): Promise<void> => {
-    for (const [i, body] of queue) responses[i] = { server, ...(await postRaw(url, body)) }
+    for (const [i, body] of queue) responses[i] = { server, mayDiffer, ...(await postRaw(url, body)) }
   }
   using memory = watchMemory(pids[0])
   const cpuMs = startCpuMeter(pids)

@@ -9,18 +9,22 @@ import type { BenchRow } from '#test/bench/bench.ts'
 import { median } from '#test/bench/load.ts'
 import type { BuiltBlock } from '#test/e2e/geth/devnet.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'
+import { RETH } from '#test/support/prerequisites.ts'
 import type { Bed } from './bed.ts'
-import { type CpuResult, measureCpu, type Server } from './cpu.ts'
+import { type CpuResult, measureCpu, runTurn, type Server } from './cpu.ts'
 import { type Deployment, type Member, metricOf, pidOf, type Servers } from './deployment.ts'
 import { measureLatency } from './latency.ts'
 import { untilIdle } from './meter.ts'
 import { drawRequests, type Load, needsHistory, type Targets } from './requests.ts'
+import { startReth } from './reth.ts'
 import { ratioOf } from './rounds.ts'
 
+/** The names of a replica with its gateway, without result caches and with the default ones. */
+export const PAIRS = { uncached: 'replica + gateway', cached: 'replica + gateway, cached' }
 export const MIX = { connections: 8, turnsPerRound: 4 }
 const SINGLE_KIND = { connections: 4, turnsPerRound: 1 }
-/** The first load also has to warm up the code that all requests share. */
-const FIRST_WARM_UP_ROUNDS = 3
+/** V8 compiles for this long: 20,000 requests of the mix. */
+const PROCESS_WARM_UP_ROUNDS = 20
 const WARM_UP_ROUNDS = 2
 const NOT_COPIED = ['.git', '.peers', 'dist', 'node_modules', 'target']
 
@@ -35,6 +39,7 @@ export interface ServingPlan {
   readonly recentBlocks: number
   /** The result of `bundleCheckout`. */
   readonly beside: string | undefined
+  readonly runDir: string
   readonly log: (line: string) => void
 }
 
@@ -51,33 +56,45 @@ export async function measureServing(
     await deployment.announce()
   }
   const history = loads.some(needsHistory)
-  // The gateway has a replica of its own. A shared one would get each request twice, and find its state cached.
-  const [own, behind, other] = await Promise.all([
+  // Each gateway has a replica of its own. A shared one would get each request twice, and find its state cached.
+  const [own, behind, cached, other] = await Promise.all([
     startServers(deployment, 'replica', { history }),
     startServers(deployment, 'behind', { history }),
+    startServers(deployment, 'cached', { history, cache: true }),
     beside === undefined ? undefined : startServers(deployment, 'beside', { history, project: beside }),
   ])
   await deployment.checkFeed(deployment.blocks)
   const geth: Server = { server: 'geth', url: deployment.node.http, pids: [deployment.node.pid as number] }
   const replicas = [replicaOf(own), ...(other === undefined ? [] : [replicaOf(other)])]
-  const gateway: Server = {
-    server: 'replica + gateway',
-    url: behind.gateway.url,
-    pids: [pidOf(behind.gateway), pidOf(behind.replica)],
-  }
+  const drovers = [...replicas, pairOf(behind, PAIRS.uncached), pairOf(cached, PAIRS.cached)]
+  if (RETH === undefined) log('leaving out reth, because DROVER_RETH is not set')
+  await using reth =
+    RETH === undefined
+      ? undefined
+      : await startReth(RETH, deployment, { bed, dir: join(plan.runDir, 'reth') })
   const from = { prng: createPrng('requests'), targets: await targetsOf(deployment, bed, plan.recentBlocks) }
   const forwardedCalls = () =>
     metricOf(deployment.masters[0] as Member, 'drover_master_forwarded_calls_total')
+  /** Ends a warm-up with a new head, because a gateway would otherwise reuse its responses. */
+  const nextBlock = async (): Promise<void> => {
+    const block = await deployment.importNext()
+    await Promise.all([deployment.announce(), reth?.follow(block)])
+    for (const servers of [own, behind, cached, other]) if (servers) await deployment.untilServed(servers)
+    from.targets = await targetsOf(deployment, bed, plan.recentBlocks)
+    await untilIdle([...deployment.pids, ...(reth?.pids ?? [])])
+  }
   const forwardedBefore = await forwardedCalls()
-  await untilIdle(deployment.pids)
+  log('warming up')
+  await warmUp(drovers, loads.includes('mix') ? ['mix'] : loads, from)
 
   const rows: BenchRow[] = []
   for (const load of loads) {
     const { connections, turnsPerRound } = load === 'mix' ? MIX : SINGLE_KIND
-    const results = await measureCpu([geth, ...replicas, gateway], {
+    const results = await measureCpu([geth, ...(reth ? [reth] : []), ...drovers], {
       what: load,
       rounds,
-      warmUpRounds: load === loads[0] ? FIRST_WARM_UP_ROUNDS : WARM_UP_ROUNDS,
+      warmUpRounds: WARM_UP_ROUNDS,
+      afterWarmUp: nextBlock,
       connections,
       turnsPerRound: turnsPerRound * Math.ceil(plan.scale),
       draw: () => drawRequests(load, plan.scale, from),
@@ -86,7 +103,7 @@ export async function measureServing(
       `${load}: ${results
         .slice(1)
         .map(({ row }) => `${row.server} ${row.ratio.toFixed(2)}`)
-        .join(', ')}`,
+        .join('; ')}`,
     )
     rows.push(...results.map(({ row }) => row), ...(load === 'mix' ? memoryRows(results) : []))
   }
@@ -98,6 +115,18 @@ export async function measureServing(
   // No header shows that a replica has fetched state or blocks for a request.
   assert.equal(await forwardedCalls(), forwardedBefore, 'calls were forwarded to the node')
   return rows
+}
+
+/** Sends requests to new processes of Drover until their cost has settled. */
+export async function warmUp(
+  servers: readonly Server[],
+  loads: readonly Load[],
+  from: Parameters<typeof drawRequests>[2],
+): Promise<void> {
+  for (let round = 0; round < PROCESS_WARM_UP_ROUNDS; round++) {
+    const bodies = loads.flatMap((load) => drawRequests(load, 1, from))
+    await Promise.all(servers.map((server) => runTurn(server, bodies, MIX.connections)))
+  }
 }
 
 /**
@@ -131,6 +160,10 @@ async function startServers(
 
 function replicaOf({ replica }: Servers): Server {
   return { server: replica.id, url: replica.url, pids: [pidOf(replica)] }
+}
+
+function pairOf({ replica, gateway }: Servers, server: string): Server {
+  return { server, url: gateway.url, pids: [pidOf(gateway), pidOf(replica)] }
 }
 
 /** Returns what requests can refer to, in the newest `count` blocks. */

@@ -9,6 +9,7 @@ import test, { type TestContext } from 'node:test'
 import { Worker } from 'node:worker_threads'
 import { encodeFunctionData, encodePacked, parseAbi } from 'viem'
 import { createPrng } from '#lib/prng.ts'
+import { breakEven } from '#test/bench/line-chart.ts'
 import { balanceOf, multicall, NEVER, quote, swapV2, swapV3, transfer } from './calls.ts'
 import { checkFrames, compareResponses } from './compare.ts'
 import { keep } from './keep.ts'
@@ -109,6 +110,28 @@ test('compareResponses accepts only equal results that no server forwarded', () 
       () => compareResponses('{}', [response('geth', text), response('replica', text)]),
       /geth has no result/,
     )
+})
+
+test('compareResponses requires only a result of another execution client', () => {
+  const response = (server: string, result: unknown) => ({
+    server,
+    headers: {},
+    body: Buffer.from(JSON.stringify({ result })),
+  })
+  const compare = (ofReth: unknown, ofReplica: unknown) => () =>
+    compareResponses('{}', [
+      response('geth', 1),
+      { ...response('reth', ofReth), mayDiffer: true },
+      response('replica', ofReplica),
+    ])
+  compare(2, 1)()
+  assert.throws(compare(null, 1), /reth has no result/)
+  assert.throws(compare(2, 2), /replica differs/)
+})
+
+test('breakEven interpolates the last crossing', () => {
+  const of = (...ys: number[]) => breakEven([0, 10, 50], ys, [5, 5, 5])
+  assert.deepEqual([of(4, 6, 2), of(4, 4, 4), of(6, 4, 6)], [20, 0, undefined])
 })
 
 test('checkFrames requires a proven frame from the expected source for each block', () => {
