@@ -18,7 +18,7 @@ import { breakEven, drawLines } from './line-chart.ts'
 import { median } from './load.ts'
 import { openBed, startNode } from './workload/bed.ts'
 import { compareResponses, type ServerResponse } from './workload/compare.ts'
-import { runTurn, type Server } from './workload/cpu.ts'
+import { sendAll, type Server } from './workload/cpu.ts'
 import { Deployment, pidOf } from './workload/deployment.ts'
 import { startCpuMeter, untilIdle } from './workload/meter.ts'
 import { drawRequests } from './workload/requests.ts'
@@ -107,7 +107,7 @@ async function setUp(runDir: string, stack: AsyncDisposableStack, log: (line: st
   log('warming up')
   await Promise.all([
     warmUp([drover], ['mix'], from),
-    runTurn(geth, drawRequests('mix', 2, from), MIX.connections),
+    sendAll(geth, drawRequests('mix', 2, from), MIX.connections),
   ])
 
   const measure = async (rate: number): Promise<number[]> => {

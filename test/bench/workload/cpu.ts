@@ -80,20 +80,27 @@ export async function measureCpu(servers: readonly Server[], plan: CpuPlan): Pro
 }
 
 /** Sends the requests to one server, and measures its processes until they are idle. */
-export async function runTurn(
-  { server, url, pids, mayDiffer }: Server,
+export async function runTurn(server: Server, bodies: readonly string[], connections: number): Promise<Turn> {
+  const { pids } = server
+  using memory = watchMemory(pids[0])
+  const cpuMs = startCpuMeter(pids)
+  const responses = await sendAll(server, bodies, connections)
+  // A collection that the requests began is part of their cost.
+  await untilIdle(pids)
+  return { responses, cpuMs: cpuMs(), peakMb: memory.peakMb() }
+}
+
+/** Sends the requests to one server without a pause. */
+export async function sendAll(
+  { server, url, mayDiffer }: Server,
   bodies: readonly string[],
   connections: number,
-): Promise<Turn> {
+): Promise<ServerResponse[]> {
   const responses: ServerResponse[] = []
   const queue = bodies.entries()
   const connection = async (): Promise<void> => {
     for (const [i, body] of queue) responses[i] = { server, mayDiffer, ...(await postRaw(url, body)) }
   }
-  using memory = watchMemory(pids[0])
-  const cpuMs = startCpuMeter(pids)
   await Promise.all(Array.from({ length: connections }, connection))
-  // A collection that the requests began is part of their cost.
-  await untilIdle(pids)
-  return { responses, cpuMs: cpuMs(), peakMb: memory.peakMb() }
+  return responses
 }

@@ -11,7 +11,7 @@ import type { BuiltBlock } from '#test/e2e/geth/devnet.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'
 import { RETH } from '#test/support/prerequisites.ts'
 import type { Bed } from './bed.ts'
-import { type CpuResult, measureCpu, runTurn, type Server } from './cpu.ts'
+import { type CpuResult, measureCpu, sendAll, type Server } from './cpu.ts'
 import { type Deployment, type Member, metricOf, pidOf, type Servers } from './deployment.ts'
 import { measureLatency } from './latency.ts'
 import { untilIdle } from './meter.ts'
@@ -125,7 +125,7 @@ export async function warmUp(
 ): Promise<void> {
   for (let round = 0; round < PROCESS_WARM_UP_ROUNDS; round++) {
     const bodies = loads.flatMap((load) => drawRequests(load, 1, from))
-    await Promise.all(servers.map((server) => runTurn(server, bodies, MIX.connections)))
+    await Promise.all(servers.map((server) => sendAll(server, bodies, MIX.connections)))
   }
 }
 

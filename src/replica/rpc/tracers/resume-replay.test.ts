@@ -31,7 +31,7 @@ const COUNTER = code('0 SLOAD 1 ADD 0 SSTORE 0 0 LOG0')
 const CREATION = code(`${toHex(COUNTER)} 0 MSTORE ${COUNTER.length} ${32 - COUNTER.length} RETURN`)
 const ACCOUNTS: Record<number, WorldAccount> = {
   1: { balance: 10n ** 20n },
-  2: { code: COUNTER },
+  2: { code: code('1 SLOAD 2 ADD 1 SSTORE 0 0 LOG0') },
   3: { code: code('0 SLOAD ISZERO 0 SSTORE'), storage: { 0: 1n } },
   4: { code: code('0 SLOAD SELFDESTRUCT'), storage: { 0: 77n }, balance: 5n },
   5: {},
