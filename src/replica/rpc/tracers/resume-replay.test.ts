@@ -15,6 +15,7 @@ import {
 } from '#evm/testing/world.ts'
 import type { Replay } from '#evm/trace/block-session.ts'
 import { fromUtf8, toHex } from '#lib/bytes.ts'
+import { alwaysWarm } from '#io/storage/page-cache.ts'
 import { unpaced } from '#lib/pace.ts'
 import { createPrng } from '#lib/prng.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
@@ -72,7 +73,12 @@ test('resumeReplay caches nothing of a step in which a read throws or finds a ke
 
 function createContext() {
   const cache = createResultCache(1e6, createMeterRegistry())
-  return { cache, nowMs: () => 0, pace: unpaced, snapshot: { hasPartialState: true } }
+  return {
+    cache,
+    nowMs: () => 0,
+    pace: unpaced,
+    snapshot: { hasPartialState: true, pageCache: alwaysWarm() },
+  }
 }
 
 /** Draws a block that calls the accounts above and an absent one, creates contracts and calls those. */

@@ -3,19 +3,21 @@
  * each one's predecessors takes quadratic time. So from a block's second trace on, the state changes of each step of a
  * few transactions are cached. A single trace does not pay for collecting them.
  *
- * Invariant: only the changes of a complete step are cached. They depend on state, so the view must not guess.
+ * Invariant: only the changes of a complete step are cached, and none that follow from a guess.
  */
 import { accountRecord } from '#chain/delta/delta-builder.ts'
 import type { StateChanges } from '#chain/delta/delta.ts'
 import { StagedState } from '#chain/delta/staged-state.ts'
-import { ACCOUNT_BYTES } from '#chain/state-view.ts'
+import { ACCOUNT_BYTES, EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import { type Replay, stateBeforeTransaction } from '#evm/trace/block-session.ts'
+import { equalBytes, fromHex } from '#lib/bytes.ts'
 import { type RpcContext, missingState } from '#replica/rpc/view/rpc-context.ts'
 import { ByteReader, ByteWriter } from '#store/codec/bytes.ts'
 import { createDeadline } from './deadline.ts'
 import type { TraceContext } from './trace-block.ts'
 
 export const STEP_TRANSACTIONS = 16
+const EMPTY_CODE = fromHex(EMPTY_CODE_HASH)
 const TRACED = { heldBytes: 0 }
 
 interface Step {
@@ -29,7 +31,8 @@ interface Step {
  * @throws RpcFailure on a timeout; ForwardRequired if state is missing
  */
 export function resumeReplay(
-  context: TraceContext & Pick<RpcContext, 'cache'>,
+  context: TraceContext &
+    Pick<RpcContext, 'cache'> & { readonly snapshot: Pick<RpcContext['snapshot'], 'pageCache'> },
   replay: Omit<Replay, 'pace'>,
   index: number,
 ): Omit<Replay, 'pace'> {
@@ -43,14 +46,19 @@ export function resumeReplay(
   }
   const { pace } = createDeadline(context)
   const view = new StagedState(replay.view)
+  const record = new Uint8Array(ACCOUNT_BYTES)
   let resumed = { ...replay, view, logsBefore: 0 }
   for (let to = STEP_TRANSACTIONS; to <= index; to += STEP_TRANSACTIONS) {
     const bytes = cache.get(`step ${to} ${hash}`, () => {
       const step = stateBeforeTransaction({ ...resumed, pace }, to)
+      context.snapshot.pageCache.endIfMissed()
       return 'reason' in step ? undefined : encodeStep(step)
     })
     if (bytes === undefined) throw missingState(context)
     const { changes, logs } = decodeStep(bytes)
+    // A view can fetch missing code only for a contract that it has read.
+    for (const { address, after } of changes.accounts)
+      if (after !== undefined && !equalBytes(after.codeHash, EMPTY_CODE)) replay.view.account(address, record)
     view.apply(changes)
     resumed = { ...resumed, startIndex: to, logsBefore: resumed.logsBefore + logs }
   }
