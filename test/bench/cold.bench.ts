@@ -2,7 +2,7 @@
  * The bed of `workload` on a disk with a delay for each read, beside geth on the same disk.
  * docs/reference/benchmarks.md describes the method.
  *
- *   --only NAME,…  bursts of calls (cold/calls.ts), `master` or `sync`. By default, `--quick` runs only the bursts.
+ *   --only NAME,…  bursts of calls (cold/calls.ts), `master` or `sync`. By default, `--quick` runs only three bursts.
  *   --delay-ms MS  the time of one read
  *   --beside DIR   also measures another installed checkout
  *   --keep DIR     works in this new directory, and leaves the logs there
@@ -23,6 +23,7 @@ import { bundleCheckout } from './workload/serving.ts'
 
 const CALLS = Object.keys(BURSTS) as Burst[]
 const PARTS = [...CALLS, 'master', 'sync']
+const QUICK_PARTS = ['concurrent', 'multicall', 'quote']
 const SYNCED_ENTRIES = { quick: 200_000, full: 1_000_000 }
 const HEADLINE = ['concurrent', 'multicall', 'warm_beside_cold']
 /** Ten times a network volume's, so that it outweighs the CPU time of FUSE and the callers on a small machine. */
@@ -33,7 +34,7 @@ export const bench: Bench = {
   summary: 'calls vs. geth, new blocks and state sync, with the state on a slow disk',
   flags: ['only', 'delay-ms', 'rounds', 'beside', 'keep'],
   async run({ quick, flags, log }) {
-    const parts: readonly string[] = flags['only']?.split(',') ?? (quick ? CALLS : PARTS)
+    const parts: readonly string[] = flags['only']?.split(',') ?? (quick ? QUICK_PARTS : PARTS)
     const unknown = parts.find((part) => !PARTS.includes(part))
     if (unknown !== undefined)
       exitWithError('--only', `expected values from ${PARTS.join(', ')}, got ${unknown}`)
