@@ -33,7 +33,7 @@ export function declareCallMetrics(meter: Meter): CallMetrics {
   )
   const trials = meter.counter(
     'drover_replica_discarded_trials_total',
-    'Runs of a call that met data on disk and were discarded, by whether another trial follows or its reads may now block.',
+    'Discarded trials: runs of a call that met data on disk, by whether another trial follows or its reads may now block.',
     { next: ['trial', 'blocking'] },
   )
   return {

@@ -8,16 +8,14 @@
 import { accountRecord } from '#chain/delta/delta-builder.ts'
 import type { StateChanges } from '#chain/delta/delta.ts'
 import { StagedState } from '#chain/delta/staged-state.ts'
-import { ACCOUNT_BYTES, EMPTY_CODE_HASH } from '#chain/state-view.ts'
+import { ACCOUNT_BYTES, type StateView } from '#chain/state-view.ts'
 import { type Replay, stateBeforeTransaction } from '#evm/trace/block-session.ts'
-import { equalBytes, fromHex } from '#lib/bytes.ts'
 import { type RpcContext, missingState } from '#replica/rpc/view/rpc-context.ts'
 import { ByteReader, ByteWriter } from '#store/codec/bytes.ts'
 import { createDeadline } from './deadline.ts'
 import type { TraceContext } from './trace-block.ts'
 
 export const STEP_TRANSACTIONS = 16
-const EMPTY_CODE = fromHex(EMPTY_CODE_HASH)
 const TRACED = { heldBytes: 0 }
 
 interface Step {
@@ -45,8 +43,8 @@ export function resumeReplay(
     return replay
   }
   const { pace } = createDeadline(context)
-  const view = new StagedState(replay.view)
-  const record = new Uint8Array(ACCOUNT_BYTES)
+  const changed: Uint8Array[] = []
+  const view = new StagedState(withOwnersOfCode(replay.view, changed))
   let resumed = { ...replay, view, logsBefore: 0 }
   for (let to = STEP_TRANSACTIONS; to <= index; to += STEP_TRANSACTIONS) {
     const bytes = cache.get(`step ${to} ${hash}`, () => {
@@ -56,13 +54,27 @@ export function resumeReplay(
     })
     if (bytes === undefined) throw missingState(context)
     const { changes, logs } = decodeStep(bytes)
-    // A view can fetch missing code only for a contract that it has read.
-    for (const { address, after } of changes.accounts)
-      if (after !== undefined && !equalBytes(after.codeHash, EMPTY_CODE)) replay.view.account(address, record)
+    for (const { address } of changes.accounts) changed.push(address)
     view.apply(changes)
     resumed = { ...resumed, startIndex: to, logsBefore: resumed.logsBefore + logs }
   }
   return resumed
+}
+
+/** A partial state fetches missing code only for an account that it has read, and cached changes hide those reads. */
+function withOwnersOfCode(view: StateView, changed: readonly Uint8Array[]): StateView {
+  return {
+    account: (address, out) => view.account(address, out),
+    slot: (address, slot, out) => view.slot(address, slot, out),
+    blockHash: (number, out) => view.blockHash(number, out),
+    ...(view.hasStorage && { hasStorage: view.hasStorage.bind(view) }),
+    code(hash) {
+      const code = view.code(hash)
+      if (code !== undefined) return code
+      for (const address of changed) view.account(address, new Uint8Array(ACCOUNT_BYTES))
+      return view.code(hash)
+    },
+  }
 }
 
 /** As objects, the changes would take several times as much memory. */
