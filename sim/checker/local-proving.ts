@@ -18,7 +18,9 @@ export function createLocalProvingChecker(
   const couldContinue = (local: LocalStoreDisk, { number, hash }: BlockRef): boolean => {
     const store = readLocalStore(local)
     const { head } = consensus.canonical()
-    if (canHeal) return store?.keepsTrie() === true
+    // A trie has no state from before its build, to which a feed that has lost its tail may have gone back.
+    const provenFrom = store && inSnapshot(store, (snapshot) => snapshot.proofsFrom())
+    if (canHeal) return store?.keepsTrie() === true && !(cluster.losesPower && (provenFrom ?? 0) > number)
     // Unless the node serves snap/1, a store is of no use for a block that cannot be executed.
     if (ancestorAt(head, number + 1)?.forked !== undefined) return false
     const isCanonical = ancestorAt(head, number)?.hash === hash

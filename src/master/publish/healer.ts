@@ -142,7 +142,9 @@ export class Healer {
     try {
       return await read(feedHead)
     } catch (error) {
-      if (!WAITS_FOR_STATE.includes(faultCode(error) ?? '')) throw error
+      // A store whose state is being copied again still has its trie.
+      const hasStore = faultCode(error) === 'master/no-trie' && this.#deps.chain.store?.phase() === 'filling'
+      if (!hasStore && !WAITS_FOR_STATE.includes(faultCode(error) ?? '')) throw error
       const parent = (await this.#locate(feedHead).catch(ignoreFault))?.parent ?? feedHead
       for (const block of readBack.canonical().toReversed()) {
         if (block.number >= feedHead.number || !ANCESTOR_DEPTHS.includes(parent.number - block.number))
