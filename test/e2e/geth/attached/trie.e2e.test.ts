@@ -221,7 +221,8 @@ test('an attached replica with --trie', { ...needs('geth'), timeout: scaled(600_
     async () => {
       await r1.process.stop()
       const kv = openLmdb({ path: join(r1.dataPath, 'store'), mode: 'writer', durable: true })
-      const key = concatBytes(keccak256(fromHex(storer)), keccak256(fromHex(world.storageSlot(3))))
+      // No block writes this slot, so no diff layer can hide the row.
+      const key = concatBytes(keccak256(fromHex(storer)), new Uint8Array(32).fill(7))
       kv.write((tx) => tx.put('storage', key, Uint8Array.of(9)))
       await kv.close()
       r1 = await pool.replica(
