@@ -185,8 +185,8 @@ export function installWasm(module: WebAssembly.Module): void {
 export interface NativeCode {
   /**
    * Runs the precompile at `address` under the fork `spec`, and writes gas used (4 bytes, little-endian) ‖
-   * output. Returns the number of bytes written, or 0 on any failure and for inputs that it leaves to the
-   * WebAssembly module. Never throws.
+   * output, or 0xffffffff ‖ the error's text for an invalid input. Returns the number of bytes written, or 0 if it
+   * leaves the call to the WebAssembly module. Never throws.
    */
   precompile(spec: number, address: number, gas: number, input: Uint8Array, out: Uint8Array): number
   /** Writes 32 bytes. */

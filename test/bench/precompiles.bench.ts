@@ -50,7 +50,7 @@ export const bench: Bench = {
       // The speeds of virtual cores vary independently.
       for (const { pids } of gethFirst) pin(pids[0], 0)
       const rows = []
-      const headline = { dearest: 0, dearest_invalid: 0 }
+      const headline = { dearest: 0 }
       let requests = 0
       for (const shape of shapes.filter(({ what }) => new RegExp(flags['only'] ?? '').test(what))) {
         const turnsPerRound = quick ? 1 : 2
@@ -65,8 +65,7 @@ export const bench: Bench = {
         })) as [CpuResult, CpuResult]
         log(`${shape.what}: ${replica.row.ratio.toFixed(2)}`)
         rows.push({ ...replica.row, geth_us: geth.row.us })
-        const figure = shape.failsWithGas === undefined ? 'dearest' : 'dearest_invalid'
-        headline[figure] = Math.max(headline[figure], replica.row.ratio)
+        headline.dearest = Math.max(headline.dearest, replica.row.ratio)
       }
       return { rows, headline }
     } finally {

@@ -28,6 +28,7 @@ mod vm_trace;
 #[cfg(target_family = "wasm")]
 mod wasm;
 
+pub use host::{is_invalid_input, INVALID_INPUT};
 use instance::instance;
 
 /// Sets the size limit of the bytecode cache. Returns the bytes that were in use before the call.

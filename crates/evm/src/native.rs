@@ -183,8 +183,8 @@ pub(crate) fn run_short_precompile(spec: SpecId, number: u16, gas: u64, input: &
     (!output.halt_reason().is_some_and(|reason| reason.is_oog())).then_some(output)
 }
 
-/// Has the WebAssembly module run a precompile that failed or costs too much for native code. Errors thus have a single
-/// source, and a thread can be terminated during a long precompile (docs/decisions/0018).
+/// Has the WebAssembly module run a precompile that costs too much for native code, so that the thread can be terminated
+/// meanwhile (docs/decisions/0018).
 pub(crate) fn run_precompile(spec: SpecId, number: u16, call: &CallInputs, input: &[u8]) -> PrecompileOutput {
     let request = [&[spec as u8][..], &u32::from(number).to_le_bytes(), &call.gas_limit.to_le_bytes(), input].concat();
     let answer = prepare(Import::RunPrecompile, [request.len() as u32], &[]).bytes(&request).unwrap_or_default();

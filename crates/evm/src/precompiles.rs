@@ -119,7 +119,8 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
             let input = inputs.input.as_bytes(context);
             let spec = spec.filter(|_| number != IDENTITY);
             match spec.map(|spec| (spec, host::precompile(spec, number, inputs.gas_limit, &input))) {
-                Some((_, Some((gas_used, bytes)))) => PrecompileOutput::new(gas_used, bytes, inputs.reservoir),
+                Some((_, Some(Ok((gas_used, bytes))))) => PrecompileOutput::new(gas_used, bytes, inputs.reservoir),
+                Some((_, Some(Err(halt)))) => PrecompileOutput::halt(halt, inputs.reservoir),
                 #[cfg(not(target_family = "wasm"))]
                 Some((spec, None)) => crate::native::run_precompile(spec, number, inputs, &input),
                 _ => precompile.execute(&input, inputs.gas_limit, inputs.reservoir).map_err(|error| error.to_string())?,
@@ -195,7 +196,7 @@ fn with_authority(signed: SignedAuthorization) -> Authorization {
     }
     let words = [signed.signature_hash().into(), U256::from(27 + signed.y_parity()), signed.r(), signed.s()];
     let input = words.map(|word| word.to_be_bytes::<32>());
-    let recovered = host::precompile(SpecId::PRAGUE, ECRECOVER, u64::MAX, input.as_flattened());
+    let recovered = host::precompile(SpecId::PRAGUE, ECRECOVER, u64::MAX, input.as_flattened()).and_then(Result::ok);
     let Some(authority) = recovered.and_then(|(_, word)| word.last_chunk::<20>().map(Address::from)) else {
         return Either::Left(signed);
     };

@@ -30,8 +30,8 @@ pub mod imports {
         pub fn code(hash: *const u8, out_pointer: *mut u32) -> i32;
         /// Reads a block hash. The number is split into halves to avoid a BigInt conversion. Returns <0 on failure.
         pub fn block_hash(low: u32, high: u32, out: *mut u8) -> i32;
-        /// Runs a precompile of fork `spec` natively, and writes gas used u32 | output. Returns the bytes written, or 0
-        /// if this module must run the precompile itself.
+        /// Runs a precompile of fork `spec` natively, and writes gas used u32 | output, or `INVALID_INPUT` | text.
+        /// Returns the bytes written, or 0 if this module must run the precompile itself.
         pub fn precompile(
             spec: u32,
             address: u32,

@@ -1,8 +1,5 @@
 //! A Node addon that runs the EVM and revm's precompiles natively, on libsecp256k1, blst, AWS-LC and mcl. It also provides
 //! keccak-256 and a few system calls. Only EVM instances have state, so all threads share the addon.
-//!
-//! It returns only successful precompile results. In every other case the WebAssembly module runs the precompile again,
-//! so errors have a single source (docs/decisions/0018).
 #![feature(alloc_error_hook)]
 
 mod allocator;
@@ -11,6 +8,7 @@ pub mod evm;
 pub mod process;
 pub mod sockets;
 
+use drover_evm::{is_invalid_input, INVALID_INPUT};
 use napi::bindgen_prelude::Uint8ArraySlice;
 use napi_derive::napi;
 use revm_precompile::{
@@ -25,8 +23,8 @@ use std::panic::catch_unwind;
 const GAS_MAX: u32 = 100_000_000;
 const MODEXP: u32 = 5;
 
-/// Runs the precompile at `address` in fork `spec`, and writes gas used u32 | output to `out`. Returns the bytes
-/// written, or 0 if the precompile fails or `out` is too short.
+/// Runs the precompile at `address` in fork `spec`, and writes gas used u32 | output, or `INVALID_INPUT` | text, to
+/// `out`. Returns the bytes written, or 0 if the precompile is out of gas or `out` is too short.
 #[napi]
 pub fn precompile(spec: u8, address: u32, gas: u32, input: &[u8], mut out: Uint8ArraySlice) -> u32 {
     // A modexp result is as long as the modulus. Skip the work if the result would not fit in `out`.
@@ -37,7 +35,10 @@ pub fn precompile(spec: u8, address: u32, gas: u32, input: &[u8], mut out: Uint8
     let result = catch_unwind(|| {
         let fork = Precompiles::new(PrecompileSpecId::from_spec_id(SpecId::try_from_u8(spec)?));
         let result = fork.get(&u64_to_address(address.into()))?.execute(input, gas.min(GAS_MAX).into(), 0).ok()?;
-        result.is_success().then(|| [&(result.gas_used as u32).to_le_bytes(), &result.bytes[..]].concat())
+        match result.halt_reason() {
+            Some(halt) => is_invalid_input(halt).then(|| [&INVALID_INPUT.to_le_bytes(), halt.to_string().as_bytes()].concat()),
+            None => Some([&(result.gas_used as u32).to_le_bytes(), &result.bytes[..]].concat()),
+        }
     });
     result.ok().flatten().map_or(0, |bytes| write(&bytes, &mut out))
 }

@@ -114,9 +114,9 @@ function run(address: number, input: Uint8Array): Uint8Array | undefined {
   const call = () => callPrecompile({ name, address, world, input, gas: BigInt(GAS) })
   const expected = withNativeCode(undefined, call)
   assert.deepEqual(withNativeCode(addon, call), expected, name)
-  // The fallback to WebAssembly would hide a backend that rejects valid inputs.
+  // The fallback to WebAssembly would hide a backend that fails, and costs many times as much.
   const written = addon?.precompile(SPEC.prague, address, GAS, input, new Uint8Array(2_048))
-  assert.equal(written !== 0, expected.kind === 'returned', name)
+  assert.notEqual(written, 0, name)
   return expected.kind === 'returned' ? expected.output : undefined
 }
 

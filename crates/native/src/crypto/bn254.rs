@@ -1,6 +1,10 @@
-//! The BN254 precompiles (EIP-196 and EIP-197) on mcl. Each returns `None` if a point is invalid.
+//! The BN254 precompiles (EIP-196 and EIP-197) on mcl. An invalid point gets the same error as from revm's default.
+use super::failed;
 use mcl_rust::{final_exp, CurveType, Fp, Fp2, Fr, G1, G2, GT};
+use revm_precompile::PrecompileHalt;
 use std::{ffi::c_int, sync::LazyLock};
+
+type Result<T> = std::result::Result<T, PrecompileHalt>;
 
 /// The parameter from which the curve is generated.
 const X: u64 = 4_965_661_367_192_848_881;
@@ -22,21 +26,21 @@ extern "C" {
     fn mclBn_millerLoopVec(product: *mut GT, g1: *const G1, g2: *const G2, count: usize);
 }
 
-pub fn add(a: &[u8], b: &[u8]) -> Option<[u8; 64]> {
-    let curve = CURVE.as_ref()?;
-    Some(encode(&(&curve.decode_g1(a)? + &curve.decode_g1(b)?)))
+pub fn add(a: &[u8], b: &[u8]) -> Result<[u8; 64]> {
+    let curve = CURVE.as_ref().ok_or_else(failed)?;
+    Ok(encode(&(&curve.decode_g1(a)? + &curve.decode_g1(b)?)))
 }
 
-pub fn multiply(point: &[u8], scalar: &[u8]) -> Option<[u8; 64]> {
-    let point = CURVE.as_ref()?.decode_g1(point)?;
+pub fn multiply(point: &[u8], scalar: &[u8]) -> Result<[u8; 64]> {
+    let point = CURVE.as_ref().ok_or_else(failed)?.decode_g1(point)?;
     let (mut factor, mut product) = (Fr::zero(), G1::zero());
-    factor.set_little_endian_mod(&reversed(scalar)).then_some(())?;
+    factor.set_little_endian_mod(&reversed(scalar)).then_some(()).ok_or_else(failed)?;
     G1::mul(&mut product, &point, &factor);
-    Some(encode(&product))
+    Ok(encode(&product))
 }
 
-pub fn check_pairing(pairs: &[(&[u8], &[u8])]) -> Option<bool> {
-    let curve = CURVE.as_ref()?;
+pub fn check_pairing(pairs: &[(&[u8], &[u8])]) -> Result<bool> {
+    let curve = CURVE.as_ref().ok_or_else(failed)?;
     let (mut g1, mut g2) = (Vec::new(), Vec::new());
     for (a, b) in pairs {
         let (a, b) = (curve.decode_g1(a)?, curve.decode_g2(b)?);
@@ -46,13 +50,13 @@ pub fn check_pairing(pairs: &[(&[u8], &[u8])]) -> Option<bool> {
         }
     }
     if g1.is_empty() {
-        return Some(true);
+        return Ok(true);
     }
     let (mut product, mut result) = (GT::zero(), GT::zero());
     // SAFETY: mcl is initialised, and both vectors have the same length.
     unsafe { mclBn_millerLoopVec(&mut product, g1.as_ptr(), g2.as_ptr(), g1.len()) };
     final_exp(&mut result, &product);
-    Some(result.is_one())
+    Ok(result.is_one())
 }
 
 /// mcl keeps the curve in global variables, which are written here once and only read afterwards.
@@ -72,21 +76,21 @@ struct Curve {
 }
 
 impl Curve {
-    fn decode_g1(&self, bytes: &[u8]) -> Option<G1> {
+    fn decode_g1(&self, bytes: &[u8]) -> Result<G1> {
         let point = G1 { x: decode_fp(&bytes[..32])?, y: decode_fp(&bytes[32..])?, z: self.one.clone() };
         if point.x.is_zero() && point.y.is_zero() {
-            return Some(G1::zero());
+            return Ok(G1::zero());
         }
-        point.is_valid().then_some(point)
+        point.is_valid().then_some(point).ok_or(PrecompileHalt::Bn254AffineGFailedToCreate)
     }
 
-    fn decode_g2(&self, bytes: &[u8]) -> Option<G2> {
+    fn decode_g2(&self, bytes: &[u8]) -> Result<G2> {
         let z = Fp2 { d: [self.one.clone(), Fp::zero()] };
         let point = G2 { x: decode_fp2(&bytes[..64])?, y: decode_fp2(&bytes[64..])?, z };
         if point.x.is_zero() && point.y.is_zero() {
-            return Some(G2::zero());
+            return Ok(G2::zero());
         }
-        (point.is_valid() && self.is_in_g2(&point)).then_some(point)
+        (point.is_valid() && self.is_in_g2(&point)).then_some(point).ok_or(PrecompileHalt::Bn254AffineGFailedToCreate)
     }
 
     /// A point P of the twist is in G2 if and only if [X + 1]P + ψ([X]P) + ψ²([X]P) = ψ³([2X]P). See Dai, Lin, Zhao
@@ -122,14 +126,14 @@ fn doubled(point: &G2) -> G2 {
 }
 
 /// Rejects numbers that are not below the field's modulus.
-fn decode_fp(word: &[u8]) -> Option<Fp> {
+fn decode_fp(word: &[u8]) -> Result<Fp> {
     let mut element = Fp::zero();
-    element.deserialize(&reversed(word)).then_some(element)
+    element.deserialize(&reversed(word)).then_some(element).ok_or(PrecompileHalt::Bn254FieldPointNotAMember)
 }
 
 /// The encoding has the imaginary part first.
-fn decode_fp2(words: &[u8]) -> Option<Fp2> {
-    Some(Fp2 { d: [decode_fp(&words[32..])?, decode_fp(&words[..32])?] })
+fn decode_fp2(words: &[u8]) -> Result<Fp2> {
+    Ok(Fp2 { d: [decode_fp(&words[32..])?, decode_fp(&words[..32])?] })
 }
 
 fn encode(point: &G1) -> [u8; 64] {

@@ -38,17 +38,17 @@ impl Crypto for Backends {
 
     #[cfg(target_arch = "x86_64")]
     fn bn254_g1_add(&self, a: &[u8], b: &[u8]) -> Result<[u8; 64], PrecompileHalt> {
-        bn254::add(a, b).ok_or_else(failed)
+        bn254::add(a, b)
     }
 
     #[cfg(target_arch = "x86_64")]
     fn bn254_g1_mul(&self, point: &[u8], scalar: &[u8]) -> Result<[u8; 64], PrecompileHalt> {
-        bn254::multiply(point, scalar).ok_or_else(failed)
+        bn254::multiply(point, scalar)
     }
 
     #[cfg(target_arch = "x86_64")]
     fn bn254_pairing_check(&self, pairs: &[(&[u8], &[u8])]) -> Result<bool, PrecompileHalt> {
-        bn254::check_pairing(pairs).ok_or_else(failed)
+        bn254::check_pairing(pairs)
     }
 
     fn bls12_381_g1_msm(
@@ -71,7 +71,7 @@ fn with_reduced_scalar<Point>((point, scalar): (Point, [u8; 32])) -> (Point, [u8
     (point, (U256::from_be_bytes(scalar) % BLS12_381_ORDER).to_be_bytes())
 }
 
-/// No caller sees this error, because the WebAssembly module runs a failed precompile again.
+/// No caller sees this error, because the WebAssembly module then runs the precompile.
 fn failed() -> PrecompileHalt {
     PrecompileHalt::other("the native backend failed")
 }
