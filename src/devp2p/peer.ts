@@ -101,6 +101,7 @@ export async function dialSnap(
 
   const snapFrom = STATUS + eth.codes
   let lastId = 0
+  let previous: Promise<unknown> = Promise.resolve()
   const pending = new Map<number, PromiseWithResolvers<readonly RlpItem[]> & { readonly code: number }>()
   const listen = async (): Promise<never> => {
     for (;;) {
@@ -123,7 +124,10 @@ export async function dialSnap(
     const request = { ...Promise.withResolvers<readonly RlpItem[]>(), code: code + 1 }
     pending.set(id, request)
     send(connection, code, [rlpOf(id), ...fields])
-    return withTimeout(request.promise).finally(() => pending.delete(id))
+    // A node serves a peer's requests in order, so the timeout starts when the previous one has ended.
+    const response = previous.then(() => withTimeout(request.promise))
+    previous = Promise.allSettled([request.promise, response]).then(() => pending.delete(id))
+    return response
   }
 }
 

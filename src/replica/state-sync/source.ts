@@ -27,8 +27,8 @@ export interface Source {
   /** Fetches bytecode by hash. The result may be a subset, in any order. */
   codes(hashes: readonly Uint8Array[]): Promise<readonly Uint8Array[]>
   /**
-   * Pauses for the duty cycle. A source that has this method does not pause by itself, and is asked for its next
-   * range before the last one is stored, so that both sides work, and rest, at the same time.
+   * Pauses for the duty cycle. A source that has this method does not pause by itself, and its requests are pipelined:
+   * it is asked for the next range along with the last one's bytecode, so that both sides work, and rest, at the same time.
    */
   readonly pause?: () => Promise<void>
 }

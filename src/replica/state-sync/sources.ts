@@ -21,6 +21,7 @@ import { measureMaster } from '#link/measure.ts'
 import { nearestFirst } from '#net/distance.ts'
 import type { RoundTripView } from '#net/round-trip.ts'
 import { importSource, type VerifiedDump } from './import/import-source.ts'
+import { PIPELINE_DEPTH } from './limits.ts'
 import { memberSource } from './member-source.ts'
 import { type StateSyncOptions, syncsFromNode } from './options.ts'
 import { clientSource } from './snap/client-source.ts'
@@ -132,7 +133,7 @@ function createNodeSources(options: SourceOptions, deps: SourceDeps): () => Sour
     const pivot = () => withSyncedState(deps.store, blockToRead)
     return {
       ...clientSource(`P2P port ${peer.host}:${peer.port}`, sendRequest, pivot),
-      pause: createThrottle(syncDutyCyclePercent, deps.clock, signal),
+      pause: createThrottle(syncDutyCyclePercent, deps.clock, signal, PIPELINE_DEPTH),
     }
   }
   const masters = (): readonly string[] => deps.found?.().masters ?? options.masters

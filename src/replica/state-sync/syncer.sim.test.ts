@@ -112,34 +112,44 @@ test('state sync discards the changes from one replica if it resumes from anothe
 })
 
 for (const percent of [10, 100])
-  test(`state sync stores ranges while the node reads, with one request at a time and for ${percent} % of the time`, async () => {
+  test(`state sync pipelines its requests, stores ranges meanwhile, and keeps the node busy for ${percent} % of the time`, async () => {
     const world = new World(0)
     const { clock, node } = world
-    const load = { busyMs: 0, untilMs: 0, concurrent: 0, writes: 0, overlapped: 0 }
+    const load = { busyMs: 0, untilMs: 0, queuedMax: 0, writes: 0, overlapped: 0 }
     node.delayMs = () => {
       const ms = world.prng.between(1, 100)
-      if (clock.nowMs() < load.untilMs) load.concurrent++
       load.busyMs += ms
-      load.untilMs = clock.nowMs() + ms
-      return ms
+      load.untilMs = Math.max(load.untilMs, clock.nowMs()) + ms // like geth, it serves a peer in order
+      return load.untilMs - clock.nowMs()
     }
-    let isServing = false
-    node.onRequest = () => (isServing = true)
-    node.tamper = (response) => ((isServing = false), response)
+    let queued = 0
+    node.onRequest = () => (load.queuedMax = Math.max(load.queuedMax, ++queued))
+    node.tamper = (response) => ((queued = Math.max(0, queued - 1)), response)
     const kv = memoryKeyValue()
     const write: typeof kv.write = (...args) => {
       load.writes++
-      if (isServing) load.overlapped++
+      if (queued > 0) load.overlapped++
       return kv.write(...args)
     }
     const r1 = Object.assign(new Replica(world, { copy: { ...kv, write } }), {
       dutyCyclePercent: percent,
     }).start()
     await clock.advance(200_000)
-    assert.deepEqual([r1.isWhole(), load.concurrent], [true, 0])
+    assert.deepEqual([r1.isWhole(), load.queuedMax], [true, 2])
     assert.ok(load.overlapped > load.writes / 3, JSON.stringify(load))
     assert.ok(Math.abs((100 * load.busyMs) / load.untilMs - percent) < 1, JSON.stringify(load))
   })
+
+test('pipelined requests do not time out while they wait for each other', async () => {
+  const world = new World(0)
+  const { clock, node } = world
+  let [untilMs, dials] = [0, 0]
+  node.delayMs = () => (untilMs = Math.max(untilMs, clock.nowMs()) + 20_000) - clock.nowMs()
+  node.tamper = (message) => ((dials += Number(message.code === 0)), message)
+  Object.assign(new Replica(world), { dutyCyclePercent: 100 }).start()
+  await clock.advance(400_000)
+  assert.equal(dials, 1)
+})
 
 test('state sync names accounts with extra fields as the reason why it cannot copy a chain', async () => {
   const [none, { header }] = [new Uint8Array(0), createChangingChain(createPrng(0)).first]

@@ -27,7 +27,7 @@ import { codeHashIn } from '#store/rows/rows.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { createJoinPointUpdater, type JOIN_POINT_INTERVAL } from './serve/join-points.ts'
 import { Failover, type SyncProblem } from './failover.ts'
-import { CODES_MAX } from './limits.ts'
+import { CODES_MAX, PIPELINE_DEPTH } from './limits.ts'
 import { createProgress, type Progress } from './progress.ts'
 import type { Source, SourceCandidate } from './source.ts'
 import { notReady, requireApplied } from './store-reads.ts'
@@ -172,11 +172,11 @@ async function syncFrom(
       const { readAt, ...range } = step.value
       // Not before the first range: a replica that waits for another on the same volume must leave it the space.
       deps.space.hold(bytesFrom(range.to, progress, deps))
-      await fetchCodes(range, source, copy)
-      // Only after the codes, because a node serves a peer's requests in order.
       await source.pause?.()
-      const ahead = source.pause && ranges.next()
-      ahead?.catch(() => {}) // it is awaited below, unless storing fails
+      // In this order, because a node serves a peer's requests one after another.
+      const [codes, ahead] = [fetchCodes(range, source, copy), source.pause && ranges.next()]
+      ahead?.catch(() => {}) // after another failure, closing the source ends it
+      await codes
       requireApplied(store, readAt)
       const secondsLeft = progress.estimate(range)
       addRange(copy, range, { readAt, secondsLeft })
@@ -205,7 +205,10 @@ async function fetchCodes({ entries }: Range, source: Source, copy: KeyValue): P
     }
   })
   while (wanted.size > 0) {
-    const received = await source.codes([...wanted.values()].slice(0, CODES_MAX))
+    const hashes = [...wanted.values()].slice(0, (source.pause ? PIPELINE_DEPTH - 1 : 1) * CODES_MAX)
+    const requests = []
+    while (hashes.length > 0) requests.push(source.codes(hashes.splice(0, CODES_MAX)))
+    const received = (await Promise.all(requests)).flat()
     const codes = received.filter((code) => wanted.delete(toHex(keccak256(code))))
     if (codes.length === 0)
       throw new Fault(

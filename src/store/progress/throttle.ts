@@ -15,11 +15,18 @@ const WORK_MS_MAX = 30_000
  * Creates a function that pauses in proportion to the time since the previous pause.
  *
  * @param percent the duty cycle: the share of time spent working, from 1 to 100
+ * @param requests how many are usually sent between two pauses
  */
-export function createThrottle(percent: number, clock: Clock, signal: AbortSignal): () => Promise<void> {
+export function createThrottle(
+  percent: number,
+  clock: Clock,
+  signal: AbortSignal,
+  requests = 1,
+): () => Promise<void> {
   let resumedMs = clock.nowMs()
   return async () => {
-    if (percent < 100) await clock.sleep(pauseAfter(clock.nowMs() - resumedMs, percent), signal)
+    if (percent < 100)
+      await clock.sleep(requests * pauseAfter((clock.nowMs() - resumedMs) / requests, percent), signal)
     resumedMs = clock.nowMs()
   }
 }
