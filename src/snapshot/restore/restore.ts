@@ -109,7 +109,8 @@ export interface RestoreTarget {
 /**
  * Restores the newest usable snapshot at startup if the process has no data, or if the feed has been trimmed
  * past its position. If no snapshot fits, the process starts normally.
- * @throws Fault snapshot/* if a suitable snapshot may exist but cannot be read
+ * @throws Fault snapshot/* if a suitable snapshot may exist but cannot be read, options/invalid if `local` has
+ *   a snapshot of another feed
  */
 export async function restoreIfNeeded(
   { cursor, needs, restore, isOptional, local }: RestoreTarget,
@@ -119,8 +120,16 @@ export async function restoreIfNeeded(
     log,
   }: { readonly feed: RecordLog; readonly repository: Repository; readonly log: Logger },
 ): Promise<void> {
-  if (cursor && (cursor.feed !== (await feed.identity()) || cursor.position >= (await feed.bounds()).first))
-    return
+  const identity = await feed.identity()
+  if (cursor && cursor.feed !== identity) return
+  // The chunk fetcher would delete it.
+  const foreign = (await local?.list('manifests'))?.found.find((one) => one.feed !== identity)
+  if (foreign !== undefined)
+    throw new Fault(
+      'options/invalid',
+      `--base-datadir has the snapshot ${foreign.id}, which belongs to another feed: use another volume, or empty this one`,
+    )
+  if (cursor && cursor.position >= (await feed.bounds()).first) return
   const { found, faults } = await repository.list('manifests')
   const checkJoin = await joinCheckFromBounds(feed, found)
   const usable = found.filter((one) => (needs === 'state' || one.checkpoint) && checkJoin(one) === undefined)

@@ -54,6 +54,20 @@ test('a restore prefers the snapshot on its volume, reads only its join point, a
   )
 })
 
+test('a replica refuses a volume with the snapshot of another feed, with or without a store', async () => {
+  const { take, feed, repository } = await liveStore(9)
+  const [own, local] = [await take(), memoryRepository().repository]
+  await local.publish('manifests', { ...own, feed: 'f'.repeat(own.feed.length) })
+  for (const cursor of [undefined, own])
+    await assert.rejects(
+      restoreIfNeeded(
+        { cursor, needs: 'state', local, restore: () => assert.fail() },
+        { feed: feed.log, repository, log: silent },
+      ),
+      /belongs to another feed/,
+    )
+})
+
 test('linkObjects keeps repairs and deletions off the volume, and follows a change of volume', async (t) => {
   const path = temporary(t)
   const open = (name: string) => openDirectoryStorage(path(name))
