@@ -129,6 +129,8 @@ export class PublishQueue<F extends ProvenFrame> {
 
   /** Reports that the master has begun to fetch and prove the node's new head. */
   expectFrame(block: BlockRef, nowMs: number): void {
+    // The last proof gave no frame, so the others should not wait for an early claim of the next.
+    if (this.#proving !== undefined) this.#provingTimesMs = []
     this.#proving = { block, sinceMs: nowMs }
   }
 
