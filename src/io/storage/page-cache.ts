@@ -30,9 +30,9 @@ const COLD_MS = 30_000
 const SAMPLE = { warm: 2, cold: 16, share: 1 / 64, itemsMin: 32 }
 const NEWEST_READ_WEIGHT = 1 / 16
 
-/** Bytes of an open file. */
+/** Bytes of an open file, or the directory entries and inodes on a path. */
 export interface FileRange {
-  readonly file: number
+  readonly file: number | string
   readonly offset: number
   readonly length: number
 }
@@ -189,8 +189,8 @@ export class PageCache {
       this.#switchTo(undefined)
   }
 
-  /** Returns whether a load still needs this file descriptor. */
-  isLoading(file: number): boolean {
+  /** Returns whether a load still needs this file. */
+  isLoading(file: FileRange['file']): boolean {
     for (const { range } of this.#loads.values()) if (range.file === file) return true
     return false
   }

@@ -25,6 +25,8 @@ export interface Spools {
   append(spool: Spool, bytes: Uint8Array): boolean
   /** Reads back some of the appended bytes synchronously. */
   readAt(spool: Spool, offset: number, length: number): Uint8Array
+  /** Reads a whole spool, and keeps it. */
+  readAll(spool: Spool): Promise<Uint8Array>
   truncate(spool: Spool, length: number): void
   /** Streams a spool, and deletes it when the stream ends, fails or is cancelled. */
   read(spool: Spool): ByteStream

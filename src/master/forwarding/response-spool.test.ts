@@ -24,6 +24,7 @@ async function forward({
     append: (_, bytes) => file.length < piecesOnDisk && file.push(bytes.slice()) > 0,
     read: () => concatStreams([file.splice(0)]),
     drop: () => void file.splice(0),
+    readAll: () => assert.fail(),
     readAt: () => assert.fail(),
     truncate: () => assert.fail(),
   }

@@ -46,6 +46,9 @@ function setup(t: TestContext, { bytesMax = 1e9, freeBytesMin = 0, timesOut = fa
     freeBytesMin,
     ageMaxMs: Infinity,
   })
+  const readAll = t.mock.method(spools, 'readAll')
+  /** Virtual time does not wait for the real disk. */
+  const untilRead = () => Promise.allSettled(readAll.mock.calls.map(({ result }) => result))
   const prefetcher = new WitnessPrefetcher({ client, heavy: client, spools, clock, log: silent })
   prefetcher
     .run(() => ({ ...at, method: 'debug_executionWitness' }), stop.signal)
@@ -61,7 +64,10 @@ function setup(t: TestContext, { bytesMax = 1e9, freeBytesMin = 0, timesOut = fa
   const prove = async (number: number, ms = 2 * WITNESS_MS): Promise<void> => {
     const [outcome] = await Promise.all([
       prefetcher.get(hashAt(number), () => fetchWitness(client, hashAt(number))),
-      clock.advance(ms),
+      clock
+        .advance(0)
+        .then(untilRead)
+        .then(() => clock.advance(ms)),
     ])
     assert.deepEqual('witness' in outcome && outcome.witness.state.map((node) => toHex(node)), [
       hashAt(number),

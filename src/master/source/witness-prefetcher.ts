@@ -173,7 +173,7 @@ export class WitnessPrefetcher {
     }
     const spool = this.#kept.get(hash)?.spool
     try {
-      return spool && { witness: decodeWitness(this.#deps.spools.readAt(spool, 0, spool.length)) }
+      return spool && { witness: decodeWitness(await this.#deps.spools.readAll(spool)) }
     } catch (error) {
       this.#deps.log.warn('cannot read a prefetched witness; requesting it again', {
         error: messageOf(error),

@@ -1,6 +1,6 @@
 /** Object storage in a local directory, with one file per object. Every user who may write to it can change all of it. */
 import { randomUUID } from 'node:crypto'
-import { existsSync, openSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { open, readdir, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { Fault, messageOf } from '#lib/fault.ts'
@@ -11,7 +11,7 @@ import type { ObjectInfo, ObjectFiles, ObjectStore } from '#io/storage/object-st
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
 import { ifPossible } from '#io/node/disk/if-possible.ts'
 import { inheritPermissions } from '#io/node/disk/permissions.ts'
-import { closeWhenLoaded, readRange } from '#store/lmdb/page-loader.ts'
+import { closeWhenLoaded, openForReading, readRange } from '#store/lmdb/page-loader.ts'
 
 /** Age at which a file is reopened, so that repaired files are seen and deleted ones are freed. */
 const OPEN_FILE_TTL_MS = 2_000
@@ -90,9 +90,7 @@ export function openDirectoryFiles(
     for (const name of files.keys()) forget(name)
   }
   const openFile = (name: string): number | undefined => {
-    const path = join(root, name)
-    // An exception costs ten times as much, and most chunks are absent during a restore.
-    const file = existsSync(path) ? ifPossible(() => openSync(path, 'r')) : undefined
+    const file = openForReading(join(root, name))
     if (file !== undefined) files.set(name, file)
     if (files.size > OPEN_FILES_MAX) forget(files.keys().next().value as string)
     timer ??= setTimeout(close, OPEN_FILE_TTL_MS).unref()

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
+import { closeSync, mkdtempDisposableSync, writeFileSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import test from 'node:test'
@@ -15,7 +15,7 @@ import { createPrng } from '#lib/prng.ts'
 import { dataFile } from './data-file.ts'
 import { openLmdb } from './key-value.ts'
 import { isPatched } from './load.ts'
-import { pageCache, readRange } from './page-loader.ts'
+import { openForReading, pageCache, readRange } from './page-loader.ts'
 
 const options = { skip: !isPatched && 'needs our build of LMDB' }
 /** Unlike /tmp, this is on a disk. */
@@ -115,6 +115,25 @@ test('readRange misses cold ranges of a file, but not its end', options, async (
   }
   assert.ok(trials.totalMisses > 0)
 })
+
+test(
+  'opening a path that the kernel has not looked up misses once, also where it never caches that',
+  options,
+  async () => {
+    for (const prefix of [PREFIX, '/dev/shm/drover-pages-']) {
+      using dir = mkdtempDisposableSync(prefix)
+      const [path, all] = [join(dir.path, 'chunk'), [new Trials(), new Trials()] as const]
+      assert.equal(await untilWarm(() => openForReading(path), all[0]), undefined)
+      writeFileSync(`${path}-new`, '')
+      closeSync((await untilWarm(() => openForReading(`${path}-new`), all[1])) ?? assert.fail())
+      assert.deepEqual(
+        all.map(({ totalMisses }) => totalMisses),
+        [1, 0],
+        prefix,
+      )
+    }
+  },
+)
 
 test('a worker can be terminated while its loads are in flight', options, async () => {
   await using file = await open(process.execPath)

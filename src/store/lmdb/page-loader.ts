@@ -2,7 +2,7 @@
  * Binds this thread's `PageCache` to the page loader in our build of lmdb's native module (vendor/lmdb/page-loader.c).
  * With another build, all reads block.
  */
-import { closeSync, readSync } from 'node:fs'
+import { closeSync, existsSync, openSync, readSync } from 'node:fs'
 import { PageCache, type PageLoader } from '#io/storage/page-cache.ts'
 import { loadNative } from '#io/node/process/native-modules.ts'
 import { ifPossible } from '#io/node/disk/if-possible.ts'
@@ -10,22 +10,30 @@ import { PAGE_BYTES } from './data-file.ts'
 
 interface NativeLoader {
   openLoader(coldRead: Float64Array, onFinished: () => void): void
-  startLoad(id: number, file: number, offset: number, length: number): void
+  startLoad(id: number, file: number | string, offset: number, length: number): void
   takeLoad(shouldWait: boolean): ReturnType<PageLoader['take']>
   /** Returns the number of bytes read, which is 0 after an error, or undefined if the read would block. */
   readCached(file: number, offset: number, into: Uint8Array): number | undefined
+  /** Returns whether resolving the path would have to ask its file system. */
+  isPathCold(path: string): boolean
 }
 
 /** The fields of `struct cold_read` (page-loader.h). */
 const [PAGES_MAX, COUNT, FILE, OFFSETS] = [0, 1, 2, 3]
 const CLOSE_RETRY_MS = 100
+/** For this long, a path misses only once. Some file systems cache no lookups, or none that failed. */
+const LOOKUP_TTL_MS = 60_000
+const lookups = { paths: new Set<string>(), untilMs: 0 }
 const coldRead = new Float64Array(OFFSETS + 16)
 const native = loadNative<NativeLoader>('lmdb')
 
 /** Like the module's buffers, it belongs to the thread, and serves all of its stores. */
 export const pageCache = new PageCache({
   nowMs: () => performance.now(),
-  start: (id, { file, offset, length }) => native?.startLoad(id, file, offset, length),
+  start(id, { file, offset, length }) {
+    if (typeof file === 'string') lookups.paths.add(file)
+    native?.startLoad(id, file, offset, length)
+  },
   take: (mode) => native?.takeLoad(mode === 'wait'),
 })
 native?.openLoader(coldRead, () => pageCache.collect())
@@ -43,6 +51,20 @@ export function beginRead(readAhead: number): void {
 export function endRead(): void {
   coldRead[PAGES_MAX] = 0
   if (coldRead[COUNT] !== 0) reportMiss()
+}
+
+/** Opens a file for `readRange`, or returns undefined if that fails. @throws WOULD_BLOCK in a trial */
+export function openForReading(path: string): number | undefined {
+  if (pageCache.trials !== undefined && native?.isPathCold(path)) {
+    if (performance.now() > lookups.untilMs) {
+      lookups.paths.clear()
+      lookups.untilMs = performance.now() + LOOKUP_TTL_MS
+    }
+    if (!lookups.paths.has(path) || pageCache.isLoading(path))
+      pageCache.miss([{ file: path, offset: 0, length: 0 }])
+  }
+  // An exception costs ten times as much, and most chunks are absent during a restore.
+  return existsSync(path) ? ifPossible(() => openSync(path, 'r')) : undefined
 }
 
 /** Reads from a file, and returns the number of bytes, which is 0 after an error. @throws WOULD_BLOCK in a trial */

@@ -73,6 +73,7 @@ export function createSpools(
   return {
     responseBytesMax,
     readAt,
+    readAll: (spool) => checkedRange(spool, { path: join(dir, spool.name), from: 0, to: spool.length }),
     drop: ({ name }) => drop(name),
     create(client) {
       makeDirectory(dir)
@@ -108,11 +109,13 @@ function extend(spool: Spool, bytes: Uint8Array): void {
   }
 }
 
-function verify(
-  pages: Uint8Array,
-  { checksums }: Spool,
-  { path, from, to }: { readonly path: string; readonly from: number; readonly to: number },
-): void {
+interface Range {
+  readonly path: string
+  readonly from: number
+  readonly to: number
+}
+
+function verify(pages: Uint8Array, { checksums }: Spool, { path, from, to }: Range): void {
   for (let at = from; at < to; at += PAGE_BYTES)
     if (checksum(pages.subarray(at - from, at - from + PAGE_BYTES)) !== checksums[at / PAGE_BYTES])
       throw new Fault('disk/failed', `${path} is damaged after byte ${at}: check the disk`, { path })
@@ -128,8 +131,7 @@ function streamOf(spool: Spool, path: string, drop: () => void): ByteStream {
       piece = undefined
       try {
         const to = Math.min(offset + PIECE_BYTES, spool.length)
-        const read = await pieceAt(path, offset, to - offset)
-        verify(read, spool, { path, from: offset, to })
+        const read = await checkedRange(spool, { path, from: offset, to })
         offset += read.length
         if (read.length > 0) piece = read
         return piece && [piece]
@@ -140,10 +142,12 @@ function streamOf(spool: Spool, path: string, drop: () => void): ByteStream {
   }
 }
 
-async function pieceAt(path: string, offset: number, length: number): Promise<Uint8Array> {
-  const file = await openReadable(path)
+async function checkedRange(spool: Spool, range: Range): Promise<Uint8Array> {
+  const file = await openReadable(range.path)
   try {
-    return await file.read(offset, length)
+    const bytes = await file.read(range.from, range.to - range.from)
+    verify(bytes, spool, range)
+    return bytes
   } finally {
     await file.close()
   }

@@ -200,6 +200,7 @@ export class BatchExecution implements RpcContext {
   #hasHeavyPermit = false
   #isLong = false
   #isBatch = false
+  #calls: Calls['items'] = []
   /** While a call runs, the time at which it started. */
   #nowMs: number
   #sliceEndsMs: number
@@ -263,16 +264,9 @@ export class BatchExecution implements RpcContext {
 
   start(body: Calls): BatchOutcome | Promise<BatchOutcome> {
     this.#isBatch = body.batch
+    this.#calls = body.items
     const { head, minBlock = 0 } = this.#request
-    if (head !== undefined && !canServeHead(this.snapshot, head.head)) {
-      // Other namespaces read parts of the store that the view of a branch lacks.
-      const isEth = body.items.every(
-        (item) => item.kind === 'rejected' || item.call.method.startsWith('eth_'),
-      )
-      const before = isEth ? chainBeforeReorg(head.head, this.snapshot, this.cache) : undefined
-      if (before === undefined) return NOT_HELD
-      this.snapshot = before
-    }
+    if (head !== undefined && !this.#findHead()) return NOT_HELD
     if (this.snapshot.catchingUpTo !== undefined) return SWITCHING
     if (this.head.head.number < minBlock) return { kind: 'tooLow', number: minBlock }
     // If every batch of a burst got a first time slice, this thread would miss its heartbeats.
@@ -395,9 +389,9 @@ export class BatchExecution implements RpcContext {
     if (this.#nowMs >= untilMs) return failure(call, TIMED_OUT)
     const isExhausted = given.discarded > 0 && !this.snapshot.pageCache.isWorthRepeating(given)
     if (given.discarded > 0) metrics.countTrial(isExhausted ? 'blocking' : 'trial')
-    if (isExhausted && offload !== undefined) return OFFLOAD
-    // A batch cannot return to a head that a reorg has removed.
-    const trials = isExhausted || this.snapshot.isSideChain ? undefined : given
+    // Compute threads do not serve a head that a reorg has removed.
+    if (isExhausted && offload !== undefined && !this.snapshot.isSideChain) return OFFLOAD
+    const trials = isExhausted ? undefined : given
     if (place === 'slices') return sliced.start(call, this, { request: this.#request, trials })
     this.#checkedMs = this.#nowMs
     this.#longestStepMs = 0
@@ -502,8 +496,7 @@ export class BatchExecution implements RpcContext {
       } else {
         await this.#waitForDisk(outcome)
         this.#nowMs = this.nowMs()
-        this.#rebind()
-        if (!canServeHead(this.snapshot, this.head.head)) return NOT_HELD
+        if (!this.#rebind()) return NOT_HELD
         outcome = this.#run(sliced.call, this.#placeOf(sliced.call), outcome)
         this.#unbind()
       }
@@ -614,10 +607,7 @@ export class BatchExecution implements RpcContext {
     this.#nowMs = clock.nowMs()
     this.#sliceEndsMs = this.#nowMs + SLICE_MS_MAX
     if (this.#hasPermit) this.#turnEndsLength = Number.POSITIVE_INFINITY // few batches get this far
-    if (!this.#isBound || this.#nowMs >= this.#snapshotEndsMs) {
-      this.#rebind()
-      if (!canServeHead(this.snapshot, this.head.head)) return NOT_HELD
-    }
+    if ((!this.#isBound || this.#nowMs >= this.#snapshotEndsMs) && !this.#rebind()) return NOT_HELD
     return this.#runFrom(next, body)
   }
 
@@ -633,12 +623,24 @@ export class BatchExecution implements RpcContext {
     return outcome === 'acquired'
   }
 
-  #rebind(): void {
+  /** Takes a fresh snapshot, and returns whether it can serve the head. */
+  #rebind(): boolean {
     const old = this.#isBound ? this.snapshot : undefined
     this.snapshot = this.#deps.snapshots.acquire()
     old?.release()
     this.#isBound = true
     this.#snapshotEndsMs = this.#nowMs + SNAPSHOT_MS_MAX
+    return this.#findHead()
+  }
+
+  /** Returns whether the head can be served. If a reorg has removed a gateway's head, reads move to its branch. */
+  #findHead(): boolean {
+    if (canServeHead(this.snapshot, this.head.head)) return true
+    // Other namespaces read parts of the store that the view of a branch lacks.
+    const isEth = this.#calls.every((item) => item.kind === 'rejected' || item.call.method.startsWith('eth_'))
+    const before = isEth && this.#request.head && chainBeforeReorg(this.head.head, this.snapshot, this.cache)
+    if (before) this.snapshot = before
+    return Boolean(before)
   }
 }
 

@@ -4,6 +4,9 @@ import test from 'node:test'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import '#test/support/wasm.ts'
 import type { ChannelMessage } from '#io/channel.ts'
+import { type Frame, refOf } from '#chain/block/frame.ts'
+import { encodeFrame } from '#feed/codec/frame.ts'
+import { retainRemoved } from '#store/progress/removed-blocks.ts'
 import { silent } from '#io/logger.ts'
 import { mailboxPair } from '#io/mailbox.ts'
 import { LOADS_MAX, MISSES_MAX, TRIALS_MAX } from '#io/storage/page-cache.ts'
@@ -77,10 +80,15 @@ const frames = Array.from({ length: BLOCKS }, (_, i) =>
 const kv = memoryKeyValue()
 const writer = openStore(kv, { compress: stored })
 writer.initialise(chain.identity, chain.genesis)
-const sequence = writer.commit((store) => {
+const removed = chain.next({ slots: [{ address: addressOf('sum'), key: word(1), value: word(77) }] })
+writer.commit((store) => {
   for (const frame of frames) store.apply(frame)
   store.index(Number.POSITIVE_INFINITY)
 })
+writer.commit((store) => store.apply(removed))
+const sequence = writer.commit((store) =>
+  retainRemoved(store, removed.block.header, encodeFrame(store.undo(), stored)),
+)
 
 type Call = readonly [method: string, ...params: unknown[]]
 const call = (name: Contract, n: number): Call => ['eth_call', inputOf(name, n), 'latest']
@@ -107,7 +115,7 @@ function drawCall(random: Prng): Call {
 }
 
 /** A replica with empty caches. Its clock advances at each reading, so that long calls run in several slices. */
-function replica({ hasComputeThread = true } = {}) {
+function replica({ hasComputeThread = true, sliceMs = 0.2 } = {}) {
   dropInstances()
   const disk = new ColdDisk()
   const mounted = disk.mount(kv)
@@ -144,7 +152,7 @@ function replica({ hasComputeThread = true } = {}) {
     onceChanged: () => () => {},
     offload: hasComputeThread ? createOffload(theirs) : undefined,
     nextTurn: setImmediate,
-    sliceMs: 0.2,
+    sliceMs,
   })
   const send = async (calls: readonly Call[], caller: Partial<RequestContext> = {}): Promise<string[]> => {
     const body = calls.map(([method, ...params], id) => ({ jsonrpc: '2.0', id, method, params }))
@@ -204,6 +212,21 @@ for (const [name, requests, tables] of [
     const { loads, rounds, blockingReads } = disk.counts
     assert.ok(loads >= HOLDERS && rounds <= loads / 8 && blockingReads === 0, JSON.stringify(disk.counts))
   })
+
+test('cold reads overlap at a head that a reorg has removed', async () => {
+  const first = refOf(frames[0]?.block.header ?? assert.fail())
+  const head = { head: refOf(removed.block.header), safe: first, finalized: first }
+  const calls = [call('sum', 60), ...balances]
+  // A longer call is left to the gateway, which repeats it at the new head.
+  const inOneSlice = { sliceMs: 10 }
+  const expected = await replica(inOneSlice).send(calls, { head })
+  assert.notDeepEqual(expected, await replica().send(calls))
+  const { disk, send } = replica(inOneSlice)
+  disk.evict(createPrng(1), 1, STATE)
+  assert.deepEqual(await send(calls, { head }), expected)
+  assert.ok(disk.counts.loads > 100 && disk.counts.blockingReads === 0, JSON.stringify(disk.counts))
+  assert.match((await send([call('list', 100)], { head })).join(), /0064"/)
+})
 
 test('reads that depend on each other block after a bounded number of trials, which is counted', async () => {
   const { disk, send, meter } = replica({ hasComputeThread: false })

@@ -26,6 +26,7 @@ function rig({
       if (keepsBytes) kept = concatBytes(kept, bytes)
       return hasDiskSpace
     },
+    readAll: () => assert.fail(),
     readAt: (_, offset, length) => kept.slice(offset, offset + length),
     truncate: ({ name }, length) => void sizes.set(name, length),
     read: () => assert.fail('another thread reads'),
