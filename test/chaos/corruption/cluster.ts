@@ -27,7 +27,8 @@ import type { ChaosOptions, ChaosReport } from '#test/chaos/chaos.ts'
 import { type Pool, type PoolMember, startPool, untilStateSynced } from '#test/e2e/geth/attached/pool.ts'
 import { type AttachedRig, startAttachedRig } from '#test/e2e/geth/attached/rig.ts'
 import { drover } from '#test/e2e/snapshot/commands.ts'
-import { result } from '#test/support/json-rpc.ts'
+import { type JsonRpcResponse, result } from '#test/support/json-rpc.ts'
+import { postText } from '#test/support/post-text.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { damageFile, FAULTS } from './damage-file.ts'
@@ -162,6 +163,8 @@ class Cluster {
   readonly #others: Record<'r1' | 'gateway', PoolMember>
   #r2: (PoolMember & { readonly setup: Setup }) | undefined
   #victim: PoolMember | undefined
+  /** The head at the last fault, whose rows the aimed faults hit. */
+  #damagedAt: Hex | undefined
 
   constructor(rig: AttachedRig, pool: Pool, others: Record<'r1' | 'gateway', PoolMember>) {
     this.#rig = rig
@@ -198,6 +201,7 @@ class Cluster {
         .filter((one) => one !== file)
         .map(identityOf)
     const [others, identity] = [othersNow(), identityOf(file)]
+    this.#damagedAt = (await result(this.#others.gateway.url, 'eth_blockNumber', [])) as Hex
     if (isStopped) await victim.process.stop()
     // A fault in a free page is harmless, so another one is drawn.
     const drawFault = async (): Promise<void> => {
@@ -217,10 +221,10 @@ class Cluster {
         return (await check()) || sleep(250)
       })
     const source = isObject ? ['--snapshots', `peer:${victim.link}`] : ['--state-from', victim.link]
-    const peer =
-      isObject || folder === 'synced-state'
-        ? await this.#pool.replica('peer', '--trie', ...source, ...FAST).catch(() => {})
-        : undefined
+    const hasPeer = isObject || folder === 'synced-state'
+    const startPeer = () => this.#pool.replica('peer', '--trie', ...source, ...FAST)
+    // It may exit while its only source is damaged, and then starts again with the same files.
+    const peer = hasPeer ? await startPeer().catch(() => {}) : undefined
     await until('a new file', async () => {
       // A commit can replace a damaged page without reading it, as it does with the older meta page.
       if (!isObject && !isStopped) await drawFault()
@@ -233,7 +237,7 @@ class Cluster {
     )
     await until('the member to serve', () => this.#isServing(victim, setup))
     assert.deepEqual(othersNow(), others, 'healthy stores must be kept')
-    if (peer) await this.#verify(peer)
+    if (hasPeer) await this.#verify(peer ?? (await startPeer()))
     this.counts.healedFiles++
   }
 
@@ -285,6 +289,7 @@ class Cluster {
   async #read(): Promise<void> {
     const { world, twin } = this.#rig
     const { url } = this.#others.gateway
+    const damagedAt = this.#damagedAt
     const at = (await result(url, 'eth_blockNumber', [])) as Hex
     const holder = world.holder(this.counts.gatewayReads % world.holders)
     const calls = [
@@ -294,33 +299,39 @@ class Cluster {
       ['eth_call', [{ to: world.token, data: `0x70a08231${holder.slice(2).padStart(64, '0')}` }, at]],
       ['eth_getBlockByNumber', [at, true]],
       ['eth_getBlockReceipts', [at]],
+      ['eth_getBlockByNumber', [damagedAt ?? at, true]],
+      ['eth_getBlockReceipts', [damagedAt ?? at]],
       [
         'eth_getLogs',
         [{ address: world.token, fromBlock: `0x${Math.max(0, Number(at) - 20).toString(16)}`, toBlock: at }],
       ],
     ] as const
-    const body = JSON.stringify(calls.map(([method, params], id) => ({ jsonrpc: '2.0', id, method, params })))
-    const post = async (to: string) =>
-      (await (
-        await fetch(to, { method: 'POST', headers: { 'content-type': 'application/json' }, body })
-      ).json()) as object[]
     const [expected, served, direct] = await Promise.all([
-      post(twin),
-      post(url),
-      this.#r2 && post(this.#r2.url).catch(() => []),
+      postBatch(twin, calls),
+      postBatch(url, calls),
+      this.#r2 && postBatch(this.#r2.url, [['eth_blockNumber', []], ...calls]).catch(() => []),
     ])
     assert.deepEqual(served, expected)
     this.counts.gatewayReads += calls.length
-    for (const [i, response] of Array.from(direct ?? []).entries()) {
+    const [head, ...responses] = Array.from(direct ?? [])
+    for (const [i, { result: found }] of responses.entries()) {
       // A replica that is catching up does not know the block yet.
-      if (!('result' in response) || response.result === null) continue
+      if (found === undefined || (found === null && Number(head?.result) < Number(at))) continue
       assert.ok(
-        isDeepStrictEqual(response, expected[i]),
+        isDeepStrictEqual(found, expected[i]?.result),
         `the damaged replica served a wrong ${calls[i]?.[0]}`,
       )
       this.counts.directReads++
     }
   }
+}
+
+async function postBatch(
+  url: string,
+  calls: readonly (readonly [string, unknown])[],
+): Promise<JsonRpcResponse[]> {
+  const batch = calls.map(([method, params], id) => ({ jsonrpc: '2.0', id, method, params }))
+  return JSON.parse(await postText(url, JSON.stringify(batch)))
 }
 
 /** Reads a store without marking it, so that the member has to find the damage itself. */

@@ -48,6 +48,8 @@ import { DurableHead } from '#gateway/head/durable-head.ts'
 import type { GroupHead } from '#gateway/head/leases/messages.ts'
 
 export interface Fixture {
+  /** If the files may be the only copy, every error must name the damage with this code. */
+  readonly code?: string
   /** Writes the files into an empty directory. */
   create(dir: string): unknown
   /** Opens the files, and returns the reads. One that reports a file as unusable must throw. */
@@ -72,6 +74,7 @@ const recall = (dir: string) => JSON.parse(readFileSync(join(dir, 'memory'), 'ut
 
 const openFeed = (dir: string) => openSegmentedLog({ segmentBytesMax: 16_000 }, depsOf(dir))
 const feed: Fixture = {
+  code: 'feed/damaged',
   async create(dir) {
     const log = await openFeed(dir)
     // Each page of a segment ends with a record, so that a truncation often leaves only whole records.
@@ -102,6 +105,7 @@ const openMember = (dir: string) =>
     depsOf(dir),
   )
 const control: Fixture = {
+  code: 'control/damaged',
   async create(dir) {
     const { journal, snapshots } = (await openMember(dir)).dataDir
     const store = new Store(snapshots.manifest)

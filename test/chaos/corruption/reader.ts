@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { cpSync, existsSync, globSync, mkdirSync, rmSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import { messageOf } from '#lib/fault.ts'
+import { faultCode, messageOf } from '#lib/fault.ts'
 import { createPrng } from '#lib/prng.ts'
 import { openScope } from '#lib/scope.ts'
 import { damageFile, FAULTS } from './damage-file.ts'
@@ -24,11 +24,14 @@ export interface Progress {
 
 const [root = '', from, to] = process.argv.slice(2)
 const intact = new Map<Fixture, unknown[]>()
+const toError = (cause: unknown): Error => new Error(messageOf(cause), { cause })
 const print = (progress: Progress): number => writeSync(1, `${JSON.stringify(progress)}\n`)
 
 for (let seed = Number(from); seed < Number(to); seed++) {
   const [kind, fixture, pattern, dispensable] = KINDS[seed % KINDS.length] as (typeof KINDS)[number]
-  const expected = intact.get(fixture) ?? (await readAll(fixture, await copyOf(fixture, `intact-${seed}`)))
+  const expected = intact.get(fixture) ?? []
+  if (!intact.has(fixture))
+    for await (const value of readAll(fixture, await copyOf(fixture, `intact-${seed}`))) expected.push(value)
   assert.ifError(expected.find((value) => value instanceof Error))
   intact.set(fixture, expected)
 
@@ -42,16 +45,21 @@ for (let seed = Number(from); seed < Number(to); seed++) {
     print({ kind, fault })
   }
   if (!isOpen) damage()
-  const found = await readAll(fixture, dir, isOpen ? damage : undefined).catch((error: unknown) => {
-    if (fault === '') throw error
-    return [new Error(messageOf(error))]
-  })
-  const wrong = found.findIndex((value, i) =>
-    value instanceof Error ? dispensable : !isDeepStrictEqual(value, expected[i]),
-  )
-  const outcome =
-    wrong >= 0 ? 'wrong' : found.some((value) => value instanceof Error) ? 'with errors' : 'right'
-  print({ kind, fault, outcome, detail: `read ${wrong}: ${String(found[wrong]).slice(0, 200)}` })
+  const isAllowed = (error: Error): boolean =>
+    !dispensable && (fixture.code === undefined || faultCode(error.cause) === fixture.code)
+  let [outcome, i] = ['right' as Outcome, 0]
+  for await (const value of readAll(fixture, dir, isOpen ? damage : undefined)) {
+    if (fault === '') throw value
+    if (value instanceof Error ? !isAllowed(value) : !isDeepStrictEqual(value, expected[i])) {
+      // Reported at once, because a later read may end the process.
+      outcome = 'wrong'
+      print({ kind, fault, outcome, detail: `read ${i}: ${String(value).slice(0, 200)}` })
+      break
+    }
+    if (value instanceof Error) outcome = 'with errors'
+    i++
+  }
+  if (outcome !== 'wrong') print({ kind, fault, outcome })
 }
 process.exit() // a fixture that has failed to open may have left a handle behind
 
@@ -65,15 +73,15 @@ async function copyOf(fixture: Fixture, name: string): Promise<string> {
   return join(root, name)
 }
 
-/** Returns the result or the error of each read, and deletes the directory. */
-async function readAll(fixture: Fixture, dir: string, onOpen?: () => void): Promise<unknown[]> {
-  const [scope, results] = [openScope('read'), [] as unknown[]]
+/** Yields the result or the error of each read, or else the error of opening. Then it deletes the directory. */
+async function* readAll(fixture: Fixture, dir: string, onOpen?: () => void): AsyncGenerator {
+  const scope = openScope('read')
   try {
     const reads = await fixture.open(dir, scope)
     onOpen?.()
-    for (const read of reads)
-      results.push(await (async () => read())().catch((error: unknown) => new Error(messageOf(error))))
-    return results
+    for (const read of reads) yield await (async () => read())().catch(toError)
+  } catch (error) {
+    yield toError(error)
   } finally {
     await scope.close().catch(() => {}) // an error here must not hide a wrong result
     rmSync(dir, { recursive: true })
