@@ -107,6 +107,23 @@ for (const [name, damage] of Object.entries({
     assert.deepEqual([r1.store.keepsTrie(), read()], [true, codeOf(toHex(hash))])
   })
 
+for (const where of ['a diff layer', 'the tables'])
+  test(`a wrong slot of the copy is not served below a newer value in ${where}, nor after a reorg`, async () => {
+    const { world, r1 } = await synced()
+    world.reorg(0)
+    const { accountHashes, hashes } = world.chain[1]?.frame?.delta.slots ?? assert.fail()
+    const wrong = extra(accountHashes.slice(0, 32), hashes.slice(0, 32))
+    rewriteCopy(r1.copy, (all) => [...all.filter((entry) => compareEntries(entry, wrong) !== 0), wrong])
+    if (where === 'the tables') r1.store.flushDiffLayers()
+    r1.buildTrie()
+    await world.clock.advance(3_000)
+    assert.deepEqual([r1.store.keepsTrie(), repairsOf(r1)], [true, 0])
+    r1.compare()
+    world.reorg(1)
+    assert.ok(r1.store.keepsTrie())
+    r1.compare()
+  })
+
 test('a repair survives kills and reorgs', async () => {
   const { world, r1 } = await synced()
   const r2 = new Replica(world).start(r1)
