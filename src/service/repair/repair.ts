@@ -19,6 +19,7 @@ import { forwardDamagedChunks } from '#service/snapshot/locations.ts'
 import { dataFile } from '#store/lmdb/data-file.ts'
 import {
   finishRepair,
+  markIfCrashing,
   markIfTruncated,
   markIfUnreadable,
   repairReason,
@@ -59,6 +60,7 @@ export async function startRepair(options: RepairOptions, deps: RepairDeps): Pro
   for (const path of directory.stores) {
     markIfTruncated(path)
     markIfUnreadable(path)
+    markIfCrashing(path)
     if (repairReason(path, 'damaged') === undefined)
       await addChecksums({ path, floorBytes: floorOf('blocks', options) }, deps.log, deps.scope.signal)
     setAsideIfDamaged(path)

@@ -36,6 +36,8 @@ import { ifPossible } from '#io/node/disk/if-possible.ts'
 
 /** The last is Linux's EUCLEAN. File systems return it, or EBADMSG, if their own records of a file are damaged. */
 const UNREADABLE = [constants.errno.EIO, constants.errno.EBADMSG, 117]
+/** One crash may be a race, which is not worth a rebuild. A second one within this time is taken for a loop. */
+const CRASH_WINDOW_MS = 3_600_000
 
 /** Records that the store in the directory `path` is damaged. On a full disk, the empty marker is enough. */
 export function markDamaged(path: string, reason: string): void {
@@ -50,7 +52,7 @@ export function markIfTruncated(path: string): void {
 
 /**
  * Marks a store if the disk cannot read its meta pages, or the page at which SIGBUS has last ended a process
- * (vendor/lmdb/bus-errors.h). No thread of this process may have the store open.
+ * (vendor/lmdb/crashes.h). No thread of this process may have the store open.
  *
  * @throws the error of a write if the whole disk is failing, because the store may then be intact
  */
@@ -67,6 +69,18 @@ export function markIfUnreadable(path: string): void {
     }
     ifPossible(() => rmSync(hint))
   }
+}
+
+/** Marks a store within whose code SIGSEGV or SIGABRT keeps ending processes (vendor/lmdb/crashes.h). */
+export function markIfCrashing(path: string, unixMs = Date.now()): void {
+  const hint = join(path, 'crashes')
+  const times = ifPossible(() => readFileSync(hint)) ?? Buffer.of()
+  let recent = 0
+  for (let at = 0; at + 8 <= times.length; at += 8)
+    if (Math.abs(unixMs - 1_000 * times.readUIntLE(at, 6)) < CRASH_WINDOW_MS) recent++
+  if (recent > 1)
+    markDamaged(path, damaged(path, `LMDB has crashed in it ${recent} times in an hour`).message)
+  if (recent === 0) ifPossible(() => rmSync(hint))
 }
 
 function isUnreadable(path: string, offset: number): boolean {
@@ -100,6 +114,7 @@ export function setAsideIfDamaged(path: string): void {
     // Named by its inode, so that it cannot replace the file of an earlier repair.
     if (existsSync(data)) renameSync(data, join(path, `damaged-${statSync(data, { bigint: true }).ino}.mdb`))
     discardStore(path)
+    rmSync(join(path, 'crashes'), { force: true })
     renameSync(join(path, 'damaged'), join(path, 'refilling'))
     withFile(path, 'r', fsyncSync) // a marker that came back after a power cut would cost the new store
   } finally {
