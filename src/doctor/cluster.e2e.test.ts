@@ -141,12 +141,17 @@ test('judgeGreeting reports another process, release, clock or file, but not a s
   assert.match(judge({ about: { ...about, fileDigest: 'other' } }), /^limited.*file differs/)
 })
 
-test('judgeEtcd accepts only three members of one cluster', () => {
+test('judgeEtcd accepts only three members of one cluster that is compacted', () => {
   const member = (memberId: string, clusterId = 'x') => ({ address: 'e', memberId, clusterId, readMs: 1 })
   const [a, b] = [member('a'), member('b')]
   assert.doesNotMatch(linesOf(judgeEtcd([a, b, member('c')])), /^(failed|limited)/m)
   assert.match(linesOf(judgeEtcd([a, b, { address: 'e', error: 'down' }])), /^limited etcd: e: down$(?!\n)/m)
   assert.match(linesOf(judgeEtcd([a, b, member('c', 'y')])), /^failed control: .*different etcd clusters/m)
+  for (const isCompacted of [true, false])
+    assert.equal(
+      /^limited control: .*old revisions/m.test(linesOf(judgeEtcd([a, b, { ...member('c'), isCompacted }]))),
+      !isCompacted,
+    )
   assert.match(linesOf(judgeEtcd([a, a, a])), /^limited control: .*1 of 3/m)
 })
 

@@ -6,6 +6,7 @@ import { controlOptions } from '#options/roles/control.ts'
 import { feedOptions, securityOf } from '#runtime/feed.ts'
 import { locationKind, openLocation } from '#service/snapshot/locations.ts'
 import { checkEtcd, type EtcdMemberCheck } from '#control/etcd/check.ts'
+import { COMPACTION_REMEDY } from '#control/etcd/compaction.ts'
 import { createEtcdGateway } from '#control/etcd/node/gateway.ts'
 import { parseKafkaAddress, topicOf } from '#feed/kafka/address.ts'
 import type { KafkaCheck } from '#feed/kafka/check.ts'
@@ -105,7 +106,7 @@ export function judgeEtcd(members: readonly EtcdMemberCheck[]): Finding[] {
       return {
         topic: 'etcd',
         status: 'ok',
-        text: `${member.address} completes a quorum read`,
+        text: `${member.address} completes a quorum read${member.isCompacted === undefined ? '; too few revisions yet to check auto-compaction' : ''}`,
       }
     const remedy = 'start the member, open its port, or correct control.etcd'
     return { topic: 'etcd', status: 'limited', text: `${member.address}: ${member.error}`, remedy }
@@ -128,6 +129,13 @@ export function judgeEtcd(members: readonly EtcdMemberCheck[]): Finding[] {
       'these members belong to different etcd clusters, so gateways could serve different heads',
       'list the members of one cluster in control.etcd',
     )
+  if (healthy.some(({ isCompacted }) => isCompacted === false))
+    rows.push({
+      topic: 'control',
+      status: 'limited',
+      text: 'etcd keeps its old revisions, so gateways stop recording their head there before they fill its quota',
+      remedy: COMPACTION_REMEDY,
+    })
   if (distinct >= REDUNDANT) return rows
   return found(
     'limited',

@@ -1,6 +1,7 @@
 /** Checks each member of an etcd cluster, without changing anything. */
 import { messageOf } from '#lib/fault.ts'
 import { EtcdApi, type EtcdDeps, toEtcd } from './api.ts'
+import { REVISIONS_MAX } from './compaction.ts'
 
 const TIMEOUT_MS = 3_000
 
@@ -11,6 +12,8 @@ export type EtcdMemberCheck = { readonly address: string } & (
       readonly memberId: string | undefined
       /** The duration of a linearizable read, which includes the member's round trip to a quorum. */
       readonly readMs: number
+      /** Undefined while it has too few revisions to tell, because etcd does not report its settings. */
+      readonly isCompacted?: boolean | undefined
     }
   | { readonly error: string }
 )
@@ -19,16 +22,21 @@ export type EtcdMemberCheck = { readonly address: string } & (
 export function checkEtcd(
   { addresses, namespace }: { readonly addresses: readonly string[]; readonly namespace: string },
   deps: Omit<EtcdDeps, 'peers'>,
+  revisionsMax = REVISIONS_MAX,
 ): Promise<readonly EtcdMemberCheck[]> {
   const gateway = { post: deps.gateway.post.bind(deps.gateway), close() {} }
+  const key = toEtcd(`${namespace}/`)
   return Promise.all(
     addresses.map(async (address) => {
       const api = new EtcdApi({ addresses: [address], namespace }, { ...deps, gateway })
       const startMs = deps.clock.nowMs()
       try {
-        const { header } = (await api.call('kv/range', { key: toEtcd(`${namespace}/`) }, TIMEOUT_MS)) ?? {}
+        const { header } = (await api.call('kv/range', { key }, TIMEOUT_MS)) ?? {}
         const readMs = deps.clock.nowMs() - startMs
-        return { address, clusterId: header?.cluster_id, memberId: header?.member_id, readMs }
+        const revision = Number(header?.revision) - revisionsMax / 2
+        const isCompacted =
+          revision > 0 ? !(await api.call('kv/range', { key, revision }, TIMEOUT_MS)) : undefined
+        return { address, clusterId: header?.cluster_id, memberId: header?.member_id, readMs, isCompacted }
       } catch (error) {
         return { address, error: messageOf(error) }
       } finally {

@@ -8,9 +8,11 @@ import { Fault } from '#lib/fault.ts'
 import { type EtcdApi, toEtcd } from './api.ts'
 
 /** About 100 MB of head records. */
-const REVISIONS_MAX = 40_000
+export const REVISIONS_MAX = 40_000
 const PROBE_INTERVAL_MS = 60_000
 const PROBE_TIMEOUT_MS = 5_000
+export const COMPACTION_REMEDY =
+  'start it with --auto-compaction-mode=revision --auto-compaction-retention=10000'
 
 /**
  * Returns a function that takes the current revision, and tells whether etcd is known to keep fewer than `revisionsMax`.
@@ -29,9 +31,7 @@ export function trackCompaction(
         (await api.call('kv/range', { key: toEtcd(key), revision }, PROBE_TIMEOUT_MS)) !== undefined
       if (!isKept) compacted = revision
       else if (!hasWarned)
-        log?.warn(
-          'etcd keeps too many revisions to record the served head: start it with --auto-compaction-mode=revision --auto-compaction-retention=10000',
-        )
+        log?.warn(`etcd keeps too many revisions to record the served head: ${COMPACTION_REMEDY}`)
       hasWarned = isKept
     } catch (error) {
       if (!(error instanceof Fault)) throw error // other calls report an etcd that is down

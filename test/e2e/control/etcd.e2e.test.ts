@@ -89,13 +89,14 @@ test('the Control interface works on a real etcd', needs('etcd'), async (t) => {
     stop.abort()
     await watch.return?.()
   })
-  await t.test('trackCompaction allows regular writes only once old revisions are gone', async (t) => {
+  await t.test('trackCompaction and checkEtcd notice when old revisions are gone', async (t) => {
     const { port } = await rig.leader()
     const clock = createClock()
-    const api = new EtcdApi(
-      { addresses: [`127.0.0.1:${port}`], namespace: 'test' },
-      { clock, gateway: createEtcdGateway(undefined) },
-    )
+    const target = { addresses: [`127.0.0.1:${port}`], namespace: 'test' }
+    const deps = { clock, gateway: createEtcdGateway(undefined) }
+    const api = new EtcdApi(target, deps)
+    const check = async (revisionsMax?: number) =>
+      (await checkEtcd(target, deps, revisionsMax)).map((one) => ('error' in one ? one : one.isCompacted))[0]
     t.after(() => api.close())
     const { revision } = await control.list('none')
     const warned = Promise.withResolvers<string>()
@@ -103,7 +104,9 @@ test('the Control interface works on a real etcd', needs('etcd'), async (t) => {
     assert.equal(before(revision), false)
     assert.match(await warned.promise, /auto-compaction/)
     assert.equal(before(revision), false)
+    assert.deepEqual([await check(), await check(revision & ~1)], [undefined, false])
     await postJson(port, '/v3/kv/compaction', { revision: revision - 1 })
+    assert.equal(await check(revision & ~1), true)
     const after = trackCompaction('key', { api, clock }, 4)
     for (let i = 0; i < 500 && !after(revision); i++) await clock.sleep(20)
     assert.deepEqual([after(revision), after(revision + 2), api.failovers], [true, false, 0])
