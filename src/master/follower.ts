@@ -303,12 +303,9 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   const fencedWalker = enforceFences(walker, publisher, feed)
   const gapDeps = { ...feed, client, chain, publisher, onSkip: (after: number) => prover.onSkip(after) }
   const createHealer = () => new Healer(gapDeps, options.healLeavesMax)
-  await followHeads(
-    session,
-    crossGaps(fencedWalker, { ...gapDeps, createHealer }, options),
-    blockTime,
-    signal,
-  )
+  const gapWalker = crossGaps(fencedWalker, { ...gapDeps, createHealer }, options)
+  session.isHealing = gapWalker.isHealing
+  await followHeads(session, gapWalker, blockTime, signal)
 }
 
 function backlogOf(session: Session, chain: ChainSource): Backlog {

@@ -213,6 +213,7 @@ export function buildHeartbeat(session: Session): Heartbeat {
     head,
     client,
     usesClaims: true,
+    ...(session.isHealing?.() && { healing: true }),
     ...(forks.length > 0 && { forks }),
     ...(session.stopped && { stoppedAt: session.stopped.block }),
     ...(rules && { rules }),

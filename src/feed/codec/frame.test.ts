@@ -301,6 +301,7 @@ const body = fc.oneof(
       { id: fc.string(), version: fc.string(), enode: fc.string({ minLength: 1 }) },
       { requiredKeys: ['id', 'version'] },
     ),
+    healing: fc.constant(true as const),
     usesClaims: fc.constant(true as const),
     settings: fc.record({ gasCap: fc.maxSafeNat(), logQueryLimit: fc.nat(1) }, { requiredKeys: ['gasCap'] }),
   }),

@@ -229,6 +229,7 @@ function decodeKnown(body: BodyMessage): RecordBody {
         ...traceFormatField(value.traceFormat),
         ...(value.rules && { rules: decodeRules(value.rules) }),
         ...(value.usesClaims && { usesClaims: true }),
+        ...(value.healing && { healing: true }),
       }
     }
     case 'maintenanceLease': {
@@ -410,6 +411,7 @@ function encodeHeartbeat(body: Heartbeat): object {
     traceFormat: body.traceFormat ?? '',
     ...(body.rules && { rules: encodeRules(body.rules) }),
     usesClaims: body.usesClaims === true,
+    healing: body.healing === true,
     forks: (body.forks ?? []).map(({ key, at, blob, value = '', isTrusted }) => ({
       key,
       activation: BigInt(at),

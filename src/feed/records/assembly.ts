@@ -1,14 +1,14 @@
 /**
  * Assembles frames from their parts. Each producer has at most one unfinished frame, and the first complete
- * frame of a block wins.
+ * frame of a block wins, unless healing replaces it.
  */
 import { sameBlock } from '#chain/block/block-ref.ts'
-import { detectDispute, recordFirstFrame } from '#feed/fork-choice/disputes/disputes.ts'
+import { detectDispute, forgetFirstFrames, recordFirstFrame } from '#feed/fork-choice/disputes/disputes.ts'
 import type { FeedEffect, CompleteFrame } from '#feed/fork-choice/effects.ts'
 import type { FeedState, ProducerState } from '#feed/fork-choice/machine-state.ts'
 import type { FramePart } from './records.ts'
 import { type BlockTree, sideBlocksRetainedAbove } from '#feed/fork-choice/tree.ts'
-import { fitsParent } from '#feed/fork-choice/healing.ts'
+import { fitsParent, isReplaceable } from '#feed/fork-choice/healing.ts'
 
 /** Processes one part. If the effects contain `frameComplete`, the frame is already in the tree. */
 export function addPart(
@@ -57,7 +57,8 @@ function isWanted(state: FeedState, tree: BlockTree, frame: Omit<CompleteFrame, 
   if (state.dispute !== undefined) return false // the fence that ends it would make the frame void
   return (
     block.number > sideBlocksRetainedAbove(state.floor.number, state.highest) &&
-    !tree.hasCompleteFrame(block, state.voidFrom) &&
+    (!tree.hasCompleteFrame(block, state.voidFrom) ||
+      (frame.level === 'healing' && isReplaceable(state, block))) &&
     fitsParent(state, tree, frame)
   )
 }
@@ -76,8 +77,13 @@ function complete(
   producer.unfinished = undefined
   const { received: _received, count: _count, ...rest } = unfinished
   const frame: CompleteFrame = { ...rest, producer: id }
+  const blocks = tree.dropBranch(frame.block)
+  forgetFirstFrames(state, blocks)
   tree.add({ block: frame.block, parent: frame.parent })
   recordFirstFrame(state, frame)
   if (frame.level === 'healing') state.healingTo = Math.max(state.healingTo ?? 0, frame.block.number)
-  return [{ kind: 'frameComplete', frame }]
+  return [
+    ...(blocks.length > 0 ? [{ kind: 'sideVoided', blocks } as const] : []),
+    { kind: 'frameComplete', frame },
+  ]
 }

@@ -185,6 +185,8 @@ export interface Heartbeat {
   readonly rules?: RulesRecord
   /** Set if the producer claims blocks, and respects the claims of others. */
   readonly usesClaims?: true
+  /** Set while the producer is trying to heal a gap. */
+  readonly healing?: true
 }
 
 /** A master requests a maintenance lease, during which its node may stall. `leases.ts` decides. */

@@ -8,6 +8,7 @@
  * process with the same id.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import type { Level } from '#chain/block/frame.ts'
 import type { FeedRecords, RulesRecord } from '#chain/fork/trust.ts'
 import { assert } from '#lib/assert.ts'
 import { bigintFrom, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#lib/bytes.ts'
@@ -102,6 +103,7 @@ export class ReadBack {
   #epoch: number | undefined
   #sequence = 0
   #progress = 0
+  #healingHeartbeats = 0
   #redo: Redo | undefined
   /** True if the last heartbeat under this master's id announced a shutdown. */
   #isIdReleased = false
@@ -222,6 +224,11 @@ export class ReadBack {
     return this.#clients.size > (this.#clients.has(this.#id) ? 1 : 0) ? this.#progress : undefined
   }
 
+  /** Counts the heartbeats in which other masters have reported that they are healing a gap. */
+  healingHeartbeats(): number {
+    return this.#healingHeartbeats
+  }
+
   /** Returns whether a rebase from this master would be accepted now. */
   mayRebase(): boolean {
     return this.#machine.mayRebase(this.#id)
@@ -300,6 +307,11 @@ export class ReadBack {
     return this.#machine.leader() === this.#id
   }
 
+  /** Returns the block in this master's latest head event. */
+  ownHead(): BlockRef | undefined {
+    return this.#machine.headOf(this.#id)
+  }
+
   /** Returns the heads according to fork choice, or undefined until the feed has a generation. */
   heads(): FeedHeads | undefined {
     return this.#machine.heads()
@@ -361,8 +373,8 @@ export class ReadBack {
   }
 
   /** Returns whether the feed lacks a complete frame of this block and delta, and would still accept one. */
-  needs(block: BlockRef, deltaHash: Hex): boolean {
-    return this.#frames.needs(block, deltaHash)
+  needs(block: BlockRef, deltaHash: Hex, level?: Level): boolean {
+    return this.#frames.needs(block, deltaHash) || (level === 'healing' && this.#machine.isReplaceable(block))
   }
 
   hasCompleteFrame(hash: BlockHash): boolean {
@@ -397,6 +409,9 @@ export class ReadBack {
         break
       case 'frameComplete':
         if (this.#isFilling(effect.frame.producer)) this.#progress++
+        break
+      case 'sideVoided':
+        for (const { hash } of effect.blocks) this.#frames.forget(hash)
         break
       case 'fenced':
         this.#frames.keepOnly(this.canonical())
@@ -439,6 +454,7 @@ export class ReadBack {
     if (this.#isFromDuplicate(record)) throw duplicateId(record)
     this.#claims.step(record)
     const { body } = record
+    if (body.kind === 'heartbeat' && body.healing && record.producer !== this.#id) this.#healingHeartbeats++
     // A frame that was refused during healing may be needed afterwards.
     if (
       body.kind === 'framePart' &&

@@ -5,11 +5,11 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import { createPrng } from '#lib/prng.ts'
 import { silent } from '#io/logger.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import type { Generation, RecordBody } from '#feed/records/records.ts'
+import type { FramePart, Generation, RecordBody } from '#feed/records/records.ts'
 import { History, refNamed } from '#feed/fork-choice/testing/history.ts'
 import type { AdvanceResult, Walker } from '#master/client/chain-walker.ts'
 import { ReadBack } from '#master/feed/read-back.ts'
-import { encodeRecord } from '#feed/codec/record.ts'
+import { decodeRecord, encodeRecord } from '#feed/codec/record.ts'
 import { crossGaps, type CrossGapDeps } from './cross-gap.ts'
 import { Fault } from '#lib/fault.ts'
 
@@ -42,7 +42,7 @@ function masterAfter(...commands: readonly string[]) {
   }
   const clock = createVirtualClock()
   const startBlock = { chainConfig: '{}', hashesBelow: new Uint8Array() }
-  const { advance } = crossGaps(
+  const { advance, isHealing } = crossGaps(
     walk,
     {
       createHealer: () => healer,
@@ -82,6 +82,8 @@ function masterAfter(...commands: readonly string[]) {
     return once()
   }
   return {
+    isHealing,
+    readBack,
     healer,
     clock,
     read,
@@ -250,4 +252,52 @@ test('crossGaps heals for as long as that takes, unless the node outruns it', as
     }
     assert.equal(published.length > 0, isSkipped)
   }
+})
+
+test('crossGaps skips no block while a peer reports that it is healing, however slowly', async () => {
+  const { read, clock, published, once, advance } = master('heartbeat m1 syncing', 'heartbeat m2 syncing')
+  for (let i = 0; i < 20; i++) {
+    read('heartbeat m1 syncing healing')
+    await advance(20_000)
+  }
+  assert.equal(published.length, 0)
+  for (const record of ['heartbeat m1 syncing', 'heartbeat m2 syncing healing']) read(record)
+  await clock.advance(10_000)
+  await once()
+  assert.equal(published.length, 1)
+})
+
+test('crossGaps reports healing during and between steps, but not once it has stopped or given up', async () => {
+  const { healer, clock, isHealing, once } = master('heartbeat m2 syncing')
+  const reportsOf = async (code?: 'peer/no-snap'): Promise<boolean[]> => {
+    const reports: boolean[] = []
+    healer.step = async () => {
+      await clock.advance(100_000)
+      reports.push(isHealing())
+      if (code) throw new Fault(code, 'failed')
+    }
+    await once()
+    reports.push(isHealing())
+    await clock.advance(30_000)
+    return [...reports, isHealing()]
+  }
+  assert.deepEqual(await reportsOf(), [true, true, false])
+  assert.deepEqual(await reportsOf('peer/no-snap'), [true, false, false])
+  assert.deepEqual(await reportsOf('peer/no-snap'), [false, false, false])
+})
+
+test('a master publishes a healing frame over an unconfirmed one with the same delta, and voided frames again', () => {
+  const { read, readBack } = masterAfter(
+    'generation m1 quorum=2 base=14',
+    'frame m1 15 14 delta=a',
+    'frame m1 16 15 delta=a',
+  )
+  const { deltaHash } = decodeRecord(readBack.last()?.bytes as Uint8Array).body as FramePart
+  const needed = () => [
+    readBack.needs(refNamed('15'), deltaHash, 'healing'),
+    readBack.needs(refNamed('16'), deltaHash, 'healed'),
+  ]
+  assert.deepEqual(needed(), [true, false])
+  read('frame m2 15 14 delta=a level=healing')
+  assert.deepEqual(needed(), [false, true])
 })

@@ -54,7 +54,7 @@ export function crossGaps(
   walk: Walker,
   deps: CrossGapDeps,
   { peerFillWaitMs = masterLimits.gapFillTimeoutMs.value, stateWaitMs }: Timeouts,
-): Pick<Walker, 'advance' | 'head'> {
+): Pick<Walker, 'advance' | 'head'> & { readonly isHealing: () => boolean } {
   const { chain, executor, publisher, readBack, clock, log } = deps
   let { hash: openedAt } = readBack.base().base
   let openedHealingTo = -1
@@ -84,6 +84,14 @@ export function crossGaps(
     if (progress === undefined) return false
     if (lastProgress?.progress !== progress) lastProgress = { progress, sinceMs: clock.nowMs() }
     return clock.nowMs() - lastProgress.sinceMs < waitMs
+  }
+
+  let peerHealing = { heartbeats: readBack.healingHeartbeats(), atMs: Number.NEGATIVE_INFINITY }
+  /** One step of healing may take longer than the wait for a peer's frames. That peer decides when to give up. */
+  const isPeerHealing = (): boolean => {
+    const heartbeats = readBack.healingHeartbeats()
+    if (heartbeats !== peerHealing.heartbeats) peerHealing = { heartbeats, atMs: clock.nowMs() }
+    return clock.nowMs() - peerHealing.atMs < peerFillWaitMs
   }
 
   /** Publishes a rebase. If the record is not accepted or not read back yet, the next head retries. */
@@ -126,7 +134,7 @@ export function crossGaps(
       (isBegun && (readBack.hasMovedHead() || readBack.trust().agree() > 1))
     const mayHeal = isOwnTurn && (isBegun || readBack.mayRebase())
     if (mayHeal && (await healing.attempt(target.number - head.number, signal))) return 'gap'
-    if (mayHeal && !mayPeerFill(peerFillWaitMs) && readBack.mayRebase())
+    if (!isPeerHealing() && mayHeal && !mayPeerFill(peerFillWaitMs) && readBack.mayRebase())
       await writeRebase(head, target, signal)
     else waiting.report({ feedEnd: describeBlock(head) })
     return 'gap'
@@ -134,6 +142,7 @@ export function crossGaps(
 
   return {
     head: () => walk.head(),
+    isHealing: () => healing.isActive(),
     async advance(target, signal) {
       await followFeed()
       if (isHealing(readBack) && readBack.trust().dispute() === undefined) return cross(target, signal)
@@ -194,6 +203,9 @@ class Healing {
   /** The first step that succeeded. */
   #first: { readonly lag: number; readonly atMs: number } | undefined
   #stall: Stall | undefined
+  #activeUntilMs = 0
+  /** Later attempts then count as active only if they succeed, or two masters could keep each other waiting. */
+  #hasGivenUp = false
 
   constructor(timeouts: Record<keyof Timeouts, number>, deps: CrossGapDeps) {
     this.#timeouts = timeouts
@@ -210,6 +222,22 @@ class Healing {
    * @param lag the number of blocks by which the feed is behind the node
    */
   async attempt(lag: number, signal: AbortSignal): Promise<boolean> {
+    if (!this.#hasGivenUp) this.#activeUntilMs = Number.POSITIVE_INFINITY
+    let goesOn = false
+    try {
+      return (goesOn = await this.#step(lag, signal))
+    } finally {
+      this.#hasGivenUp = !goesOn
+      this.#activeUntilMs = goesOn ? this.#deps.clock.nowMs() + this.#timeouts.peerFillWaitMs : 0
+    }
+  }
+
+  /** Returns whether an attempt is running, or another one is about to follow. */
+  isActive(): boolean {
+    return this.#deps.clock.nowMs() < this.#activeUntilMs
+  }
+
+  async #step(lag: number, signal: AbortSignal): Promise<boolean> {
     const { chain, readBack, createHealer, clock } = this.#deps
     const { peerFillWaitMs, stateWaitMs } = this.#timeouts
     if (chain.retention === undefined || (await chain.wasCreatedTooEarly())) return false
@@ -249,6 +277,8 @@ class Healing {
 
   end(): void {
     this.#healer = this.#first = undefined
+    this.#activeUntilMs = 0
+    this.#hasGivenUp = false
     this.#problem.resolved()
   }
 }

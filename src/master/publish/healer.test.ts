@@ -1,15 +1,20 @@
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { refOf } from '#chain/block/frame.ts'
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { type Frame, refOf } from '#chain/block/frame.ts'
 import { encodeRlp } from '#chain/codec/rlp.ts'
+import { headerFromFields } from '#chain/header/header-rlp.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
+import { silent } from '#io/logger.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { fromHex } from '#lib/bytes.ts'
 import { headerJson } from '#rpc/encode/encode.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { Healer, type HealerDeps } from './healer.ts'
+
+const EMPTY = fromHex(EMPTY_TRIE_ROOT)
 
 test('a step only probes the node’s trie while the store is ahead of the feed', async () => {
   const children = Array.from({ length: 16 }, (_, i) => keccak256(Uint8Array.of(i)))
@@ -33,7 +38,7 @@ test('a step only probes the node’s trie while the store is ahead of the feed'
         request: async (method: string, params: string[]) => ({ result: await call(method, params) }),
       },
       chain: { peer: { request } },
-      executor: { request: async () => ({ root: fromHex(EMPTY_TRIE_ROOT), head: storeHead, nodes: [] }) },
+      executor: { request: async () => ({ root: EMPTY, head: storeHead, nodes: [] }) },
       readBack: {
         heads: () => ({ head, floor: head }),
         canonical: () => [head],
@@ -44,4 +49,72 @@ test('a step only probes the node’s trie while the store is ahead of the feed'
     await Promise.all([assert.rejects(step, { code: 'master/changes-incomplete' }), clock.advance(1_000)])
     assert.deepEqual(requested, [1, storeHead === 0 ? 16 : 1])
   }
+})
+
+/** Creates a healer at block 1, whose state is empty. The node has blocks with these state roots, but serves no trie nodes. */
+function healerOf(roots: readonly Uint8Array[], { storeHead = 0, proposed = '', lostTo = -1 }) {
+  const body = {
+    transactionsRoot: EMPTY,
+    receiptsRoot: EMPTY,
+    withdrawalsRoot: EMPTY,
+    ommersHash: keccak256(encodeRlp([])),
+  }
+  let last = createChainBuilder({}).genesis.header
+  const headers = [EMPTY, ...roots].map(
+    (stateRoot, i) =>
+      (last = headerFromFields({ ...last, ...body, stateRoot, number: i + 1, parentHash: last.hash })),
+  )
+  const head = refOf(headers[0] ?? assert.fail())
+  const call = async (method: string, [tag]: string[]) => {
+    const header = headers.findLast(
+      ({ hash, number }) => tag === 'latest' || tag === hash || Number(tag) === number,
+    )
+    return method.endsWith('Receipts')
+      ? []
+      : { ...headerJson(header ?? assert.fail(method)), transactions: [], uncles: [], withdrawals: [] }
+  }
+  const clock = createVirtualClock()
+  const levels: string[] = []
+  let ownHead: BlockRef | undefined
+  const healer = new Healer({
+    clock,
+    log: silent,
+    metrics: { healedKeys: { add() {} } },
+    onSkip() {},
+    client: {
+      call,
+      request: async (method: string, params: string[]) => ({ result: await call(method, params) }),
+    },
+    chain: { peer: { request: async () => [[]] }, profile: { now: () => ({}) } },
+    executor: {
+      request: async (what: string, { block, level }: Frame) =>
+        what === 'encode'
+          ? (levels.push(level), { block: refOf(block.header) })
+          : { root: EMPTY, head: storeHead, nodes: [] },
+    },
+    publisher: {
+      frame: ({ block }: { block: BlockRef }) => clock.after(20, () => (ownHead = block)),
+      flushed() {},
+    },
+    readBack: {
+      heads: () => ({ head, floor: head }),
+      canonical: () => [head],
+      ownHead: () => ownHead,
+      trust: () => ({ revision: () => 0, healingTo: () => (ownHead ? lostTo : -1), levelOf: () => proposed }),
+    },
+  } as unknown as HealerDeps)
+  return async () => (
+    await Promise.all([healer.step(new AbortController().signal), clock.advance(1_000)]), levels
+  )
+}
+
+test('a master heals on if the node has pruned the state that would confirm a healed frame', async () => {
+  const step = healerOf([keccak256(EMPTY), EMPTY, EMPTY, EMPTY], { proposed: 'healed' })
+  await assert.rejects(step(), { code: 'master/changes-incomplete' })
+  assert.deepEqual(await step(), ['healing'])
+})
+
+test('a master stops republishing lost blocks at one that has got a healing frame', async () => {
+  assert.deepEqual(await healerOf([EMPTY, EMPTY], { storeHead: 3 })(), ['healed', 'healed'])
+  assert.deepEqual(await healerOf([EMPTY, EMPTY], { storeHead: 3, lostTo: 2 })(), ['healed'])
 })

@@ -10,7 +10,7 @@
  * As in geth's trie healing, the trie itself records the progress. The pivot may therefore move, and any master can
  * take the next step.
  */
-import { type BlockRef, describeBlock, sameBlock } from '#chain/block/block-ref.ts'
+import { type BlockHash, type BlockRef, describeBlock, sameBlock } from '#chain/block/block-ref.ts'
 import { refOf } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
 import { type AccountDiff, deltaFromDiffs } from '#chain/delta/state-diff.ts'
@@ -49,12 +49,13 @@ const DUTY_CYCLE_PERCENT = 50
 const STEP_BLOCKS_MAX = 128
 /** Where to look for a block that a store has in common with the feed and the node. */
 const ANCESTOR_DEPTHS = [0, 1, 2, 4, 16, 64]
+const READ_BACK = { intervalMs: 5, pollsMax: 2_000 }
 
 export interface HealerDeps {
   readonly client: ExecutionClient
   readonly chain: Pick<ChainSource, 'profile' | 'store' | 'retention' | 'peer' | 'readReplicaTrie'>
   readonly executor: ExecutorClient
-  readonly readBack: Pick<ReadBack, 'canonical' | 'heads' | 'trust'>
+  readonly readBack: Pick<ReadBack, 'canonical' | 'heads' | 'ownHead' | 'trust'>
   readonly publisher: Pick<Publisher, 'frame' | 'flushed'>
   /** Called with the parent's number before blocks are published that have not been executed. */
   readonly onSkip: (after: number) => void
@@ -79,6 +80,8 @@ export class Healer {
   #leaves: number
   #depth = PIVOT_DEPTH_MAX
   #pivot = Number.NEGATIVE_INFINITY
+  /** The last pivot whose trie the node did not serve. */
+  #unserved: BlockHash | undefined
 
   constructor(deps: HealerDeps, leavesMax = LEAVES_MAX) {
     this.#deps = deps
@@ -102,8 +105,9 @@ export class Healer {
     if (isAhead && sameBlock(parent, at.block) && (await this.#republish(at, head, signal)) > feedHead.number)
       return
     const child = await this.#fetchHeader(parent.number + 1)
-    // If masters must agree, the first frame of a block decides whether it ends the gap.
-    const proposed = readBack.trust().levelOf(child.hash)
+    // If masters must agree, the first frame of a block decides whether it ends the gap, unless it cannot be confirmed.
+    const level = readBack.trust().levelOf(child.hash)
+    const proposed = level === 'healed' && child.hash === this.#unserved ? undefined : level
     const pivot = proposed === 'healed' ? child : await this.#fetchHeader(await this.#choosePivot(position))
     // No block follows the node's head that could carry a remainder.
     const leaves = proposed === 'healed' || child.number === nodeHead ? Infinity : this.#leaves
@@ -177,11 +181,25 @@ export class Healer {
       onSkip(at.block.number)
       await this.#publishChild(at.block, accounts, pivot)
       at = next
+      if (!(await this.#hasExactState(at.block, signal))) break
     }
     if (at === from) return number
     await publisher.flushed()
     log.info('republished blocks that the feed has lost', { from: number + 1, to: at.block.number })
     return at.block.number
+  }
+
+  /**
+   * Waits until this master has read back its report of a block. Another master's `healing` frame may have won, and the
+   * next block's own changes would then lead to a wrong state.
+   */
+  async #hasExactState(block: BlockRef, signal: AbortSignal): Promise<boolean> {
+    const { readBack, clock } = this.#deps
+    for (let polls = 0; polls < READ_BACK.pollsMax; polls++) {
+      if (readBack.ownHead()?.hash === block.hash) return block.number > readBack.trust().healingTo()
+      await clock.sleep(READ_BACK.intervalMs, signal)
+    }
+    return false
   }
 
   async #locate(feedHead: BlockRef): Promise<Position> {
@@ -248,6 +266,7 @@ export class Healer {
     } catch (error) {
       if (faultCode(error) === 'master/changes-too-large') this.#leaves = Math.ceil(this.#leaves / 4)
       if (faultCode(error) === 'master/changes-incomplete') {
+        this.#unserved = pivot.hash
         this.#depth >>= 2
         this.#pivot = Number.NEGATIVE_INFINITY
       }

@@ -226,7 +226,7 @@ export class Publisher {
       turn: (frame) => readBack.turn(frame),
       graceMs: this.#readBacks.graceMs(this.#deps.blockTimeMs?.()),
       openSinceMs: link.openSinceMs(),
-      needs: (block, deltaHash) => readBack.needs(block, deltaHash),
+      needs: (...frame) => readBack.needs(...frame),
     }
   }
 

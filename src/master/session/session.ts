@@ -96,6 +96,8 @@ export interface Session {
    * phase.
    */
   maintaining: boolean
+  /** Returns whether this master is trying to heal a gap. */
+  isHealing?: () => boolean
   /** Returns the source of the state on which blocks are executed, once it is chosen. */
   source?: () => FrameSource
   /** The node's profile, once it has been probed. */

@@ -168,6 +168,7 @@ function heartbeatOf(args: readonly string[]): RecordBody {
     head: refNamed('0'),
     client,
     ...(args.includes('claims') && { usesClaims: true }),
+    ...(args.includes('healing') && { healing: true }),
   }
 }
 
@@ -235,6 +236,8 @@ function print(effect: FeedEffect): string {
       return `safe ${nameOf(effect.safe)} finalized ${nameOf(effect.finalized)}`
     case 'sideDropped':
       return `side dropped ${names(effect.blocks)}`
+    case 'sideVoided':
+      return `void ${names(effect.blocks)}`
     case 'rebased':
       return `rebased to ${nameOf(effect.rebase.base)}`
     case 'fenced':

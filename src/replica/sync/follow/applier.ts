@@ -296,6 +296,8 @@ export class Applier {
       case 'sideDropped':
         this.#pending.drop(effect.blocks)
         return
+      case 'sideVoided':
+        return this.#sideChain.discard(effect.blocks)
       case 'fenced':
         return this.#handleFence(effect)
       case 'alarm':

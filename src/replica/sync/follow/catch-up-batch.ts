@@ -133,9 +133,10 @@ export class CatchUpBatch {
       case 'sideDropped':
         for (const { hash } of effect.blocks) this.#frames.delete(hash)
         return this.#pending.drop(effect.blocks)
+      case 'sideVoided':
       case 'fenced':
         for (const { hash } of effect.blocks) this.#frames.delete(hash)
-        return sideChain.discard(effect.blocks, effect.from)
+        return sideChain.discard(effect.blocks, effect.kind === 'fenced' ? effect.from : undefined)
       case 'alarm': // reported in its time
       case 'finalityMoved': // read from fork choice at the end
         return

@@ -109,6 +109,7 @@ class Replay {
   /** Processes the next record. Returns true if the store now continues after it. */
   step(record: LogRecord): boolean {
     const decoded = decodeRecord(record.bytes)
+    this.#isNeeded ||= showsHealing(decoded.body) && this.#deps.store.keepsTrie()
     for (const effect of this.#machine.step(record.position, decoded)) {
       if (effect.kind === 'adopted' && !this.#isOwn(effect))
         throw replaced('belongs to another cluster or chain')
@@ -174,6 +175,14 @@ class Replay {
         return sideChain.dropParts(effect.producer)
       case 'frameComplete':
         return this.#addFrame(effect.frame)
+      case 'sideVoided':
+        // The frames that replace them may be the store's own.
+        for (const { number, hash } of this.#stored.machine.canonical()) {
+          if (!effect.blocks.some((block) => block.hash === hash)) continue
+          this.#storedChain.add(hash)
+          if (number === this.#floor) this.#hasOtherFloor = false
+        }
+        return sideChain.discard(effect.blocks)
       case 'fenced':
         if (this.#stored.machine.isFenced(effect.master)) return
         this.#voidFrom = Math.max(this.#floor + 1, Math.min(effect.from, this.#voidFrom ?? Infinity))
@@ -184,7 +193,6 @@ class Replay {
   #addFrame(frame: CompleteFrame): void {
     const { sideChain } = this.#stored
     const { block, producer, level } = frame
-    this.#isNeeded ||= isHealFrame(level) && this.#deps.store.keepsTrie()
     if (this.#has(block) && !this.#hasStateAfter(frame)) {
       this.#storedChain.delete(block.hash)
       if (block.number > this.#floor) this.#voidFrom = block.number
@@ -235,6 +243,12 @@ class Replay {
     })
     return true
   }
+}
+
+function showsHealing(body: RecordBody): boolean {
+  return body.kind === 'framePart'
+    ? isHealFrame(body.level)
+    : body.kind === 'heartbeat' && body.healing === true
 }
 
 function replaced(what: string): Fault {

@@ -540,6 +540,13 @@ export declare type Heartbeat = Message<"drover.feed.v1.Heartbeat"> & {
    * @generated from field: bool uses_claims = 22;
    */
   usesClaims: boolean;
+
+  /**
+   * Set while the producer is trying to heal a gap, so that other masters do not skip it.
+   *
+   * @generated from field: bool healing = 23;
+   */
+  healing: boolean;
 };
 
 /**
