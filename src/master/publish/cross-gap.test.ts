@@ -301,3 +301,13 @@ test('a master publishes a healing frame over an unconfirmed one with the same d
   read('frame m2 15 14 delta=a level=healing')
   assert.deepEqual(needed(), [false, true])
 })
+
+test('crossGaps reports healing while it waits for its local store, until the state timeout', async () => {
+  const { walk, clock, isHealing, once } = master('heartbeat m2 syncing')
+  walk.advance = () => Promise.reject(new Fault('master/store-not-ready', 'the store is starting'))
+  for (const expected of [true, true, false]) {
+    await assert.rejects(once())
+    assert.equal(isHealing(), expected)
+    await clock.advance(300_000)
+  }
+})

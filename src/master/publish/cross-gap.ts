@@ -151,6 +151,7 @@ export function crossGaps(
       if (isUnchanged && !readBack.isRebaseVoteNeeded()) return 'gap'
       const outcome = await walk.advance(target, signal).catch((error: unknown) => {
         if (WAITS_FOR_STATE.includes(faultCode(error) ?? '')) healing.stall()
+        if (faultCode(error) === 'master/store-not-ready') healing.awaitStore()
         throw error
       })
       const head = readBack.heads()?.head
@@ -230,6 +231,13 @@ class Healing {
       this.#hasGivenUp = !goesOn
       this.#activeUntilMs = goesOn ? this.#deps.clock.nowMs() + this.#timeouts.peerFillWaitMs : 0
     }
+  }
+
+  /** Counts a wait for the local store as an attempt, so that a peer without one does not skip the gap meanwhile. */
+  awaitStore(): void {
+    const nowMs = this.#deps.clock.nowMs()
+    if (nowMs - this.stall().sinceMs < this.#timeouts.stateWaitMs)
+      this.#activeUntilMs = nowMs + this.#timeouts.peerFillWaitMs
   }
 
   /** Returns whether an attempt is running, or another one is about to follow. */
