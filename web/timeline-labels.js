@@ -18,11 +18,10 @@ export const clientName = (version) => (version ?? '').replace(/\/v?/, ' ').spli
  */
 export function renderMemberLabels(members, gateways) {
   const serving = gateways.filter(({ state }) => state === 'at head').length
-  const isLeaderKnown = members.some(({ role, active }) => role === 'master' && active)
   const rows = members.map((member, i) => {
     const isShared = member.role === 'gateway' && gateways.length > 1
     const level = isShared && serving > 0 && serving < gateways.length ? 'warning' : levelOf(member)
-    const state = isShared ? `${serving} of ${gateways.length}` : escapeHtml(stateText(member, isLeaderKnown))
+    const state = isShared ? `${serving} of ${gateways.length}` : escapeHtml(stateText(member))
     const name = member.role === 'client' ? 'node' : escapeHtml(member.id)
     const label = `${statusIcon(level)}<b>${name}</b><span title="${state}">${state}</span>`
     return `<div class="${level}">${label}</div>${i === lastRowAboveFeed(members) ? '<i>feed</i>' : ''}`
@@ -36,13 +35,12 @@ function levelOf({ state, role }) {
   return role === 'replica' || role === 'master' || state === 'draining' ? 'warning' : 'critical'
 }
 
-/** @param {Member} member @param {boolean} isLeaderKnown */
-function stateText({ state, role, behind, active, version }, isLeaderKnown) {
+/** @param {Member} member */
+function stateText({ state, role, behind, active, version }) {
   if (state === 'catching up' && behind !== null) return `${pluralize(behind, 'block')} behind`
   if (state !== 'at head') return state
   if (role === 'client') return clientName(version)
-  if (role === 'master' && !isLeaderKnown) return 'master'
-  if (role === 'master') return active ? 'master, leader' : 'master, standby'
+  if (role === 'master') return 'master'
   if (role === 'gateway') return 'serving'
   return active ? 'replica' : 'replica, not routable'
 }

@@ -233,7 +233,7 @@ export function createSimulation(options: ScenarioOptions, world: World) {
     ? (options.scenario === 'status' ? createStatusScenario : createHosts)(options, callerDeps)
     : undefined
   const summary = `${options.scenario}, ${sizes.masters} masters, ${sizes.replicas} replicas, a block every ${sizes.blockMs} ms${tries === undefined ? '' : ', state tries'}${isAttached ? `, attached to nodes with ${blocksBefore} blocks` : ''}${forkPlan?.describe() ?? ''}`
-  return { world, consensus, cluster, checkers, faults, users, operators, zones, hosts, summary }
+  return { world, network, consensus, cluster, checkers, faults, users, operators, zones, hosts, summary }
 }
 
 function chancesOf(

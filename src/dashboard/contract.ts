@@ -177,7 +177,7 @@ export interface MemberSummary {
   readonly behind: number | null
   /** Estimated time until a lagging member has caught up, at its rate of the last few seconds. */
   readonly catchUpMs: number | null
-  /** For a master: it is the leader. For a replica: a gateway routes requests to it. For a gateway: it stands for all in the timeline. */
+  /** For a master: it published the head, which any master may do next. For a replica: a gateway routes requests to it. For a gateway: it stands for all in the timeline. */
   readonly active: boolean
   /** Codes of its active conditions (telemetry/condition-table.ts). */
   readonly conditions: readonly string[]

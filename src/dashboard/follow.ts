@@ -5,7 +5,7 @@
  * dashboard takes over while that gateway is unreachable. No member depends on the dashboard.
  */
 import type { Logger } from '#io/logger.ts'
-import { waitForTick } from '#io/ticks.ts'
+import { Ticker, waitForTick } from '#io/ticks.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { DevCapabilities } from './contract.ts'
@@ -16,7 +16,8 @@ import { orAborted } from '#lib/abort.ts'
 
 /** Pause between two collections, each of which costs a handshake with every member. `max` applies while nobody watches. */
 const PAUSE_MS = { min: 300, perMember: 25, max: 4_000 }
-const POLL_MS = 250
+/** The pause while neither the head nor the verdict changes, and nobody has read the status for a while. */
+const IDLE = { pauseMs: 12_000, unreadMs: 300_000 }
 /** A page counts as disconnected after a few seconds without an update, and a collection may take longer. */
 const HEARTBEAT_MS = 1_000
 
@@ -37,6 +38,8 @@ export interface StatusSubscribers {
   /** Signals that the document has changed. */
   changed(): void
   isWatched(): boolean
+  /** Resolves once `isWatched` is true. Not needed if it always is. */
+  untilWatched?(): Promise<void>
   readonly capabilities: () => DevCapabilities | null
 }
 
@@ -53,6 +56,9 @@ export function followCluster(
   const time = (): number => Math.round(epochOffsetMs + clock.nowMs())
   const model = new ViewModel(expected)
   let view = new ViewModel().update({ reports: [], unheard: [] }, time())
+  const unwatched = new Ticker(clock)
+  let readMs = -Infinity
+  const isUnread = (): boolean => clock.nowMs() > readMs + IDLE.unreadMs
   let hasWarned = false
   const warn = (error: unknown): undefined => {
     if (!(error instanceof Fault)) throw error
@@ -64,16 +70,27 @@ export function followCluster(
       hasWarned = relayed === undefined
       const collected =
         relayed ?? (await collectReports({ seeds: [...seeds, ...known] }, { ...deps, signal }))
+      const before = view.status
       view = model.update(collected, time(), subscribers.capabilities())
       known = view.report === undefined ? known : view.status.members.flatMap(({ address }) => address ?? [])
       subscribers.changed()
       const watchedMs = Math.min(PAUSE_MS.max, PAUSE_MS.min + PAUSE_MS.perMember * known.length)
-      for (let ms = 0; ms < (subscribers.isWatched() ? watchedMs : PAUSE_MS.max); ms += POLL_MS)
-        await clock.sleep(POLL_MS, signal)
+      await clock.sleep(watchedMs, signal)
+      const { verdict, served } = view.status
+      const isIdle = verdict.level === before.verdict.level && served?.number === before.served?.number && isUnread()
+      if (!subscribers.isWatched()) await unwatched.wait(isIdle ? IDLE.pauseMs : PAUSE_MS.max, signal)
     }
   })
   scope.spawn('heartbeat', async (signal) => {
-    for (; ; subscribers.changed()) await waitForTick(clock, HEARTBEAT_MS, signal)
+    for (; ; subscribers.changed()) {
+      if (subscribers.untilWatched) await orAborted(subscribers.untilWatched(), signal)
+      unwatched.wake()
+      await waitForTick(clock, HEARTBEAT_MS, signal)
+    }
   })
-  return () => ({ ...view, status: { ...view.status, at: time(), dev: subscribers.capabilities() } })
+  return () => {
+    if (isUnread()) unwatched.wake()
+    readMs = clock.nowMs()
+    return { ...view, status: { ...view.status, at: time(), dev: subscribers.capabilities() } }
+  }
 }

@@ -81,7 +81,7 @@ import { Admission } from './routing/admission.ts'
 import { Coverage } from './routing/coverage.ts'
 import { EndpointSettings } from './routing/endpoint-settings.ts'
 import { feedOf, type Identity, Links } from './routing/links.ts'
-import { clientOf, statusTimeoutMs } from './routing/members.ts'
+import { clientOf, isWell, statusDueMs } from './routing/members.ts'
 import { RouteLoop } from './routing/route-loop.ts'
 import { Router } from './routing/router.ts'
 import type { SlotDemand, SlotGrants } from './routing/shared-slots.ts'
@@ -101,6 +101,10 @@ import { EarlierHead } from './forward/earlier-head.ts'
 import { nodeReports } from './forward/node-reports.ts'
 import { NodeLoad } from './status/node-load.ts'
 import type { ResumeDeps } from './routing/resumed-stream.ts'
+import { StatusPace } from './routing/status-pace.ts'
+
+/** A block that a node has is normally served within this time. */
+const HEALTHY_LAG_MS_MAX = 500
 
 /** Response buffers of 32 KiB kept for reuse (16 MiB). */
 const POOLED_CHUNKS_MAX = 512
@@ -271,7 +275,23 @@ function createCluster({ options, deps, monitoring: { metrics, conditions }, sco
     { transport, peers, directory, memory, clock, random, log, chunks, chain: worker?.chain },
     scope,
   )
-  const masters = new MasterSelector({ links, clock, pendingMaster: worker?.pendingMaster })
+  const allLinks = () => [...links.all('replica'), ...links.all('master')]
+  const statuses: StatusPace = new StatusPace({
+    clock,
+    links: allLinks,
+    isHealthy: () =>
+      head.isReady() &&
+      !isNodeHead(head.served()) &&
+      head.lagMs() < HEALTHY_LAG_MS_MAX &&
+      links.all('master').length === masters.count() &&
+      allLinks().every((link) => isWell(link, clock)),
+    onFast(link) {
+      if (link.member.role === 'replica' && link.lastStatus())
+        head.take({ kind: 'due', id: link.address, dueMs: statusDueMs(link) }, feedOf(link.member))
+    },
+  })
+  const pace = () => statuses.pace
+  const masters = new MasterSelector({ links, clock, pace, pendingMaster: worker?.pendingMaster })
   const standIn = new StandIn(masters, clock)
   const silentLoad = new SilentLoad(clock)
   const [newHeads, feedMoves] = [new Listeners<DecidedHead>(), new Listeners<HeadMove>()]
@@ -286,7 +306,11 @@ function createCluster({ options, deps, monitoring: { metrics, conditions }, sco
     log,
     metrics,
     conditions,
-    requestFeedEnd: (address, requested) => links.get(address)?.requestFeedEnd(requested),
+    requestFeedEnd(address, requested) {
+      links.get(address)?.requestFeedEnd(requested)
+      // The head now waits for the replica's position. Its state machine is still in this step.
+      void Promise.resolve().then(() => statuses.speedUp())
+    },
     giveUp: (address) => silentLoad.abandon(links.get(address)),
     hasStandIn: () => standIn.isAvailable() || (deps.outside?.upstream.length ?? 0) > 0,
     durableHead: deps.durableHead,
@@ -304,6 +328,7 @@ function createCluster({ options, deps, monitoring: { metrics, conditions }, sco
         transport,
         peers,
         random,
+        pace,
         control: sharing.control,
         hardState: sharing.hardState,
       },
@@ -312,7 +337,20 @@ function createCluster({ options, deps, monitoring: { metrics, conditions }, sco
   const head: Head = group ?? createHead(nonce, headDeps)
   const coverage = new Coverage({ links, clock, conditions, usesGossip })
   const settings = new EndpointSettings()
-  return { links, masters, standIn, silentLoad, head, group, newHeads, feedMoves, coverage, settings, load }
+  return {
+    links,
+    statuses,
+    masters,
+    standIn,
+    silentLoad,
+    head,
+    group,
+    newHeads,
+    feedMoves,
+    coverage,
+    settings,
+    load,
+  }
 }
 
 /** Creates the route loop and the sources of reads: replicas, nodes and upstreams. */
@@ -436,7 +474,7 @@ function startSelfCheck({ options, deps, monitoring, scope }: Context, cluster: 
 /** Passes each new head, and whatever members report, to the components that need it. Then dials the members. */
 function connect({ deps, monitoring, scope }: Context, { cluster, routing, services }: Layers): void {
   const { times, publicCondition } = monitoring
-  const { links, head, masters, standIn, coverage, settings } = cluster
+  const { links, statuses, head, masters, standIn, coverage, settings } = cluster
   const { events, pending, devNodeOverride } = services
   cluster.feedMoves.add((move) => events.addMove(move))
   cluster.newHeads.add((decided) => {
@@ -451,7 +489,9 @@ function connect({ deps, monitoring, scope }: Context, { cluster, routing, servi
     if (deps.worker?.isFirst !== false) services.transactions.headMoved()
   })
   links.connect({
+    onWaiting: (waitedMs) => statuses.speedUp(waitedMs),
     onStatus(link, status) {
+      statuses.onStatus(link)
       coverage.check()
       masters.refresh()
       for (const each of [standIn, devNodeOverride, settings]) each.onStatus(link, status)
@@ -460,7 +500,7 @@ function connect({ deps, monitoring, scope }: Context, { cluster, routing, servi
         times.recordApplied(link.member.name, status.head.head.hash, status.headAgeMs ?? 0)
       if (status.kind === 'status') publicCondition.update(link.address, status.conditions)
       else pending.linked(link)
-      const input = headInputOf(link, status)
+      const input = headInputOf(link, status, deps.clock)
       if (input === undefined) head.refresh()
       else head.take(input, feedOf(link.member))
     },
@@ -469,6 +509,7 @@ function connect({ deps, monitoring, scope }: Context, { cluster, routing, servi
     onFeedEnd: (nonce, next, { member }) => head.take({ kind: 'feedEnd', nonce, next }, feedOf(member)),
     onLost(link) {
       const { address, group, member } = link
+      statuses.speedUp()
       masters.refresh()
       for (const each of [devNodeOverride, settings, pending]) each.lost(link)
       // It may return at the same head with other settings.
@@ -483,7 +524,8 @@ function connect({ deps, monitoring, scope }: Context, { cluster, routing, servi
 }
 
 /** Returns undefined for a master that has just started and has not decided any head yet. */
-function headInputOf({ address, group, member, roundTrip }: Link, status: Status): FeedInput | undefined {
+function headInputOf(link: Link, status: Status, clock: Clock): FeedInput | undefined {
+  const { address, group, member } = link
   if (status.head === undefined) return undefined
   return {
     kind: 'status',
@@ -498,7 +540,7 @@ function headInputOf({ address, group, member, roundTrip }: Link, status: Status
     isStale: status.conditions?.includes('feed/stale'),
     isAheadOfFeed: status.conditions?.includes('feed/truncated'),
     rollbacks: status.kind === 'status' ? status.rollbacks : undefined,
-    timeoutMs: statusTimeoutMs(roundTrip),
+    timeoutMs: statusDueMs(link) - clock.nowMs(),
   }
 }
 

@@ -70,7 +70,7 @@ export const gatewayLimits = {
   statusTimeoutMs: {
     value: STATUS_TIMEOUT_MS.min,
     unit: 'ms',
-    what: 'time without a status from a replica or master; up to 1 s if its round trip is long or varies',
+    what: 'time without a status from a replica or master; up to 1 s if its round trip is long or varies, and 400 ms more while no request waits',
     over: 'it receives no requests until it reports again',
   },
   groupGatewaysMax: {

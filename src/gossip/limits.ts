@@ -4,6 +4,10 @@ import { MEMBERS_MAX } from '#gossip/codec/facts.ts'
 
 /** Timeouts are counted in ticks instead of clock time, so that a local pause does not make peers look dead. */
 export const TICK_MS = 200
+/** While the membership is stable, a member ticks only with the heartbeats of its connections. */
+export const IDLE_TICK_MS = 500
+/** Members of earlier versions expect a keep-alive at every regular tick. */
+export const IDLE_TICK_VERSION = 2
 
 export const gossipLimits = {
   membersMax: {

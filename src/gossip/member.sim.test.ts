@@ -83,7 +83,7 @@ test('a peer that does not read stops receiving frames and is disconnected', () 
   }
   links.add(
     { ...clogged, peer: '', drained: async () => {}, roundTrip: new RoundTrip() },
-    'unix:slow',
+    { name: 'unix:slow', version: 2 },
     'accepted',
   )
   for (let i = 0; i < 100; i++) links.send('unix:slow', { kind: 'keepAlive' })

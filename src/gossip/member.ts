@@ -11,7 +11,6 @@ import { type Conditions, createConditions } from '#telemetry/conditions.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock, Timer } from '#io/clock.ts'
-import { onTick } from '#io/ticks.ts'
 import { type Logger, createProblemLog, type ProblemLog } from '#io/logger.ts'
 import type { Meter } from '#io/meter.ts'
 import type { Transport } from '#io/net/transport.ts'
@@ -29,7 +28,6 @@ import { GOSSIP_VERSIONS } from '#net/versions.ts'
 import type { QueryResponses } from './membership/query-results.ts'
 import { type KnownMember, findDuplicate } from './membership/health.ts'
 import { MembershipView } from './membership/membership-view.ts'
-import { TICK_MS } from './limits.ts'
 import { createMemberMetrics, GOSSIP_CONDITIONS } from './metrics.ts'
 import { createRequestTracker, type Send } from './net/requests.ts'
 import { Contacts, type ExpandContact } from './net/contacts.ts'
@@ -44,6 +42,8 @@ import { createQueries } from '#gossip/tasks/queries.ts'
 import { FailureDetector } from '#gossip/tasks/failure-detector.ts'
 
 const REPORT_INTERVAL_MS = 5_000
+/** Regular ticks go on for this long after a change of the membership. */
+const ACTIVE_MS = 2_000
 
 export interface MemberSettings {
   /** The port's advertised address identifies the member. */
@@ -88,7 +88,7 @@ export async function startMember(
     ...deps,
     logger: deps.log,
     take: (connection, caller) =>
-      member?.dialBack.accept(connection, caller) || member?.links.add(connection, caller.name, 'accepted'),
+      member?.dialBack.accept(connection, caller) || member?.links.add(connection, caller, 'accepted'),
   })
   scope.defer(() => listener.close())
   identity.name = parseGossip(addressSchema, listener.address)
@@ -120,6 +120,8 @@ export class Member {
   #lastMembers: readonly KnownMember[] = []
   #genesis = (): string => ''
   #timer: Timer
+  #isIdle = false
+  #activeUntilMs = 0
 
   constructor(
     {
@@ -168,7 +170,10 @@ export class Member {
       onReached: (address, peer) => this.#contacts.noteReached(address, peer),
       onBroadcast: (payload) => this.#onBroadcast(payload),
       onNeighbour: () => this.#onNeighbour(),
-      onNeighbourLost: (peer) => void this.failureDetector.probe(peer),
+      onNeighbourLost: (peer) => {
+        this.#wake()
+        void this.failureDetector.probe(peer)
+      },
       onMissed: () => this.#antiEntropy.expedite(),
       onRejected: (fault) => this.#onRejected(fault),
     })
@@ -192,6 +197,7 @@ export class Member {
     })
     this.#antiEntropy = new AntiEntropy(this.taskDeps)
     this.#queries = createQueries(healthReport, this.taskDeps)
+    this.#wake()
     this.#timer = deps.clock.after(0, () => this.#tick())
   }
 
@@ -256,7 +262,8 @@ export class Member {
       case 'vector':
       case 'delta':
       case 'behind':
-        return this.#antiEntropy.onFrame(peer, frame)
+        this.#antiEntropy.onFrame(peer, frame)
+        return this.#antiEntropy.isIdle() ? undefined : this.#wake()
       case 'request':
         return void this.#respond(peer, frame)
       case 'result':
@@ -278,18 +285,36 @@ export class Member {
     for (const peer of gossip.node.peers.active)
       send(peer, { kind: 'delta', entries: [entry], settings: [], wanted: [] })
     this.#timer.cancel()
+    this.#isIdle = false
     for (const part of [gossip, this.#queries, this.#requests, this.links, this.dialBack]) part.close()
   }
 
+  /** Resumes regular ticks. */
+  #wake(): void {
+    this.#activeUntilMs = this.taskDeps.clock.nowMs() + ACTIVE_MS
+    if (this.#isIdle) this.#schedule()
+  }
+
+  #schedule(): void {
+    const { membership, gossip, clock } = this.taskDeps
+    const isSettled = this.#isIsolated()
+      ? this.#contacts.all().length === 0 && membership.table.rows.size === 1
+      : this.#antiEntropy.isIdle()
+    this.#isIdle = isSettled && this.failureDetector.isIdle() && clock.nowMs() >= this.#activeUntilMs
+    this.#timer.cancel()
+    this.#timer = gossip.schedule(this.#isIdle, () => this.#tick())
+  }
+
   #tick(): void {
-    const { membership, gossip, clock, metrics } = this.taskDeps
-    this.#timer = onTick(clock, TICK_MS, () => this.#tick())
+    const { membership, gossip, metrics } = this.taskDeps
+    const ticks = gossip.ticksPassed()
     const { report } = membership.own.facts
     if (report === undefined || membership.upMs() - report.version >= REPORT_INTERVAL_MS)
       this.#publishReport()
     this.#contacts.tick(this.#isIsolated() ? 'isolated' : 'joined')
     for (const part of [this.links, gossip, this.#antiEntropy, this.failureDetector, this.dialBack])
-      part.tick()
+      part.tick(ticks)
+    this.#schedule()
     if (membership.own.record.cluster !== membership.cluster) this.announce({ cluster: membership.cluster })
     if (membership.members() === this.#lastMembers) return
     this.#lastMembers = membership.members()
@@ -338,6 +363,7 @@ export class Member {
 
   /** Broadcasts this member's facts when it gains its first neighbour. */
   #onNeighbour(): void {
+    this.#wake()
     const { membership, gossip, clock } = this.taskDeps
     if (gossip.node.peers.active.length > 1) return
     membership.setFact('record', membership.own.record)
@@ -360,6 +386,7 @@ export class Member {
   }
 
   #onBroadcast(payload: BroadcastPayload): void {
+    this.#wake()
     if (payload.kind === 'query') this.#queries.onQuery(payload)
     else
       this.membership.merge(

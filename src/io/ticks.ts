@@ -24,8 +24,7 @@ const pending = new WeakMap<Clock, Set<Tick>>()
 export function onTick(clock: Clock, intervalMs: number, callback: () => void): Timer {
   const ticks = pending.get(clock) ?? new Set()
   pending.set(clock, ticks)
-  const leftMs = intervalMs + SLACK_MS - ((clock.wallMs() + SLACK_MS) % intervalMs)
-  const tick = findOrAdd(ticks, clock, Math.max(leftMs, intervalMs / 2))
+  const tick = findOrAdd(ticks, clock, untilTickMs(clock.wallMs(), intervalMs))
   const task = { callback }
   tick.tasks.add(task)
   return {
@@ -36,20 +35,45 @@ export function onTick(clock: Clock, intervalMs: number, callback: () => void): 
   }
 }
 
+/** Returns the time until the next tick. */
+export function untilTickMs(wallMs: number, intervalMs: number): number {
+  return Math.max(intervalMs + SLACK_MS - ((wallMs + SLACK_MS) % intervalMs), intervalMs / 2)
+}
+
 /** Waits for the next multiple of `intervalMs`. Rejects with the signal's reason if it is aborted first. */
 export function waitForTick(clock: Clock, intervalMs: number, signal: AbortSignal): Promise<void> {
-  return new Promise((resolve, reject) => {
-    signal.throwIfAborted()
-    const onAbort = (): void => {
-      timer.cancel()
-      reject(signal.reason)
-    }
-    const timer = onTick(clock, intervalMs, () => {
-      signal.removeEventListener('abort', onAbort)
-      resolve()
+  return new Ticker(clock).wait(intervalMs, signal)
+}
+
+/** Paces a loop that runs on slow ticks while it is idle, and that an event can wake earlier. */
+export class Ticker {
+  readonly #clock: Clock
+  #wake: (() => void) | undefined
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** Waits like `waitForTick`, or until `wake` is called. */
+  wait(intervalMs: number, signal: AbortSignal): Promise<void> {
+    return new Promise((resolve, reject) => {
+      signal.throwIfAborted()
+      const wake = (this.#wake = (): void => {
+        this.#wake = undefined
+        timer.cancel()
+        signal.removeEventListener('abort', wake)
+        if (signal.aborted) reject(signal.reason)
+        else resolve()
+      })
+      const timer = onTick(this.#clock, intervalMs, wake)
+      signal.addEventListener('abort', wake)
     })
-    signal.addEventListener('abort', onAbort, { once: true })
-  })
+  }
+
+  /** Ends the current wait, if there is one. */
+  wake(): void {
+    this.#wake?.()
+  }
 }
 
 function findOrAdd(ticks: Set<Tick>, clock: Clock, delayMs: number): Tick {

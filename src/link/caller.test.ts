@@ -32,6 +32,7 @@ test('LinkCaller closes the connection once unread statuses exceed the limit', (
     onChange: () => () => {},
     isDraining: () => false,
     onClose() {},
+    onFast() {},
   })
   const status = new Uint8Array(100_000)
   for (let i = 0; i < 1_000 && !isClosed; i++) caller.status(status)
@@ -62,6 +63,7 @@ test('LinkCaller rejects a request as overloaded at the in-flight limit', () => 
     onChange: () => () => {},
     isDraining: () => false,
     onClose() {},
+    onFast() {},
     forward: () => new Promise<never>(() => {}),
   })
   const max = REQUESTS_PER_LINK_MAX

@@ -16,6 +16,7 @@ import {
   decodeToServer,
   encodeToCaller,
   type LinkRequest,
+  type Pace,
   type RejectReason,
   type SubscriptionEvent,
   type ToCaller,
@@ -51,10 +52,12 @@ const NOTIFIED_UNREAD_BYTES_MAX = UNREAD_BYTES_MAX - 1024 * 1024
 type CallerDeps = LinkServerDeps & {
   readonly isDraining: () => boolean
   readonly onClose: () => void
+  readonly onFast: () => void
 }
 
 /** Serves the requests of one caller, on a connection whose handshake is complete. */
 export class LinkCaller {
+  pace: Pace = 'fast'
   readonly #connection: Connection
   readonly #name: string
   readonly #deps: CallerDeps
@@ -118,6 +121,9 @@ export class LinkCaller {
         return this.#outbox.drop(message.id)
       case 'consumed':
         return this.#outbox.acknowledge(message.id, message.bytes)
+      case 'setPace':
+        this.pace = message.pace
+        return message.pace === 'fast' ? this.#deps.onFast() : undefined
       case 'wantMoves':
         return this.#moves.start()
       case 'wantPending':

@@ -14,7 +14,10 @@ import { decodeMember, type Member } from '#link/codec/hello.ts'
 import {
   decodeToCaller,
   encodeToServer,
+  type Pace,
+  PACE_VERSION,
   type ReplicaStatus,
+  STATUS_INTERVAL_MS,
   type SubscriptionEvent,
 } from '#link/codec/link.ts'
 import type { MasterStatus, PendingForm, PendingTransaction } from '#link/codec/master-status.ts'
@@ -25,6 +28,8 @@ import type { RpcError } from '#rpc/errors.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import type { Subscribe, SubscriptionReader } from './shared-subscriptions.ts'
 import { type SendRequest, PendingRequests, type RequestDeps } from './requests.ts'
+
+const EXTENSION_MS_MAX = STATUS_INTERVAL_MS.slow - STATUS_INTERVAL_MS.fast
 
 export type Status = ReplicaStatus | MasterStatus
 
@@ -38,6 +43,14 @@ export interface Link {
   readonly isSameHost?: boolean | undefined
   /** Returns the latest status and the time at which it was received. */
   lastStatus(): { readonly status: Status; readonly atMs: number } | undefined
+  /**
+   * Sets the pace of the member's heartbeats, unless its release has only the fast one.
+   *
+   * @param waitedMs for how long a request has already waited
+   */
+  setPace?(pace: Pace, waitedMs?: number): void
+  /** Returns the time by which the slow pace has extended the deadline of the next status. */
+  extensionMs?(): number
   /** Returns how long the member has been silent, or 0 unless several heartbeats are overdue. */
   silentMs?(): number
   inFlight(): number
@@ -75,7 +88,7 @@ export interface LinkOptions {
   readonly peerRole?: string
   /** Name of this end, for the member's log. */
   readonly name: string
-  /** An operator gets fewer heartbeats. Default: gateway. */
+  /** Default: gateway. */
   readonly role?: 'gateway' | 'operator'
   /** Undefined if this end has not determined its cluster yet. */
   readonly cluster?: string | undefined
@@ -85,7 +98,7 @@ export interface LinkOptions {
 export type LinkDeps = RequestDeps & LinkEvents
 
 /**
- * Opens a link to a member's first stream. It is closed when the signal is aborted.
+ * Opens a link to a member's first stream, with slow heartbeats. It is closed when the signal is aborted.
  *
  * @throws Fault handshake/*, link/malformed, net/*, and whatever `onOpen` throws
  */
@@ -95,8 +108,11 @@ export function openLink(
   signal?: AbortSignal,
 ): Promise<Link> {
   const endpoint = { address: options.address, group: options.address }
-  const take = (connection: PeerConnection, host: ServerInfo): Link =>
-    createLink(connection, host, endpoint, deps)
+  const take = (connection: PeerConnection, host: ServerInfo): Link => {
+    const link = createLink(connection, host, endpoint, deps)
+    link.setPace?.('slow')
+    return link
+  }
   return dial(linkTarget(options), { ...deps, take }, signal)
 }
 
@@ -121,6 +137,8 @@ export function createLink(
   const subscriptions = trackSubscriptions(connection)
   let lastStatus: ReturnType<Link['lastStatus']>
   let wasUnreachable = false
+  let pace: Pace = 'fast'
+  let fastSinceMs = -Infinity
   /** Most statuses of a master repeat the previous one, and are not decoded again. */
   let decoded: { readonly bytes: Uint8Array; readonly status: MasterStatus } | undefined
   const link: Link = {
@@ -129,6 +147,13 @@ export function createLink(
     roundTrip: connection.roundTrip,
     isSameHost: connection.isSameHost,
     lastStatus: () => lastStatus,
+    setPace(next, waitedMs = 0) {
+      if (next === pace || host.version < PACE_VERSION) return
+      pace = next
+      fastSinceMs = pace === 'fast' ? deps.clock.nowMs() - waitedMs : Infinity
+      connection.send(encodeToServer({ kind: 'setPace', pace }))
+    },
+    extensionMs: () => Math.min(Math.max(0, fastSinceMs - (lastStatus?.atMs ?? 0)), EXTENSION_MS_MAX),
     silentMs: () => (connection.isSilent() ? connection.silentMs() : 0),
     inFlight: () => requests.count(),
     request: (request, caller) => requests.send(request, caller),

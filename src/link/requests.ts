@@ -33,6 +33,8 @@ const BODY_BYTES_MAX = MESSAGE_BYTES_MAX - 65_536
 const IDS = 4_294_967_296
 /** A request that is pending for this long counts as slow, and only then is its abort signal watched. */
 export const SLOW_REQUEST_MS = 20
+/** A message that follows this many requests, or such a body, may take long to be read. */
+const BACKLOG = { requests: 8, bodyBytes: 65_536 }
 
 export type Outcome =
   | { readonly kind: 'response'; readonly response: RpcResponse }
@@ -110,6 +112,8 @@ export interface RequestDeps {
   readonly chunks: BufferPool
   /** Under memory pressure, a response that would have to be buffered resolves as `overloaded`. */
   readonly memory?: MemoryGuard | undefined
+  /** Called when a request has become slow, and before one is sent that causes a backlog. */
+  readonly onWaiting?: (waitedMs: number) => void
 }
 
 /** The table of pending requests for one connection. */
@@ -134,6 +138,7 @@ export class PendingRequests {
     this.#collector = createResponseCollector(deps.chunks)
     this.#streams = createIncomingStreams(connection, { clock: deps.clock, chunks: deps.chunks })
     this.#deadlines = watchDeadlines(this.#pending, deps.clock, (id, request) => {
+      deps.onWaiting?.(SLOW_REQUEST_MS)
       if (request.onAbort === undefined && request.endsMs > deps.clock.nowMs()) this.#watch(id, request)
       else this.#abandon(id, { kind: 'late' })
     })
@@ -176,6 +181,8 @@ export class PendingRequests {
     if (this.#ended) return Promise.resolve({ kind: 'lost' })
     if (this.count() >= REQUESTS_PER_LINK_MAX || request.body.length > BODY_BYTES_MAX)
       return Promise.resolve({ kind: 'rejected', reason: 'overloaded' })
+    if (this.count() === BACKLOG.requests || request.body.length > BACKLOG.bodyBytes)
+      this.#deps.onWaiting?.(0)
     const id = this.#nextId
     this.#nextId = (this.#nextId + 1) % IDS
     const { promise, resolve } = Promise.withResolvers<Outcome>()

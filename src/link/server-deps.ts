@@ -15,6 +15,9 @@ import type { ReplicaStatus } from '#link/codec/link.ts'
 import type { MasterStatus, PendingForm, PendingTransaction } from '#link/codec/master-status.ts'
 import type { Subscribe } from './shared-subscriptions.ts'
 
+/** If only the feed position has changed, callers at the slow pace get it with the next heartbeat. */
+export type StatusListener = (change?: 'position') => void
+
 export interface LinkServerOptions {
   /** `host:port` or `unix:PATH`. */
   readonly address: ListenAt
@@ -77,7 +80,7 @@ export interface LinkServerDeps {
   /** Returns the current status, or undefined while there is nothing to serve. */
   readonly status: () => Unsent<ReplicaStatus> | Unsent<MasterStatus> | undefined
   /** Calls back after each change of status, until the returned function is called. */
-  readonly onChange: (changed: () => void) => () => void
+  readonly onChange: (changed: StatusListener) => () => void
   /** Replicas only: returns one past the last feed position, as read from the feed after this call. */
   readonly feedEnd?: (() => Promise<number>) | undefined
   /** Replicas only: returns the most recent moves of the cluster's head, oldest first. */

@@ -11,6 +11,9 @@ import type { BlockHash } from '#chain/block/block-ref.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
 import { type LinkOptions, openLink, type Status } from './client.ts'
 import { startLinkServer } from './server.ts'
+import type { StatusListener } from './server-deps.ts'
+import { PACE_VERSION } from '#link/codec/link.ts'
+import { LINK_VERSIONS } from '#net/versions.ts'
 
 const STATUS: Status = {
   kind: 'masterStatus',
@@ -26,7 +29,7 @@ async function rig(secret = 'sesame') {
   const clock = createVirtualClock()
   const transport = createMemoryTransport(clock)
   const member = { role: 'master', cluster: 'c', chainId: 1, generation: 1, name: 'm', streams: 1 } as const
-  let changed = (): void => {}
+  let changed: StatusListener = () => {}
   const statuses = { gateway: 0, operator: 0 }
   const genesisHash = `0x${'0'.repeat(64)}` as BlockHash
   await startLinkServer(
@@ -61,7 +64,7 @@ async function rig(secret = 'sesame') {
     await clock.advance(10)
     return opened
   }
-  return { clock, link, statuses, change: () => changed() }
+  return { clock, link, statuses, change: changed }
 }
 
 test('a link server with a secret rejects callers without that secret', async () => {
@@ -71,16 +74,32 @@ test('a link server with a secret rejects callers without that secret', async ()
   assert.equal((await link()).member.name, 'm')
 })
 
-test('a link server sends operators every third heartbeat, and each change immediately', async () => {
+test('a link server sends heartbeats at the pace of each caller, and each change immediately', async () => {
   const { clock, link, statuses, change } = await rig()
-  await link(undefined, 'gateway')
+  const fast = await link(undefined, 'gateway')
+  fast.setPace?.('fast')
   await link(undefined, 'operator')
+  await clock.advance(1_000)
   Object.assign(statuses, { gateway: 0, operator: 0 })
   await clock.advance(3_000)
-  assert.deepEqual(statuses, { gateway: 30, operator: 10 })
+  assert.deepEqual(statuses, { gateway: 30, operator: 6 })
   change()
   await clock.advance(10)
-  assert.deepEqual(statuses, { gateway: 31, operator: 11 })
+  assert.deepEqual(statuses, { gateway: 31, operator: 7 })
+  change('position')
+  await clock.advance(10)
+  assert.deepEqual(statuses, { gateway: 32, operator: 7 })
+})
+
+test('a link with the previous release stays at the fast pace', async (t) => {
+  const { to } = LINK_VERSIONS
+  t.after(() => Object.assign(LINK_VERSIONS, { to }))
+  Object.assign(LINK_VERSIONS, { to: PACE_VERSION - 1 })
+  const { clock, link, statuses } = await rig()
+  const opened = await link()
+  statuses.gateway = 0
+  await clock.advance(3_000)
+  assert.deepEqual([statuses.gateway, opened.extensionMs?.()], [30, 0])
 })
 
 test("a master's link server serves requests without a head and rejects those with one", async () => {

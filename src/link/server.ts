@@ -11,7 +11,7 @@ import type { Timer } from '#io/clock.ts'
 import { onTick } from '#io/ticks.ts'
 import type { Connection } from '#io/net/transport.ts'
 import { encodeMember } from '#link/codec/hello.ts'
-import { encodeToCaller, HEARTBEATS_FOR_OPERATORS, STATUS_INTERVAL_MS } from '#link/codec/link.ts'
+import { encodeToCaller, type Pace, STATUS_INTERVAL_MS } from '#link/codec/link.ts'
 import { LINK_VERSIONS, RECORD_VERSIONS_READ, STATE_VERSIONS } from '#net/versions.ts'
 import { LinkCaller } from './caller.ts'
 import { linkServerLimits } from './limits.ts'
@@ -19,8 +19,8 @@ import type { LinkServerOptions, LinkServerDeps } from './server-deps.ts'
 
 /** Concurrent state sync connections; further ones are closed, and their members retry. */
 const STATE_CONNECTIONS_MAX = 32
-/** A longer gap between two statuses is a stall. No gateway takes a shorter one for silence. */
-const STALL_MS = 3 * STATUS_INTERVAL_MS
+/** A heartbeat that is this late shows a stall. No gateway takes a shorter delay for silence. */
+const STALL_MS = 2 * STATUS_INTERVAL_MS.fast
 const LINKS_MAX = linkServerLimits.linksMax.value
 
 export interface LinkServer {
@@ -48,34 +48,44 @@ export interface Draining {
  */
 export async function startLinkServer(options: LinkServerOptions, deps: LinkServerDeps): Promise<LinkServer> {
   const callers = new Set<LinkCaller>()
-  const operators = new WeakSet<LinkCaller>()
-  let heartbeats = 0
   let draining: Draining | undefined
   const done = Promise.withResolvers<void>()
   let timer: Timer | undefined
   let stalls = 0
   let pushedMs = deps.clock.nowMs()
+  let pushedToAllMs = pushedMs
+  let intervalMs = STATUS_INTERVAL_MS.slow
 
   const inFlight = (): number => [...callers].reduce((sum, caller) => sum + caller.inFlight(), 0)
-  const pushStatus = (toOperators = true): void => {
+  const pushStatus = (to = [...callers]): void => {
     const nowMs = deps.clock.nowMs()
-    if (nowMs - pushedMs > STALL_MS) stalls++
+    if (nowMs - pushedMs > intervalMs + STALL_MS) stalls++
     pushedMs = nowMs
-    if (callers.size === 0) return
+    if (to.length === callers.size) pushedToAllMs = nowMs
+    if (to.length === 0) return
     const current = deps.status()
     if (current === undefined) return
     const phase = draining === undefined ? {} : { phase: 'draining' as const }
     const status = { ...current, ...phase, inFlight: inFlight(), stalls }
     const message = encodeToCaller(status)
-    for (const caller of callers) {
-      if (!toOperators && operators.has(caller)) continue
-      caller.status(message)
-    }
+    for (const caller of to) caller.status(message)
   }
+  const fastCallers = (): LinkCaller[] => [...callers].filter(({ pace }) => pace === 'fast')
   const heartbeat = (): void => {
-    pushStatus(++heartbeats % HEARTBEATS_FOR_OPERATORS === 0)
+    const isFast = draining !== undefined || fastCallers().length > 0
+    const maySkipSlow = isFast && deps.clock.nowMs() + intervalMs <= pushedToAllMs + STATUS_INTERVAL_MS.slow
+    pushStatus(maySkipSlow ? fastCallers() : undefined)
     if (draining !== undefined && [...callers].every((caller) => caller.isIdle())) done.resolve()
-    timer = onTick(deps.clock, STATUS_INTERVAL_MS, heartbeat)
+    schedule(isFast ? 'fast' : 'slow')
+  }
+  const schedule = (pace: Pace): void => {
+    timer?.cancel()
+    intervalMs = STATUS_INTERVAL_MS[pace]
+    timer = onTick(deps.clock, intervalMs, heartbeat)
+  }
+  const speedUp = (): void => {
+    pushStatus()
+    if (intervalMs !== STATUS_INTERVAL_MS.fast) schedule('fast')
   }
 
   const exchanges = new Set<Connection>()
@@ -85,7 +95,7 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
     connection.onLost(() => exchanges.delete(connection))
     serveExchange(connection, deps.state)
   }
-  const take = (connection: Connection, { name, role, service }: Caller): void => {
+  const take = (connection: Connection, { name, service }: Caller): void => {
     if (service === 'state') return serveState(connection)
     if (callers.size >= LINKS_MAX) {
       deps.log.warn('rejected link connection: too many connections', { caller: name, max: LINKS_MAX })
@@ -96,17 +106,19 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
       ...deps,
       isDraining: () => draining !== undefined,
       onClose: () => callers.delete(caller),
+      onFast: speedUp,
     })
     callers.add(caller)
-    if (role === 'operator') operators.add(caller)
-    pushStatus()
+    speedUp()
   }
   const listener = await listenForServices(options.address, serverIdentityOf(options, deps), {
     ...deps,
     logger: deps.log,
     take,
   })
-  const stopWatching = deps.onChange(() => pushStatus())
+  const stopWatching = deps.onChange((change) =>
+    pushStatus(change === 'position' ? fastCallers() : undefined),
+  )
   heartbeat()
 
   return {
@@ -116,7 +128,7 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
       if (draining === undefined) {
         void listener.stopListening()
         draining = { done: done.promise }
-        pushStatus()
+        speedUp()
       }
       return draining
     },

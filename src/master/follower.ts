@@ -95,7 +95,7 @@ export interface Follower {
 
 /** Creates a master's follower. It does nothing until `run` is called, which may happen only once. */
 export function createFollower(options: FollowerOptions, deps: FollowerDeps): Follower {
-  const conditions = createMasterConditions(deps)
+  const conditions = createMasterConditions({ ...deps, changed: () => statusSource.changed() })
   const statusSource = createStatusTracker(() => session)
   const session: Session = {
     options,
@@ -351,11 +351,14 @@ function createFeedReader(session: Session, { maintenance, statusSource }: Follo
     datadirKey: options.datadirKey,
   })
   const work = createNotify()
+  const urgent = (): string =>
+    [readBack.decided().at(-1)?.position, readBack.leases.open().length, !readBack.trust().dispute()].join()
   const onRecord = (record: LogRecord): void => {
+    const before = urgent()
     session.lastRecordAtMs = deps.clock.nowMs()
     readBack.apply(record)
     work.notify()
-    statusSource.changed()
+    statusSource.changed(urgent() === before ? 'position' : undefined)
   }
   return { readBack, work, onRecord }
 }

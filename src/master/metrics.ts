@@ -36,8 +36,9 @@ export type MasterConditions = Conditions<(typeof MASTER_CONDITIONS)[number]>
 export function createMasterConditions(deps: {
   readonly log: Logger
   readonly metrics: Pick<MasterMetrics, 'condition'>
+  readonly changed?: () => void
 }): MasterConditions {
-  return createConditions(MASTER_CONDITIONS, { log: deps.log, gauge: deps.metrics.condition })
+  return createConditions(MASTER_CONDITIONS, { ...deps, gauge: deps.metrics.condition })
 }
 
 export type MasterMetrics = ReturnType<typeof createMasterMetrics>

@@ -55,6 +55,6 @@ test('a connection in use sends a ping every two seconds, or twice a second once
   await sendAfter([10_000])
   assert.equal(await countIn4s(), 2)
   seen.roundTripMs = 80
-  await sendAfter([2_000])
+  await sendAfter(Array(20).fill(100))
   assert.equal(await countIn4s(), 8)
 })

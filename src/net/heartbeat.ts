@@ -17,8 +17,10 @@ import type { PeerId, PeerTable } from './peers.ts'
 import { RoundTrip, type RoundTripView } from './round-trip.ts'
 
 export const HEARTBEAT_INTERVAL_MS = 500
-/** Interval of pings while the round trip is steady. Otherwise there is one in each heartbeat interval. */
-const STEADY_PING_INTERVAL_MS = 4 * HEARTBEAT_INTERVAL_MS
+/** Intervals of pings while the round trip is steady. Otherwise there is one in each heartbeat interval. */
+const STEADY_PING_INTERVAL_MS = { inUse: 2_000, idle: 10_000 }
+/** A connection is in use if it carries this many messages in one direction and interval. */
+const IN_USE_MESSAGES_MIN = 5
 /** Silence after which a server drops a caller. It cannot tell a dead caller from a paused one, so it waits long. */
 export const CALLER_SILENCE_MS_MAX = 30_000
 /** A peer sends one ping per interval. The limit bounds the responses to a peer that does not read them. */
@@ -117,6 +119,9 @@ export function startHeartbeats(
   let sentMs = 0
   let pingTimer: Timer | undefined
   let pingSentMs: number | undefined
+  /** When the last ping was sent, from its response until the next one is scheduled. */
+  let answeredPingMs: number | undefined
+  const inInterval = { sent: 0, received: 0 }
   let failure: Fault | undefined
   let lost: { readonly cause: unknown } | undefined
   let onLost: ((cause: unknown) => void) | undefined
@@ -124,6 +129,7 @@ export function startHeartbeats(
 
   const send: Connection['send'] = (...parts) => {
     sentMs = clock.nowMs()
+    inInterval.sent++
     raw.send(...parts)
   }
   // Not on a tick, where the round trip would include the periodic work of both ends.
@@ -131,16 +137,27 @@ export function startHeartbeats(
     pingSentMs = clock.nowMs()
     send(PING)
   }
+  const schedulePing = (): void => {
+    if (answeredPingMs === undefined) return
+    const ageMs = clock.nowMs() - answeredPingMs
+    const isInUse = Math.max(inInterval.sent, inInterval.received) >= IN_USE_MESSAGES_MIN
+    if (
+      roundTrip.isSteady() &&
+      ageMs + HEARTBEAT_INTERVAL_MS < STEADY_PING_INTERVAL_MS[isInUse ? 'inUse' : 'idle']
+    )
+      return
+    answeredPingMs = undefined
+    pingTimer = clock.after(HEARTBEAT_INTERVAL_MS - (ageMs % HEARTBEAT_INTERVAL_MS), ping)
+  }
   const takeHeartbeat = (kind: number | undefined): void => {
     if (kind === PING[1]) {
       if (++pings > PINGS_PER_INTERVAL_MAX) throw new Fault('net/protocol', `${raw.peer} sent too many pings`)
       send(PONG)
     } else if (kind === PONG[1] && pingSentMs !== undefined && !isEnded) {
-      const elapsedMs = clock.nowMs() - pingSentMs
-      roundTrip.add(elapsedMs)
+      roundTrip.add(clock.nowMs() - pingSentMs)
+      answeredPingMs = pingSentMs
       pingSentMs = undefined
-      const intervalMs = roundTrip.isSteady() ? STEADY_PING_INTERVAL_MS : HEARTBEAT_INTERVAL_MS
-      pingTimer = clock.after(intervalMs - (elapsedMs % intervalMs), ping)
+      schedulePing()
     }
   }
   const tick = (): void => {
@@ -149,7 +166,8 @@ export function startHeartbeats(
     if (!isQuiet && silentIntervals > 0) onResumed?.()
     silentIntervals = isQuiet ? silentIntervals + 1 : 0
     receivedAtTick = received()
-    pings = 0
+    schedulePing()
+    pings = inInterval.sent = inInterval.received = 0
     if (clock.nowMs() - sentMs >= HEARTBEAT_INTERVAL_MS / 2) send(KEEP_ALIVE)
     if (connection.isSilent()) onSilent(connection, giveUp)
   }
@@ -177,6 +195,7 @@ export function startHeartbeats(
     onMessage(handler, bytes, bytesMax) {
       const onMessage = (message: Uint8Array): void => {
         messages++
+        inInterval.received++
         if (isHeartbeat(message)) takeHeartbeat(message[1])
         else handler(message)
       }

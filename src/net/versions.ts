@@ -13,10 +13,10 @@ export interface Versions {
 /** The newest version of each format. The rolling upgrade test raises these numbers in a copy of the source. */
 const NEWEST = {
   handshake: 1,
-  link: 6,
+  link: 7,
   state: 1,
   control: 1,
-  gossip: 1,
+  gossip: 2,
   headSwitch: 1,
   status: 1,
   feedHost: 1,

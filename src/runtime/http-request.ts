@@ -31,7 +31,10 @@ export async function httpRequest(
   url: URL | string,
   { timeoutMs, ...request }: Request & { readonly timeoutMs: number },
 ): Promise<TextResponse> {
-  const signal = AbortSignal.timeout(timeoutMs)
+  // The timer of `AbortSignal.timeout` would fire even after the response.
+  const timeout = new AbortController()
+  const timer = setTimeout(() => timeout.abort(), timeoutMs)
+  const { signal } = timeout
   try {
     const response = await openResponse(url, { ...request, signal })
     let text = ''
@@ -43,6 +46,8 @@ export async function httpRequest(
   } catch (cause) {
     if (signal.aborted) throw new Fault('net/timeout', `timed out after ${timeoutMs} ms`, {}, { cause })
     throw new Fault('net/unreachable', networkReason(cause), {}, { cause })
+  } finally {
+    clearTimeout(timer)
   }
 }
 

@@ -32,8 +32,11 @@ export function createThreadPeers(clock: Clock, scope: Scope): PeerTable {
   scope.spawn('report peers', async (signal) => {
     const channel = new BroadcastChannel(CHANNEL)
     try {
-      for (; ; await waitForTick(clock, REPORT_INTERVAL_MS, signal))
-        channel.postMessage({ threadId, rows: peers.list() } satisfies Report)
+      for (let hadRows = false; ; await waitForTick(clock, REPORT_INTERVAL_MS, signal)) {
+        const rows = peers.list()
+        if (hadRows || rows.length > 0) channel.postMessage({ threadId, rows } satisfies Report)
+        hadRows = rows.length > 0
+      }
     } finally {
       channel.postMessage({ threadId, rows: [] } satisfies Report)
       channel.close()

@@ -107,7 +107,7 @@ test('renderStatus shows replica readiness and conditions as /ready reports them
   assert.match(text, /^127\.0\.0\.1:24153 +down +– /m)
   assert.match(text, /^ {2}r1: the feed .*\(feed\/silent\): check /m)
   assert.match(text, /^ {2}r2: the disk is full.*\(store\/disk-low\): free disk space/m)
-  assert.match(text, /^m1 \(leader\) +connected +3 +4 +witness +127\.0\.0\.1:8641$/m)
+  assert.match(text, /^m1 +connected +3 +4 +witness +127\.0\.0\.1:8641$/m)
   assert.match(text, /^ {2}r4: of\/another-release$/m)
 })
 

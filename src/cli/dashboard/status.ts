@@ -152,7 +152,7 @@ function masterLines(report: GatewayReport, status: ClusterStatus, rowsMax: numb
     ...formatColumns([
       ['master', 'node', 'head', 'lag', 'source', 'address'],
       ...shown.map((master) => [
-        master.id === report.leader ? `${master.id} (leader)` : master.id,
+        master.id,
         master.client === 'unlinked'
           ? `unknown (master ${absenceOf(master, status)})`
           : CLIENT_STATE_LABELS[master.client],

@@ -19,6 +19,7 @@ export interface DocumentStream {
   /** Opens a stream for one page. Returns undefined if too many are open. */
   open(): ByteStream | undefined
   isWatched(): boolean
+  untilWatched(): Promise<void>
   close(): void
 }
 
@@ -29,6 +30,7 @@ export function createDocumentStream(document: () => unknown, clock: Clock): Doc
   let sentMs = Number.NEGATIVE_INFINITY
   let timer: Timer | undefined
   let isClosed = false
+  let opened = Promise.withResolvers<void>()
 
   const send = (): void => {
     timer = undefined
@@ -47,6 +49,8 @@ export function createDocumentStream(document: () => unknown, clock: Clock): Doc
       let seen = newest.version
       const wake = (): void => woken.resolve()
       pages.add(wake)
+      opened.resolve()
+      opened = Promise.withResolvers()
       this.changed()
       return {
         async next() {
@@ -65,6 +69,7 @@ export function createDocumentStream(document: () => unknown, clock: Clock): Doc
       }
     },
     isWatched: () => pages.size > 0,
+    untilWatched: () => (pages.size > 0 ? Promise.resolve() : opened.promise),
     close() {
       isClosed = true
       timer?.cancel()

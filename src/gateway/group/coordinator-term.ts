@@ -80,17 +80,27 @@ export class CoordinatorTerm {
     return this.#deps.clock.nowMs() < this.state.authorityUntilMs
   }
 
-  /** Returns true if there is no other gateway, and the control store has the served head. */
-  isIdle(): boolean {
+  /** Returns true if no head switch or write is under way, and every gateway is recorded and responds. */
+  isSteady(): boolean {
     const { phase, ledger, gateways } = this.state
-    const isAlone = gateways.size === 1 && this.followers.isEmpty()
-    return isAlone && phase.kind === 'open' && sameHead(phase.served, ledger.floor) && !this.isWriting()
+    if (phase.kind !== 'open' || this.isWriting() || !this.followers.areAllVoting()) return false
+    return gateways.size === ledger.members.length && ledger.members.every((id) => gateways.has(id))
   }
 
-  tick(): void {
+  /** Returns true if the control store has the served head, or is not due to get it yet. */
+  isFloorCurrent(): boolean {
+    const { phase, ledger } = this.state
+    return (
+      phase.kind === 'open' &&
+      (sameHead(phase.served, ledger.floor) || this.#deps.clock.nowMs() < this.#floorDueMs)
+    )
+  }
+
+  /** @param isSlow true after a pause of more than one tick */
+  tick(isSlow = false): void {
     const { tickMs, heartbeatMs, closeTimeoutMs } = this.followers.times
-    if (++this.#ticks % Math.round(heartbeatMs / tickMs) === 0 || this.isIdle())
-      this.followers.sendHeartbeats()
+    this.#ticks = isSlow ? 0 : this.#ticks + 1
+    if (this.#ticks % Math.round(heartbeatMs / tickMs) === 0) this.followers.sendHeartbeats()
     this.#usage.sweep()
     for (const from of this.followers.silent()) this.step({ kind: 'lost', from })
     // The first tick may follow the `close` at once.

@@ -121,6 +121,19 @@ export class Followers {
     return this.#followers.size === 0 && promisersOf(this.authority).length === 0
   }
 
+  /** Returns true if the voters are exactly the gateways in contact, and all of them answer heartbeats. */
+  areAllVoting(): boolean {
+    const voters = promisersOf(this.authority)
+    const sinceMs = this.#deps.clock.nowMs() - 2 * this.times.heartbeatMs
+    return (
+      voters.length === this.#followers.size &&
+      voters.every(({ id }) => {
+        const follower = this.#followers.get(id)
+        return follower !== undefined && !follower.hasLeft && follower.lastPromiseMs > sinceMs
+      })
+    )
+  }
+
   /** Returns the voters whose promise has expired. */
   missing(): string[] {
     const nowMs = this.#deps.clock.nowMs()

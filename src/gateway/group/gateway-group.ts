@@ -6,7 +6,7 @@
  * Invariant: at any moment, all gateways that may bind a new request bind it to the same head.
  */
 import type { Burst } from '#chain/block/head-context.ts'
-import { waitForTick } from '#io/ticks.ts'
+import { Ticker } from '#io/ticks.ts'
 import type { HeadMove } from '#chain/block/head-move.ts'
 import { Fault } from '#lib/fault.ts'
 import type { GroupStore } from './store.ts'
@@ -43,11 +43,14 @@ import type { GroupSettings } from './options.ts'
 import { createLocalHead } from '#gateway/head/local-head.ts'
 import { ReadLease } from './read-lease.ts'
 import { shortenId } from './short-id.ts'
+import type { Pace } from '#link/codec/link.ts'
 
 const NAME_CHARACTERS_MAX = 48
 
 export interface GatewayGroupDeps extends HeadDeps, GroupConnectionsDeps {
   readonly control: GroupStore
+  /** The pace of the members' statuses. While it is fast, so are the group's ticks. */
+  readonly pace?: () => Pace
   readonly hardState?: HardStateFile | undefined
 }
 
@@ -97,6 +100,9 @@ export class GatewayGroup implements Head {
   readonly #connections: GroupConnections
   readonly #route: CoordinatorRoute
   readonly #lease: ReadLease
+  readonly #ticker: Ticker
+  /** The length of the current pause, if it is longer than a tick. */
+  #pauseMs: number | undefined
   /** Undefined until this gateway listens, and so knows its address. */
   #election: LeaderElection | undefined
   /** When this gateway could first have served a head. */
@@ -125,6 +131,7 @@ export class GatewayGroup implements Head {
     const settings = { ...given, id: `${shortenId(given.id, NAME_CHARACTERS_MAX)}/${incarnation}` }
     this.#settings = settings
     this.#deps = deps
+    this.#ticker = new Ticker(deps.clock)
     this.#waits = createWaitQueue(deps.clock, (untilMs) => this.#graceMs(untilMs))
     this.wait = this.#waits.wait
     this.watch = this.#waits.watch
@@ -202,6 +209,7 @@ export class GatewayGroup implements Head {
     this.#election?.lead?.propose()
     if (this.#updateHead()) this.#waits.wake()
     this.local.changed()
+    this.#wakeIfNeeded()
   }
 
   lagMs(): number {
@@ -257,14 +265,16 @@ export class GatewayGroup implements Head {
 
   async #run(scope: Scope, onListening: () => void): Promise<void> {
     const { clock } = this.#deps
-    const { tickMs, heartbeatMs, takeoverMs } = this.#route.times
+    const { tickMs, takeoverMs } = this.#route.times
     const listener = await this.#connections.listen()
     const election = (this.#election = this.#createElection(listener.address, scope))
     onListening()
-    const pause = (): Promise<void> =>
-      election.lead?.isIdle()
-        ? waitForTick(clock, heartbeatMs, scope.signal)
+    const pause = (): Promise<void> => {
+      this.#pauseMs = this.#idleMs()
+      return this.#pauseMs
+        ? this.#ticker.wait(this.#pauseMs, scope.signal)
         : clock.sleep(tickMs, scope.signal)
+    }
     // Neither ticks nor shutdown wait for the control store.
     let turn: Promise<void> | undefined
     let saving: Promise<void> | undefined
@@ -288,6 +298,17 @@ export class GatewayGroup implements Head {
       this.#connections.close()
       await listener.close()
     }
+  }
+
+  #idleMs(): number | undefined {
+    const isBusy = this.#deps.pace?.() === 'fast' || this.#withoutLeaseMs > this.#route.times.renewMs
+    return isBusy ? undefined : this.#election?.idleMs()
+  }
+
+  /** Ends the pause of a lone gateway. Others tick soon enough for the group's heartbeats. */
+  #wakeIfNeeded(): void {
+    const { renewMs } = this.#route.times
+    if (this.#pauseMs === renewMs && this.#idleMs() !== renewMs) this.#ticker.wake()
   }
 
   #createElection(address: string, scope: Scope): LeaderElection {
@@ -342,6 +363,7 @@ export class GatewayGroup implements Head {
         const lead = this.#election?.lead
         if (lead === undefined) this.#route.forward(via, sent)
         else lead.receive(via, sent)
+        this.#wakeIfNeeded()
       },
       acceptedLost: (from) => this.#election?.lead?.step({ kind: 'lost', from }),
       fromCoordinator: (via, sent) => {
@@ -349,7 +371,10 @@ export class GatewayGroup implements Head {
         else this.#connections.toAccepted(sent.to, sent)
       },
       dialledUp: () => this.#lease.request(),
-      dialledLost: (id) => this.#route.lost(id),
+      dialledLost: (id) => {
+        this.#route.lost(id)
+        this.#ticker.wake()
+      },
       failed: (id, fault) => {
         if (id === this.#route.coordinator?.id) this.#dialFailure = fault
       },
@@ -402,7 +427,7 @@ export class GatewayGroup implements Head {
     if (this.#fitMs < Infinity) this.#withoutLeaseMs += this.#route.times.tickMs
     this.#route.tick(this.#election?.peers ?? [], this.#election?.record?.doubters)
     this.#lease.tick()
-    this.#election?.lead?.tick()
+    this.#election?.lead?.tick(this.#pauseMs !== undefined)
     this.#updateCutOff()
     this.#updateConditions()
     this.refresh()

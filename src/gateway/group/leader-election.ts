@@ -181,6 +181,19 @@ export class LeaderElection {
     })
   }
 
+  /** Returns how long this gateway may go without a tick, or undefined unless its group is steady. */
+  idleMs(): number | undefined {
+    const { clock, route } = this.#deps
+    const { tickMs, heartbeatMs, renewMs } = route.times
+    const { lead } = this
+    if (lead === undefined)
+      return route.isReached() && clock.nowMs() < this.#servedMs + heartbeatMs + tickMs
+        ? renewMs / 2
+        : undefined
+    if (!lead.isSteady()) return undefined
+    return lead.followers.isEmpty() && lead.isFloorCurrent() ? renewMs : heartbeatMs
+  }
+
   isStoreReachable(timeoutMs = this.#deps.route.times.takeoverMs): boolean {
     return this.#deps.clock.nowMs() < this.#unansweredSinceMs + timeoutMs
   }
@@ -317,8 +330,8 @@ export class LeaderElection {
   /** A follower reads the record now and then, so that it knows its peers if the store and the coordinator fail together. */
   #readIntervalMs(): number {
     const { clock, route } = this.#deps
-    const { tickMs, heartbeatMs, takeoverMs } = route.times
-    if (this.lead?.isIdle()) return 3 * heartbeatMs // in time to clear a doubt
+    const { tickMs, heartbeatMs, renewMs, takeoverMs } = route.times
+    if (this.lead?.isSteady() && this.lead.isFloorCurrent()) return renewMs // in time to clear a doubt
     if (this.lead !== undefined) return this.lead.isWriting() ? tickMs : heartbeatMs
     if (this.#isServed()) return this.#settings.leaseDurationMs
     return clock.nowMs() < this.#servedMs + takeoverMs ? tickMs : heartbeatMs

@@ -119,7 +119,7 @@ export class ReadLease {
     this.checkClock()
     // Requests that wait for a lease need one that was requested after they arrived.
     const isUrgent = this.#isRequesting && nowMs + renewMs >= this.#holder.untilMs
-    if (nowMs >= this.#requestedMs + (isUrgent ? tickMs / 2 : renewMs)) this.request()
+    if (nowMs >= this.#requestedMs + (isUrgent ? tickMs / 2 : renewMs - tickMs / 2)) this.request()
   }
 
   /**

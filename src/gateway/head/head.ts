@@ -187,8 +187,7 @@ export class CurrentHead<H extends DecidedHead = DecidedHead> {
   }
 
   /**
-   * Updates the head and its holders, and returns whether either changed. Each stream sends ten statuses per
-   * second, and most change nothing.
+   * Updates the head and its holders, and returns whether either changed. Most statuses change nothing.
    */
   set(head: H, streams: readonly Entry[]): boolean {
     const { clock, metrics, log, moved } = this.#deps

@@ -51,6 +51,7 @@ export interface LinksOptions {
 
 export interface LinksEvents extends Omit<LinkEvents, 'onOpen'> {
   readonly onLost: (link: Link) => void
+  readonly onWaiting?: (waitedMs: number) => void
 }
 
 export interface LinksDeps extends DialDeps {
@@ -239,6 +240,7 @@ export class Links {
       { address, group },
       {
         ...deps,
+        onWaiting: (waitedMs) => events.onWaiting?.(waitedMs),
         onOpen: (opened) => this.#accept(opened, stream),
         onStatus: (from, status) => {
           if (!isCurrent(from)) return

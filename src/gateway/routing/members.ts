@@ -6,7 +6,6 @@ import type { Clock } from '#io/clock.ts'
 import type { Link } from '#link/client.ts'
 import { STATUS_INTERVAL_MS } from '#link/codec/link.ts'
 import type { ClientStatus } from '#link/codec/master-status.ts'
-import type { RoundTripView } from '#net/round-trip.ts'
 import { feedOf } from './links.ts'
 
 /** Returns the last status of a master's node, or undefined for a replica. */
@@ -52,18 +51,29 @@ export function isStalled(link: Link, clock: Clock): boolean {
   return link.lastStatus()?.status.phase === 'ready' && !isResponsive(link, clock)
 }
 
+/** Returns true for a member that is ready and responsive, as is its node if it has one. */
+export function isWell(link: Link, clock: Clock): boolean {
+  const hasNode = (clientOf(link)?.state ?? 'connected') === 'connected'
+  return hasNode && link.lastStatus()?.status.phase === 'ready' && isResponsive(link, clock)
+}
+
 /** Returns true for a member that has sent a status, and whose next one is not overdue. */
 export function isResponsive(link: Link, clock: Clock): boolean {
-  const last = link.lastStatus()
-  return last !== undefined && clock.nowMs() - last.atMs <= statusTimeoutMs(link.roundTrip)
+  return clock.nowMs() <= statusDueMs(link)
+}
+
+/** Returns the time from which a member's silence counts: its last status, or later if heartbeats were slow. */
+export function silentSinceMs(link: Link): number {
+  return (link.lastStatus()?.atMs ?? -Infinity) + (link.extensionMs?.() ?? 0)
 }
 
 /**
- * Returns how long a member may go without a status before it receives no requests. Distance alone does not
+ * Returns when a member stops receiving requests, unless it sends another status. Distance alone does not
  * widen the gap between two statuses, but one that TCP has to retransmit is late by a round trip and 200 ms.
  */
-export function statusTimeoutMs(roundTrip: RoundTripView): number {
-  return Math.min(2 * STATUS_INTERVAL_MS + roundTrip.timeoutMs(), STATUS_TIMEOUT_MS.max)
+export function statusDueMs(link: Link): number {
+  const timeoutMs = 2 * STATUS_INTERVAL_MS.fast + link.roundTrip.timeoutMs()
+  return silentSinceMs(link) + Math.min(timeoutMs, STATUS_TIMEOUT_MS.max)
 }
 
 /** Returns true for a responsive, ready replica that is at most this many blocks behind a head. */

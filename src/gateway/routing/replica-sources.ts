@@ -11,7 +11,7 @@ import type { RpcResponse } from '#rpc/response.ts'
 import type { Attempt, Attempts } from './attempts.ts'
 import type { Balancer, Holder } from './balancer.ts'
 import { feedOf, type Links } from './links.ts'
-import { type FeedHead, isStalled, isWithin } from './members.ts'
+import { type FeedHead, isStalled, isWithin, silentSinceMs } from './members.ts'
 import type { Source } from './plan.ts'
 import type { Requirements } from './requirements.ts'
 import type { CallLimits, Reply } from './route-loop.ts'
@@ -151,7 +151,7 @@ export class ReplicaSources {
   #noteSilence(link: Link, sentMs: number): void {
     this.#silentGroup = link.group
     const last = link.lastStatus()
-    if (sentMs - (last?.atMs ?? sentMs) <= 2 * STATUS_INTERVAL_MS) this.silences.push({ link, last })
+    if (sentMs - silentSinceMs(link) <= 2 * STATUS_INTERVAL_MS.fast) this.silences.push({ link, last })
   }
 }
 

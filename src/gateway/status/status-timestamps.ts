@@ -11,7 +11,7 @@ import type { Clock } from '#io/clock.ts'
  * most faster chains.
  */
 const HEADS_KEPT = 16
-/** Members send ten statuses per second. This timeout is for display only: routing reacts much sooner. */
+/** Members send at least two statuses per second. This timeout is for display only: routing reacts sooner. */
 const SILENT_MS = 1_000
 /** A member may get a new address at each start. Above this, the one that left longest ago is forgotten. */
 export const MEMBERS_MAX = 2_048

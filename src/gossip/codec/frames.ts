@@ -1,6 +1,6 @@
 /** The wire format of gossip: one JSON object per frame. The connection identifies the sender and the receiver. */
 import * as v from 'valibot'
-import { fromUtf8, utf8 } from '#lib/bytes.ts'
+import { equalBytes, fromUtf8, utf8 } from '#lib/bytes.ts'
 import { boundedArray, integer } from '#lib/schema.ts'
 import { PEER_OPTIONS } from '#gossip/hyparview/messages.ts'
 import { ROUND_MAX, TREE_OPTIONS } from '#gossip/plumtree/messages.ts'
@@ -18,6 +18,9 @@ import {
   text,
   vectorSchema,
 } from './facts.ts'
+
+/** Most frames are this one. */
+const KEEP_ALIVE = utf8('{"kind":"keepAlive"}')
 
 export const PIECE_CHARACTERS_MAX = 65_536
 export const QUERY_TIME_MAX_MS = 10_000
@@ -108,11 +111,13 @@ export type Request = Readonly<v.InferOutput<typeof request>>
 export type Result<K extends Request['kind']> = Readonly<v.InferOutput<(typeof RESULTS)[K]>>
 
 export function encodeFrame(sent: Frame): Uint8Array {
+  if (sent.kind === 'keepAlive') return KEEP_ALIVE
   return utf8(JSON.stringify({ ...sent, from: undefined, to: undefined }))
 }
 
 /** Parses and validates a frame, and drops its unknown fields. @throws Fault member/malformed */
 export function decodeFrame(bytes: Uint8Array): Frame {
+  if (equalBytes(bytes, KEEP_ALIVE)) return { kind: 'keepAlive' }
   let value: unknown
   try {
     value = JSON.parse(fromUtf8(bytes))

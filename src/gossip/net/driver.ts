@@ -11,10 +11,11 @@ import { PEER_OPTIONS } from '#gossip/hyparview/messages.ts'
 import { PeerSets } from '#gossip/hyparview/peer-sets.ts'
 import { TREE_OPTIONS } from '#gossip/plumtree/messages.ts'
 import { Trees } from '#gossip/plumtree/trees.ts'
-import { PROBE_TIMEOUT_MS, TICK_MS } from '#gossip/limits.ts'
+import { IDLE_TICK_MS, PROBE_TIMEOUT_MS, TICK_MS } from '#gossip/limits.ts'
 import type { BroadcastPayload } from '#gossip/codec/frames.ts'
 import type { Links } from './links.ts'
 import { type NodeEffect, type NodeEvent, type GossipNode, stepNode } from './node.ts'
+import { onTick } from '#io/ticks.ts'
 
 /** Bounds of the time without a message after which a neighbour is replaced and probed. */
 const NEIGHBOUR_TIMEOUT_MS = { min: 4 * TICK_MS, max: PROBE_TIMEOUT_MS }
@@ -29,6 +30,8 @@ const EARLY_CYCLE_TICKS = 2
  */
 const QUIET_TICKS = 10_000 / TICK_MS
 const SLOW_DIAL_TICKS = 1_000 / TICK_MS
+/** Timers and keep-alives may be this late without a reason. */
+const JITTER_MS = 50
 const DIALS_MAX = 4
 const INCARNATION_ID_BYTES = 8
 
@@ -58,6 +61,8 @@ export class GossipDriver {
   readonly #isolation: ProblemLog
   readonly #incarnationId: string
   #ids = 0
+  #tickedMs = -Infinity
+  #intervalMs = TICK_MS
   #ticksIsolated = 0
   #ticksToCycle: number
   #timer: Timer | undefined
@@ -93,7 +98,7 @@ export class GossipDriver {
   }
 
   markActive(peer: string): void {
-    if (this.#silentTicks.has(peer)) this.#silentTicks.set(peer, 0)
+    if (this.#silentTicks.has(peer)) this.#silentTicks.set(peer, -this.ticksPassed())
   }
 
   lost(peer: string): void {
@@ -102,10 +107,31 @@ export class GossipDriver {
     if (wasNeighbour) this.#deps.onNeighbourLost(peer)
   }
 
-  tick(): void {
-    for (const [peer, ticks] of this.#silentTicks) {
-      this.#silentTicks.set(peer, ticks + 1)
-      if (ticks + 1 < this.#silentTicksMax(peer)) continue
+  /** Returns the time since the last tick. If this process was paused, that counts as one tick. */
+  ticksPassed(): number {
+    const passedMs = this.#deps.clock.nowMs() - this.#tickedMs
+    return passedMs > this.#intervalMs + JITTER_MS ? 1 : passedMs / TICK_MS
+  }
+
+  /** Schedules the next tick: later if this member and all its neighbours allow it, and earlier if one times out. */
+  schedule(mayIdle: boolean, tick: () => void): Timer {
+    const { clock, links } = this.#deps
+    const silences = [...this.#silentTicks]
+    const isIdle =
+      mayIdle &&
+      silences.every(
+        ([peer, ticks]) => ticks * TICK_MS < IDLE_TICK_MS + JITTER_MS && links.allowsIdling(peer),
+      )
+    const leftMs = TICK_MS * Math.min(...silences.map(([peer, ticks]) => this.#silentTicksMax(peer) - ticks))
+    this.#intervalMs = isIdle ? IDLE_TICK_MS : TICK_MS
+    return leftMs < TICK_MS ? clock.after(Math.ceil(leftMs), tick) : onTick(clock, this.#intervalMs, tick)
+  }
+
+  tick(ticks: number): void {
+    this.#tickedMs = this.#deps.clock.nowMs()
+    for (const [peer, before] of this.#silentTicks) {
+      this.#silentTicks.set(peer, before + ticks)
+      if (before + ticks < this.#silentTicksMax(peer)) continue
       this.#deps.links.drop(peer)
       this.lost(peer)
     }
@@ -113,7 +139,7 @@ export class GossipDriver {
     if (this.#silentTicks.size > 0) this.#ticksIsolated = 0
     else if (++this.#ticksIsolated < QUIET_TICKS || this.#ticksIsolated % SLOW_DIAL_TICKS === 0)
       this.#findContact()
-    if (--this.#ticksToCycle > 0) return
+    if ((this.#ticksToCycle -= ticks) > 0) return
     this.#ticksToCycle = CYCLE_TICKS
     this.step({ kind: 'cycle' })
   }
@@ -142,7 +168,7 @@ export class GossipDriver {
     this.#timer?.cancel()
   }
 
-  /** Allows for a keep-alive that TCP retransmits twice, the second time after twice the timeout. */
+  /** Allows for a keep-alive that TCP retransmits twice, or once if its sender is idle. */
   #silentTicksMax(peer: string): number {
     const { min, max } = NEIGHBOUR_TIMEOUT_MS
     const timeoutMs = TICK_MS + 3 * (this.#deps.links.roundTripTo(peer)?.timeoutMs() ?? 0)

@@ -11,7 +11,7 @@ import type { RoundTripView } from '#net/round-trip.ts'
 import { Fault } from '#lib/fault.ts'
 import type { PeerConnection } from '#net/heartbeat.ts'
 import { MEMBERS_MAX } from '#gossip/codec/facts.ts'
-import { TICK_MS } from '#gossip/limits.ts'
+import { IDLE_TICK_VERSION, TICK_MS } from '#gossip/limits.ts'
 import { addressSchema, parseGossip } from '#gossip/codec/facts.ts'
 import { decodeFrame, encodeFrame, type Frame } from '#gossip/codec/frames.ts'
 import { GOSSIP_VERSIONS } from '#net/versions.ts'
@@ -46,6 +46,7 @@ interface PeerLink {
   readonly connection: PeerConnection
   readonly roundTrip: RoundTripView
   readonly side: keyof typeof IDLE_TICKS
+  readonly version: number
   idleTicks: number
 }
 
@@ -73,6 +74,11 @@ export class Links {
 
   roundTripTo(peer: string): RoundTripView | undefined {
     return this.#byPeer.get(peer)?.[0]?.roundTrip
+  }
+
+  /** Returns true if the peer is connected, and tolerates the keep-alives of an idle member. */
+  allowsIdling(peer: string): boolean {
+    return (this.#byPeer.get(peer)?.[0]?.version ?? 0) >= IDLE_TICK_VERSION
   }
 
   send(peer: string, frame: Frame): void {
@@ -104,7 +110,7 @@ export class Links {
     const peers = this.#deps.isExpected?.(address) === false ? undefined : this.#deps.peers
     return dial(
       { ...call, address, peerRole: 'member' },
-      { ...this.#deps, peers, take: (connection, host) => this.add(connection, host.name, 'dialled') },
+      { ...this.#deps, peers, take: (connection, host) => this.add(connection, host, 'dialled') },
       this.#closing.signal,
     )
   }
@@ -115,11 +121,11 @@ export class Links {
    */
   add(
     connection: PeerConnection & { readonly roundTrip: RoundTripView },
-    name: string,
+    { name, version }: { readonly name: string; readonly version: number },
     side: PeerLink['side'],
   ): string {
     const peer = parseGossip(addressSchema, name)
-    const link = { peer, connection, roundTrip: connection.roundTrip, side, idleTicks: 0 }
+    const link = { peer, connection, roundTrip: connection.roundTrip, side, version, idleTicks: 0 }
     if (
       this.#closing.signal.aborted ||
       peer === this.#own.name ||
@@ -142,7 +148,7 @@ export class Links {
     return peer
   }
 
-  tick(): void {
+  tick(ticks = 1): void {
     const queued = (link: PeerLink): number => link.connection.queuedBytes()
     let allBytes = 0
     for (const link of [...this.#byPeer.values()].flat().sort((a, b) => queued(a) - queued(b))) {
@@ -150,7 +156,7 @@ export class Links {
       if (allBytes > QUEUED_BYTES_MAX || queued(link) > QUEUED_BYTES_MAX / 4)
         this.#lose(link, 'the peer reads too slowly')
       else if (this.#isSuperseded(link)) this.#closeLink(link)
-      else if (++link.idleTicks > IDLE_TICKS[link.side] && !this.#deps.isAwaited?.(link.peer))
+      else if ((link.idleTicks += ticks) > IDLE_TICKS[link.side] && !this.#deps.isAwaited?.(link.peer))
         this.#closeLink(link)
     }
   }

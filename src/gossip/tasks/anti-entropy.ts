@@ -40,12 +40,18 @@ export class AntiEntropy {
     this.#expeditedTicks = this.#deps.gossip.node.peers.active.length
   }
 
-  tick(): void {
+  /** Returns true if only routine exchanges are due. */
+  isIdle(): boolean {
+    return this.#expeditedTicks === 0 && this.isSynced()
+  }
+
+  tick(ticks: number): void {
     const { membership, gossip, send, clock } = this.#deps
     const { active } = gossip.node.peers
     if (active.length === 0) return
     if (!this.isSynced()) return void this.#fullSync()
-    if (++this.#ticks % EXCHANGE_TICKS !== 0 && this.#expeditedTicks === 0) return
+    if ((this.#ticks += ticks) < EXCHANGE_TICKS && this.#expeditedTicks === 0) return
+    this.#ticks %= EXCHANGE_TICKS
     this.#expeditedTicks = Math.max(0, this.#expeditedTicks - 1)
     // Delay forgetting after a full sync, because its source may have been disconnected too.
     if (clock.nowMs() - this.#fullSyncMs > STALE_AFTER_MS) membership.forgetSilent()

@@ -30,6 +30,11 @@ export class FailureDetector {
     this.#deps = deps
   }
 
+  /** Returns true if no probe or vote is under way. */
+  isIdle(): boolean {
+    return this.#probing.size === 0 && !this.#hasNewVotes
+  }
+
   tick(): void {
     const { membership, gossip } = this.#deps
     const [alive, failing] = [membership.others('alive'), membership.others('failing')]

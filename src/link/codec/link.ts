@@ -33,13 +33,12 @@ import {
 } from './master-status.ts'
 import type { Rollbacks } from '#chain/block/decided-head.ts'
 
-/** Maximum interval between two statuses of a server. */
-export const STATUS_INTERVAL_MS = 100
-/**
- * A caller in the `operator` role only observes. It receives each new head immediately, but only every nth
- * heartbeat.
- */
-export const HEARTBEATS_FOR_OPERATORS = 3
+/** Maximum interval between two statuses of a server, by the pace that its caller has set. A link starts fast. */
+export const STATUS_INTERVAL_MS = { fast: 100, slow: 500 }
+const PACES = ['fast', 'slow'] as const
+export type Pace = (typeof PACES)[number]
+/** The first version with `setPace`. */
+export const PACE_VERSION = 7
 
 export type ToServer =
   | LinkRequest
@@ -57,6 +56,8 @@ export type ToServer =
   /** Opens a subscription at a master's node (link/shared-subscriptions.ts). `params` is JSON. */
   | { readonly kind: 'subscribe'; readonly id: number; readonly params: string }
   | { readonly kind: 'unsubscribe'; readonly id: number }
+  /** The server responds to `fast` with a status. */
+  | { readonly kind: 'setPace'; readonly pace: Pace }
 
 export interface LinkRequest {
   readonly kind: 'request'
@@ -206,6 +207,7 @@ const TO_SERVER = [
   'wantPending',
   'subscribe',
   'unsubscribe',
+  'setPace',
 ] as const
 const TO_CALLER = [
   'status',
@@ -254,6 +256,8 @@ export function encodeToServer(message: ToServer, memo?: HeadMemo): Uint8Array {
       return out.done()
     case 'wantPending':
       return out.u8(PENDING_FORMS.indexOf(message.form)).done()
+    case 'setPace':
+      return out.u8(PACES.indexOf(message.pace)).done()
   }
 }
 
@@ -295,6 +299,8 @@ function readToServer(reader: LinkReader, memo: HeadMemo | undefined): ToServer 
       return { kind }
     case 'wantPending':
       return { kind, form: reader.oneOf(PENDING_FORMS) }
+    case 'setPace':
+      return { kind, pace: reader.oneOf(PACES) }
   }
 }
 

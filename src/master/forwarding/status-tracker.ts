@@ -14,6 +14,7 @@ import type { ChainView } from './sent-transactions.ts'
 import { isOtherClient } from '#master/profile/remedies.ts'
 import { type ClientChain, hasBlock } from '#chain/block/client-chain.ts'
 import type { TraceFormat } from '#chain/trace-format.ts'
+import type { StatusListener } from '#link/server-deps.ts'
 
 const OFF_FEED = ['feed/unreachable', 'feed/silent', 'master/pipeline-failed'] as const
 
@@ -23,7 +24,7 @@ export interface MasterStatusSource {
   /** Returns the current status, or undefined until the master has joined its feed. */
   now(): MasterStatusSnapshot | undefined
   /** Subscribes to status changes and returns a function that unsubscribes. */
-  onChange(changed: () => void): () => void
+  onChange(changed: StatusListener): () => void
 }
 
 export interface MasterStatusSnapshot {
@@ -64,12 +65,12 @@ export interface StatusTracker extends MasterStatusSource {
   join(identity: StoreIdentity, readBack: ReadBack, position?: number): void
   /** Returns the ids of the masters on the feed, or undefined until this one has joined. */
   masters(): readonly string[] | undefined
-  changed(): void
+  readonly changed: StatusListener
 }
 
 export function createStatusTracker(session: () => Session): StatusTracker {
   const joined = Promise.withResolvers<StoreIdentity>()
-  const listeners = new Set<() => void>()
+  const listeners = new Set<StatusListener>()
   let readBack: ReadBack | undefined
   let restoredAt = -1
   return {
@@ -80,8 +81,8 @@ export function createStatusTracker(session: () => Session): StatusTracker {
       joined.resolve(identity)
     },
     masters: () => readBack && [...readBack.clients().keys()],
-    changed() {
-      for (const listener of listeners) listener()
+    changed(change) {
+      for (const listener of listeners) listener(change)
     },
     onChange(changed) {
       listeners.add(changed)

@@ -15,8 +15,11 @@ import type { ExecutorClient, StoreObstacle } from '#master/execute/messages.ts'
 import type { MasterConditions, MasterMetrics } from '#master/metrics.ts'
 import type { StoreIdentity } from '#store/identity.ts'
 import { RestartPolicy } from '#lib/restart-policy.ts'
+import { Ticker } from '#io/ticks.ts'
 
 const POLL_INTERVAL_MS = 250
+/** A store that is ready needs only routine checks, because the executor reports what it finds. */
+const IDLE_INTERVAL_MS = 1_000
 /** A store that has run for an hour before it fails counts as having failed for the first time. */
 const RESTART = { minMs: 1_000, maxMs: 600_000, stableMs: 3_600_000 }
 /** A store that lags for less than this is not reported. */
@@ -122,6 +125,7 @@ export class LocalStore {
   readonly #host: LocalStoreHost
   readonly #clock: Clock
   readonly #log: Logger
+  readonly #ticker: Ticker
   #deps: LocalStoreDeps | undefined
   #phase: LocalStorePhase
   #reason = 'the store is starting'
@@ -141,6 +145,7 @@ export class LocalStore {
     this.#host = host
     this.#clock = clock
     this.#log = log
+    this.#ticker = new Ticker(clock)
     this.#phase = host.exists() ? 'starting' : 'off'
     this.#sinceMs = clock.nowMs()
   }
@@ -166,9 +171,11 @@ export class LocalStore {
 
   /** Takes note that the executor could not use the store for a block. A damaged store is replaced. */
   reportObstacle({ obstacle, reason }: StoreObstacle): void {
-    if (this.#phase === 'ready') this.#setPhase(obstacle === 'unproven' ? 'filling' : 'behind', reason)
+    const wasReady = this.#phase === 'ready'
+    if (wasReady) this.#setPhase(obstacle === 'unproven' ? 'filling' : 'behind', reason)
     if (obstacle === 'error') this.#failure ??= new Fault('thread/failed', reason)
     if (obstacle === 'damaged') this.#failure = new Fault('store/damaged', reason)
+    if (wasReady) this.#ticker.wake()
   }
 
   /** Keeps the store running whenever that is possible, until the signal is aborted. @throws Fault thread/failed */
@@ -204,7 +211,7 @@ export class LocalStore {
   async #runUntilFailure(deps: LocalStoreDeps, signal: AbortSignal): Promise<unknown> {
     let running: RunningStore | undefined
     try {
-      while (!(await this.#mayStart(deps))) await this.#clock.sleep(POLL_INTERVAL_MS, signal)
+      while (!(await this.#mayStart(deps))) await this.#ticker.wait(IDLE_INTERVAL_MS, signal)
       this.#failure = undefined
       this.#isProgressing = true
       if (this.#host.exists()) this.#setPhase('starting', 'the store is starting')
@@ -262,7 +269,8 @@ export class LocalStore {
   /** Updates the phase until the store fails. */
   async #watch(running: RunningStore, deps: LocalStoreDeps, signal: AbortSignal): Promise<never> {
     let last = { progress: -1, atMs: 0 }
-    for (; ; await this.#clock.sleep(POLL_INTERVAL_MS, signal)) {
+    const intervalMs = () => (this.#phase === 'ready' ? IDLE_INTERVAL_MS : POLL_INTERVAL_MS)
+    for (; ; await this.#ticker.wait(intervalMs(), signal)) {
       const { isOpen, isCaughtUp, isHalted, isAheadOfFeed, problem, filled, progress } = running.poll()
       if (progress !== last.progress) last = { progress, atMs: this.#clock.nowMs() }
       if (this.#host.spareBytes(this.isRequired() ? 'blocks' : 'localStore') < 0)

@@ -18,8 +18,11 @@ import { type SourceOptions, type SourceDeps, createSources } from './sources.ts
 import { notReady } from './store-reads.ts'
 import type { StateHandlers } from '#link/codec/state-sync.ts'
 import { syncsFromNode } from './options.ts'
+import { waitForTick } from '#io/ticks.ts'
 
 const POLL_INTERVAL_MS = 250
+/** Gossip offers a source at most this often. */
+const SOURCE_INTERVAL_MS = 1_000
 
 export interface StateSyncDeps extends Omit<StateSyncerDeps & SourceDeps, 'store' | 'sources' | 'onProblem'> {
   readonly sharedStatus: SharedStatus
@@ -67,7 +70,7 @@ export function startStateSync(options: SourceOptions, deps: StateSyncDeps, scop
       deps.found?.().state?.slot.length === 0 && !syncsFromNode(options) && !deps.dump.exists()
     const sources = createSources(options, { ...deps, store })
     while (!sharedStatus.baseProgress() && isIdle() && reading(deps.copy, readSyncMarker) === undefined)
-      await clock.sleep(POLL_INTERVAL_MS, signal)
+      await waitForTick(clock, SOURCE_INTERVAL_MS, signal)
     await runStateSyncer(
       JOIN_POINT_INTERVAL,
       {

@@ -32,6 +32,7 @@ import { createProgress, type Progress } from './progress.ts'
 import type { Source, SourceCandidate } from './source.ts'
 import { notReady, requireApplied } from './store-reads.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
+import { waitForTick } from '#io/ticks.ts'
 
 const POLL_INTERVAL_MS = 250
 /** How often the join point is looked after once the state is complete. */
@@ -77,7 +78,7 @@ export async function runStateSyncer(
     while (isIdle()) {
       progress.showChunks(deps.fetched?.())
       failover.succeeded()
-      await clock.sleep(POLL_INTERVAL_MS, signal)
+      await waitForTick(clock, COMPLETE_POLL_INTERVAL_MS, signal)
     }
     const attempt = new AbortController()
     let pauseMs = POLL_INTERVAL_MS
@@ -107,7 +108,9 @@ export async function runStateSyncer(
     } finally {
       attempt.abort()
     }
-    await clock.sleep(pauseMs, signal)
+    await (pauseMs === COMPLETE_POLL_INTERVAL_MS
+      ? waitForTick(clock, pauseMs, signal)
+      : clock.sleep(pauseMs, signal))
   }
 }
 

@@ -26,6 +26,7 @@ import { ignoreFault } from '#gossip/net/requests.ts'
 import type { ProcessPort } from '#runtime/port.ts'
 import type { GossipOptions } from '#gossip/options.ts'
 import type { Join } from './join.ts'
+import { orAborted } from '#lib/abort.ts'
 
 /** How long a new master waits for gossip before it concludes that no replica has the state. */
 const DISCOVERY_TIMEOUT_MS = 10_000
@@ -126,8 +127,9 @@ export function createMasterMember(
      * rejects this master.
      */
     async run(port: ProcessPort, statusSource: Follower['statusSource'], signal: AbortSignal): Promise<void> {
-      while (statusSource.now() === undefined) await clock.sleep(POLL_INTERVAL_MS, signal)
-      const { cluster, chainId, generation } = await statusSource.joined
+      const identity = await orAborted(statusSource.joined, signal)
+      if (identity === undefined) return
+      const { cluster, chainId, generation } = identity
       const { id: name, feed, genesisPath } = options
       const link = port.address
       const record = { name, role: 'master', cluster, link, isDevNode: statusSource.now()?.isDevNode }
@@ -136,8 +138,12 @@ export function createMasterMember(
       member.watch(() => updateServers(member))
       joined = member
       // Offering a genesis file reads all of it, so a master that has joined nobody waits until someone joins it.
-      while (genesisPath !== undefined && !expectsMembers && member.membership.others('alive').length === 0)
-        await clock.sleep(POLL_INTERVAL_MS, signal)
+      if (genesisPath !== undefined && !expectsMembers) {
+        const found = Promise.withResolvers<void>()
+        member.watch(() => member.membership.others('alive').length > 0 && found.resolve())
+        await orAborted(found.promise, signal)
+        signal.throwIfAborted()
+      }
       // Announce the genesis first: a feed announced without one is assumed to be attached to a running node.
       if (genesisPath !== undefined) member.offerGenesis(genesisTextReader(genesisPath))
       const feedAddress = await findFeedAddress(feed, member)

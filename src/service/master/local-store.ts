@@ -36,11 +36,13 @@ import { localStorePath } from './local-store-path.ts'
 import type { localStoreOptions } from '#options/roles/master.ts'
 import type { GenesisSettings } from '#runtime/genesis-file.ts'
 import { damageIn, startRepair } from '#service/repair/repair.ts'
+import { waitForTick } from '#io/ticks.ts'
+import type { Clock } from '#io/clock.ts'
 
 /** A new store must leave this share of its own size free, because the node grows while it is filled. */
 const HEADROOM = 0.25
 /** How often the store's threads are told about other members and about free memory. */
-const REFRESH_INTERVAL_MS = 500
+const REFRESH_INTERVAL_MS = 1_000
 /** The conditions of a replica that keep its state from being copied or proven. */
 const OBSTACLES = /^(state-sync|trie|store)\//
 /** Unit of `blocks` in the result of stat. */
@@ -130,7 +132,7 @@ function startStore(
         ? member.findSources(configured, () => (needsState() ? filled() : undefined), scope)
         : undefined
     const broadcast = createPeerBroadcaster(scope)
-    if (found) every(REFRESH_INTERVAL_MS, () => broadcast(found()), scope)
+    if (found) every(clock, () => broadcast(found()), scope)
     const options = { ...configured, found: found?.() }
     if (options.snapshots.length > 0 || options.found?.snapshots || usesSnapshots(options))
       lockLocalChunks(options, scope)
@@ -138,7 +140,7 @@ function startStore(
       throw new Fault('store/damaged', reason)
     }
     await startRepair(options, { clock, log, meter, scope, status, onDamage })
-    const data = { options, sharedStatus: buffer, memory: watchMemory(scope) }
+    const data = { options, sharedStatus: buffer, memory: watchMemory(clock, scope) }
     const { applier, stateSyncThread } = spawnWriterThreads(data, { meter, scope })
     await Promise.all([applier.started, stateSyncThread?.started])
     hasStarted = true
@@ -171,17 +173,18 @@ function startStore(
   }
 }
 
-function watchMemory(scope: Scope): SharedArrayBuffer {
+function watchMemory(clock: Clock, scope: Scope): SharedArrayBuffer {
   const shared = new SharedArrayBuffer(SHARED_MEMORY_BYTES)
   const memory = createProcessMemory({ maxBytes: undefined })
   shareMemory(memory, shared)
-  every(REFRESH_INTERVAL_MS, () => shareMemory(memory, shared), scope)
+  every(clock, () => shareMemory(memory, shared), scope)
   return shared
 }
 
-function every(intervalMs: number, task: () => void, scope: Scope): void {
-  const timer = setInterval(task, intervalMs)
-  scope.defer(() => clearInterval(timer))
+function every(clock: Clock, task: () => void, scope: Scope): void {
+  scope.spawn('refresh the local store', async (signal) => {
+    for (; ; task()) await waitForTick(clock, REFRESH_INTERVAL_MS, signal)
+  })
 }
 
 function bytesIn(path: string): number {

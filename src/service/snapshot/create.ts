@@ -43,7 +43,7 @@ import {
 import { lastCommon } from '#feed/codec/truncation.ts'
 
 /** Pause between two holds, in which the replica can rebase onto the previous snapshot. */
-const REBASE_PAUSE_MS = 1_500
+const REBASE_PAUSE_MS = 2_000
 
 export const createOptions = {
   dataPath: datadirOption('Data directory of a replica with the full state'),

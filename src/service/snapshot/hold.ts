@@ -4,7 +4,7 @@
  * Afterwards the replica prunes no blocks, because the command reads them.
  * The command keeps renewing the file, so the hold expires if the command is killed.
  */
-import { rmSync } from 'node:fs'
+import { existsSync, rmSync } from 'node:fs'
 import { readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -18,6 +18,7 @@ import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
 import { writeCheckedFile } from '#io/node/disk/small-file.ts'
 import { decodeChecked } from '#io/storage/checked-file.ts'
+import { untilTickMs } from '#io/ticks.ts'
 
 const TTL_MS = snapshotLimits.snapshotLockTtlMs.value
 const POLL_INTERVAL_MS = 500
@@ -72,8 +73,8 @@ export function watchHolds(
 ): RebaseDeps['held'] {
   let hold: { readonly text: string; bytesMax: number } | undefined
   scope.spawn('watch snapshot holds', async (signal) => {
-    for (; ; await sleep(POLL_INTERVAL_MS, undefined, { signal })) {
-      const text = await readHold(holdFile(dataPath)).catch(() => undefined) // no hold file
+    for (; ; await sleep(untilTickMs(Date.now(), POLL_INTERVAL_MS), undefined, { signal })) {
+      const text = await readHold(holdFile(dataPath)).catch(() => undefined) // just removed
       signal.throwIfAborted()
       const bytes = text ? store.historyBytes() : 0
       if (text !== hold?.text)
@@ -94,6 +95,6 @@ export function watchHolds(
 }
 
 async function readHold(file: string): Promise<string | undefined> {
-  if (Date.now() - (await stat(file)).mtimeMs > TTL_MS) return undefined
+  if (!existsSync(file) || Date.now() - (await stat(file)).mtimeMs > TTL_MS) return undefined
   return decodeChecked(await readFile(file))
 }

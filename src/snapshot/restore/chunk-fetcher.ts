@@ -16,8 +16,9 @@ import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { fetchChunks } from './fetch.ts'
 import { canRebaseOnto } from './rebase.ts'
+import { waitForTick } from '#io/ticks.ts'
 
-const POLL_INTERVAL_MS = 250
+const POLL_INTERVAL_MS = 500
 const RETRY_MS = 5_000
 /** The pause between checks for a newer snapshot. It doubles after each check, and starts over after a rebase. */
 const REBASE_INTERVAL = { minMs: 1_000, maxMs: 600_000 }
@@ -84,7 +85,7 @@ export async function runChunkFetcher(
     }
     signal.throwIfAborted()
     deps.onStalled(faults.find(({ code }) => code !== 'snapshot/aborted')?.message)
-    await clock.sleep(faults.length === 0 ? POLL_INTERVAL_MS : RETRY_MS, signal)
+    await (faults.length === 0 ? waitForTick(clock, POLL_INTERVAL_MS, signal) : clock.sleep(RETRY_MS, signal))
   }
 }
 

@@ -19,10 +19,11 @@ import { findRootMismatch } from '#feed/codec/frame-check.ts'
 import { Backoff } from '#lib/backoff.ts'
 import type { Chunk } from '#store/chunks/chunk.ts'
 import { isPeer } from '#snapshot/repository/peer.ts'
+import { waitForTick } from '#io/ticks.ts'
 
 /** Time budget of one transaction that stores a snapshot's blocks while the replica serves. */
 const RESTORE_STEP_MS = 20
-const POLL_INTERVAL_MS = 250
+const POLL_INTERVAL_MS = 500
 /** Time budget of one transaction that removes rows which the new snapshot covers. */
 const SWEEP_MS = 2
 /** The pause between attempts to store a snapshot's blocks. */
@@ -39,7 +40,7 @@ export interface BlockDeps {
   /** Returns the oldest block to store. Default: all of them. */
   readonly oldest?: () => number
   readonly compress: Compressor
-  readonly clock: Pick<Clock, 'nowMs' | 'sleep'>
+  readonly clock: Clock
 }
 
 export interface RebaseDeps extends BlockDeps {
@@ -114,7 +115,7 @@ export async function runRebaseLoop(deps: RebaseDeps, signal: AbortSignal): Prom
     signal.throwIfAborted()
     if (faults[0] === undefined) problem.resolved()
     else problem.report({ code: faults[0].code, reason: faults[0].message })
-    await deps.clock.sleep(POLL_INTERVAL_MS, signal)
+    await waitForTick(deps.clock, POLL_INTERVAL_MS, signal)
   }
 }
 

@@ -9,8 +9,10 @@ import { createRequire } from 'node:module'
 import type * as Client from '@prometheus-io/client'
 import { type MetricsSnapshot, samplesOf } from '#telemetry/metrics/meter-registry.ts'
 
-/** The library's default of 100 ms would wake an idle process ten times a second for this metric alone. */
-const UTILIZATION_INTERVAL_MS = 1_000
+/** The library's defaults would wake an idle process 110 times a second to sample its event loop. */
+const SAMPLE_INTERVAL_MS = 500
+/** Node measures the time between two samples, so these include the interval. */
+const LAG_METRIC = /^nodejs_eventloop_lag_(min|max|mean|p\d+)_seconds$/
 
 export type PrometheusRenderer = (snapshots: readonly MetricsSnapshot[]) => Promise<string>
 
@@ -22,7 +24,11 @@ export function loadPrometheusRenderer(): PrometheusRenderer {
   ) as typeof Client
   const standard = new Registry()
   const cpuBefore = process.cpuUsage()
-  collectDefaultMetrics({ register: standard, eventLoopUtilizationTimeout: UTILIZATION_INTERVAL_MS })
+  collectDefaultMetrics({
+    register: standard,
+    eventLoopUtilizationTimeout: 2 * SAMPLE_INTERVAL_MS,
+    eventLoopMonitoringPrecision: SAMPLE_INTERVAL_MS,
+  })
   addCpuTime(standard, cpuBefore)
   return async (snapshots) => {
     const threads = snapshots.map((snapshot) =>
@@ -32,7 +38,11 @@ export function loadPrometheusRenderer(): PrometheusRenderer {
     const reported = new Set(threads.flat().map(({ name }) => name))
     const own = (await standard.getMetricsAsJSON()).map((metric) => ({
       ...metric,
-      values: metric.values.map((value) => ({ metricName: metric.name, ...value })),
+      values: metric.values.map((value) => ({
+        metricName: metric.name,
+        ...value,
+        ...(LAG_METRIC.test(metric.name) && { value: Math.max(0, value.value - SAMPLE_INTERVAL_MS / 1_000) }),
+      })),
       aggregator: reported.has(metric.name) ? 'sum' : 'first',
     }))
     return Registry.aggregate([own, ...threads]).metrics()

@@ -74,11 +74,7 @@ test('the dashboard shows the timeline of each block, and the effects of its but
     // The master, two replicas and the gateway each have a block.
     await waitForExpression(page, `document.querySelectorAll('#columns .column .dot').length >= 4`)
 
-    await waitForText(
-      page,
-      '#members',
-      /m1master, (leader|standby)m2master, (leader|standby).*gateways2 of 2/,
-    )
+    await waitForText(page, '#members', /m1masterm2master.*gateways2 of 2/)
     await waitForText(page, '#reads', /100 % of [\d,]+ reads.*replica [1-9].*node 0 %/)
     assert.match(await waitForText(page, '#resources', /gateway avg of 2/), /^RoleCPUMemoryDiskmaster/)
     await waitForText(page, '#chain', /^chain 31337 · anvil [\d.]+ · .* old$/)

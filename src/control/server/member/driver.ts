@@ -27,8 +27,8 @@ const OFFER_ELECTIONS = 2
 const STUCK_ELECTIONS_MAX = 4
 /** Split votes happen on fast disks too, so the first elections keep the normal timeout. */
 const PROMPT_TERMS = 2
-/** The only member of a store sends no heartbeats, and needs ticks only to expire leases and watches. */
-const ALONE_TICK_MS = 100
+/** The only member of a store sends no heartbeats. Without leases, it needs ticks only to end long polls. */
+const IDLE_TICK_MS = 500
 
 export const dataLossFault = (id: number): Fault =>
   new Fault(
@@ -45,6 +45,8 @@ export class Driver {
   readonly watches: Watches
   #isAwake = false
   #ticks = 0
+  /** While ticks are slow, the time at which a regular one would be due. */
+  #skippedDueMs: number | undefined
   /** Ticks since this leader last applied an entry, counted while it waits for its own disk. */
   #stuckTicks = 0
   /** Number of terms that this member has entered since it last had a leader. */
@@ -123,6 +125,17 @@ export class Driver {
     }
     this.#isAwake = false
     this.peers.flush()
+    if (this.#skippedDueMs !== undefined && !this.#isIdle()) this.#tickAt(this.#skippedDueMs)
+  }
+
+  #isIdle(): boolean {
+    const {
+      raft: { role },
+      settings,
+      store,
+    } = this.member
+    const isAlone = role.kind === 'leader' && [...role.progress.keys()].every((id) => id === settings.id)
+    return isAlone && store.leases.rows.size === 0
   }
 
   #checkLeaderChange(): void {
@@ -157,19 +170,20 @@ export class Driver {
    * timer that fires early is set again. Ticks are longer than that minimum if a voter is far away.
    */
   #tickAt(dueMs: number): void {
-    const { raft, clock, settings } = this.member
+    const { clock, settings } = this.member
     const electionMs = Math.max(settings.electionMs, ELECTION_ROUND_TRIPS * this.peers.farthestVoterMs())
     const tickMs = electionMs / settings.electionTicks
     const onDue = (): void =>
       this.#guarded(() => {
         if (clock.nowMs() < dueMs) return this.#tickAt(dueMs)
-        this.#tick(isAlone ? Math.max(tickMs, ALONE_TICK_MS) : tickMs)
+        this.#tick(isIdle ? Math.max(tickMs, IDLE_TICK_MS) : tickMs)
         this.#tickAt(clock.nowMs() + tickMs)
       })
-    const isAlone =
-      raft.role.kind === 'leader' && [...raft.role.progress.keys()].every((id) => id === settings.id)
-    this.#timer = isAlone
-      ? onTick(clock, ALONE_TICK_MS, onDue)
+    const isIdle = this.#isIdle()
+    this.#skippedDueMs = isIdle ? dueMs : undefined
+    this.#timer?.cancel()
+    this.#timer = isIdle
+      ? onTick(clock, IDLE_TICK_MS, onDue)
       : clock.after(Math.ceil(dueMs - clock.nowMs()), onDue)
   }
 

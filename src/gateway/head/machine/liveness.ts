@@ -21,6 +21,8 @@ export interface Liveness {
 
 export type LivenessInput =
   | { readonly kind: 'seen'; readonly id: string; readonly nowMs: number; readonly timeoutMs: number }
+  /** Moves the deadline of a live replica. */
+  | { readonly kind: 'due'; readonly id: string; readonly dueMs: number }
   /** Stops monitoring the replica. */
   | { readonly kind: 'left'; readonly id: string }
   | { readonly kind: 'tick'; readonly nowMs: number }
@@ -32,6 +34,10 @@ export function createLiveness(): Liveness {
 /** Applies one input, and returns the replicas that were just declared silent. */
 export function stepLiveness(view: Liveness, input: LivenessInput): readonly string[] {
   if (input.kind === 'tick') return findSilent(view, input.nowMs)
+  if (input.kind === 'due') {
+    if (isAlive(view, input.id)) view.dueMs.set(input.id, input.dueMs)
+    return []
+  }
   view.suspects.delete(input.id)
   if (input.kind === 'seen') view.dueMs.set(input.id, input.nowMs + input.timeoutMs)
   else view.dueMs.delete(input.id)

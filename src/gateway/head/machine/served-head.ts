@@ -41,6 +41,8 @@ export const FEED_END_RETRY_MS = 500
 export type HeadInput =
   | ({ readonly kind: 'status' } & Status)
   | { readonly kind: 'lost'; readonly id: string; readonly nowMs: number }
+  /** The stream's next status is due earlier than its last one said. */
+  | { readonly kind: 'due'; readonly id: string; readonly dueMs: number; readonly nowMs: number }
   /** One past the last position of the feed, read after the request with this nonce. */
   | { readonly kind: 'feedEnd'; readonly nonce: number; readonly next: number; readonly nowMs: number }
   /** Requests the end of the feed again, as at startup. No later head is served until that end is applied. */
@@ -157,6 +159,9 @@ export function step(view: ServedHead, input: HeadInput): HeadEffect[] {
       break
     case 'lost':
       removeStream(view, input.id)
+      break
+    case 'due':
+      stepLiveness(view.liveness, input)
       break
     case 'feedEnd':
       if (input.nonce === view.nonce) view.startEnd ??= input.next

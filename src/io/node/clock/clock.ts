@@ -1,6 +1,7 @@
 /** The Clock implementation on the system clock and Node's timers. */
 import { performance } from 'node:perf_hooks' // the global is a getter
-import type { Clock } from '#io/clock.ts'
+import type { Clock, Timer } from '#io/clock.ts'
+import { untilTickMs } from '#io/ticks.ts'
 
 /** Longer delays overflow Node's timers. */
 const DELAY_MS_MAX = 2_147_483_647
@@ -32,4 +33,15 @@ export function createClock(): Clock {
       return promise
     },
   }
+}
+
+/** Runs `task` at every tick of `intervalMs` (io/ticks.ts), without keeping the process alive. */
+export function everyTick(intervalMs: number, task: () => void): Timer {
+  const schedule = () => setTimeout(run, untilTickMs(Date.now(), intervalMs)).unref()
+  const run = (): void => {
+    timer = schedule()
+    task()
+  }
+  let timer = schedule()
+  return { cancel: () => clearTimeout(timer) }
 }

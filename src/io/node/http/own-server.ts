@@ -18,6 +18,7 @@ import { SilentClients } from './silent-clients.ts'
 import { createSweeper } from '#io/node/clock/sweeper.ts'
 import { type ListenAddress, listenAt } from './listening.ts'
 import { createResponseHeadWriter } from './message/response-head.ts'
+import { everyTick } from '#io/node/clock/clock.ts'
 
 const SWEEP_MS = 500
 const REFILL_SWEEPS = 60
@@ -103,7 +104,7 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}, source?: C
       }
       const bound = source?.(address, adopt) ?? (await listenAt(server, address))
       const sweepAll = createSweeper(connections, (connection) => connection.sweep())
-      const sweep = setInterval(() => {
+      const sweep = everyTick(SWEEP_MS, () => {
         sharedState.nowMs = performance.now()
         sharedState.dateSeconds = Math.floor(Date.now() / 1_000)
         sharedState.droppableBytes = Math.min(
@@ -113,7 +114,7 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}, source?: C
         blockList.sweep(sharedState.nowMs)
         sweepAll()
         if (unreadBytes > all.stalledBytesMax) dropStalled(connections, sharedState)
-      }, SWEEP_MS).unref()
+      })
 
       const listener: HttpListener = {
         host,
@@ -136,7 +137,7 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}, source?: C
           await closed.promise
           clearTimeout(idle)
           clearTimeout(cut)
-          clearInterval(sweep)
+          sweep.cancel()
         },
       }
       return listener

@@ -18,6 +18,7 @@ import { webSocketLimits } from './limits.ts'
 import { MessageSender } from './message-sender.ts'
 import { ReadThrottle } from './read-throttle.ts'
 import { checkIdle, markActive, type MonitoredClient } from './idle-clients.ts'
+import { everyTick } from '#io/node/clock/clock.ts'
 
 /** RFC 6455 §1.3. */
 const ACCEPT_SUFFIX = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11'
@@ -104,7 +105,7 @@ class OpenSockets {
       if (one.isSuspended) markActive(one, performance.now()) // its pong would not be read
       checkIdle(one, performance.now())
     })
-    setInterval(sweep, SWEEP_MS).unref()
+    everyTick(SWEEP_MS, sweep)
   }
 
   add(one: TrackedSocket): void {

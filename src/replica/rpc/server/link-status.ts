@@ -16,7 +16,6 @@ import { isTrusted } from '#store/base-state/repair-marker.ts'
 
 /** The log index always lags by a few blocks, which is not worth reporting. */
 const INDEX_LAG_BLOCKS_MAX = 128
-const REPEAT_MS_MAX = 500
 
 export interface LinkStatusDeps {
   readonly store: Pick<Store, 'snapshot'>
@@ -30,51 +29,6 @@ export interface LinkStatusDeps {
   readonly isShort?: boolean
 }
 
-type Status = Omit<ReplicaStatus, 'inFlight'>
-
-/**
- * Creates a `linkStatus` for heartbeats. Between blocks it repeats the last status for a short time instead of opening
- * the store, unless something that gateways act on has changed.
- */
-export function createStatusReader(): (deps: LinkStatusDeps) => Status {
-  let last: { readonly key: string; readonly readMs: number; readonly status: Status } | undefined
-  return (deps) => {
-    const { sharedStatus: shared, settings, isShort, decided, clock } = deps
-    const tip = last && shared.settings.suggestedTip(last.status.head.head)
-    const key = [
-      shared.sequence(),
-      shared.applied(),
-      shared.announcedNumber(),
-      shared.headAtMs(),
-      shared.conditions(),
-      isShort,
-      decided.length,
-      tip,
-      Object.values(settings),
-    ].join(' ')
-    const nowMs = clock.wallMs()
-    const ageMs = nowMs - (last?.readMs ?? 0)
-    if (last?.key === key && ageMs >= 0 && ageMs < REPEAT_MS_MAX && isSettled(last.status))
-      return { ...last.status, headAgeMs: Math.floor(nowMs - shared.headAtMs()) }
-    // The applier announces a sequence number before it commits, and an earlier snapshot must not be repeated.
-    let isCurrent = false
-    const served = (snapshot: Snapshot): HeadContext => {
-      isCurrent = snapshot.sequence === shared.sequence()
-      return deps.served(snapshot)
-    }
-    const status = linkStatus({ ...deps, served })
-    last = isCurrent ? { key, readMs: nowMs, status } : undefined
-    return status
-  }
-}
-
-/** Downloads, and the pruning that follows a block, change the store without a new sequence number. */
-function isSettled({ phase, headAgeMs = 0, syncProgress = [] }: Status): boolean {
-  return (
-    phase === 'ready' && headAgeMs > REPEAT_MS_MAX && syncProgress.every(({ permille }) => permille === 1_000)
-  )
-}
-
 /** Reads the replica's current status from a store snapshot and the shared status. */
 export function linkStatus({
   store,
@@ -84,7 +38,7 @@ export function linkStatus({
   clock,
   settings,
   isShort = false,
-}: LinkStatusDeps): Status {
+}: LinkStatusDeps): Omit<ReplicaStatus, 'inFlight'> {
   // Read before the snapshot, so that the snapshot may be ahead of the reported position but never behind.
   const applied = sharedStatus.applied()
   const snapshot = store.snapshot()

@@ -39,8 +39,9 @@ import { type Draining, type LinkServer, startLinkServer } from '#link/server.ts
 import type { LinkServerOptions, LinkServerDeps } from '#link/server-deps.ts'
 import { ApplierClient } from './applier-client.ts'
 import { createFilterStore } from '#link/filter-store.ts'
-import { createStatusReader } from './link-status.ts'
+import { linkStatus } from './link-status.ts'
 import { createRetryCounter } from '#rpc/retry-metrics.ts'
+import type { HeadContext } from '#chain/block/head-context.ts'
 
 export interface RpcServiceOptions extends RpcHandlerOptions {
   /** The port at which gateways connect to this thread. */
@@ -250,9 +251,8 @@ async function openLink(
   }
   const { served } = rpcHandler
   const isShort = (): boolean => memory?.isShort() === true
-  const readStatus = createStatusReader()
   const status: LinkServerDeps['status'] = () =>
-    readStatus({
+    linkStatus({
       store,
       sharedStatus,
       served,
@@ -262,6 +262,20 @@ async function openLink(
       isShort: isShort(),
     })
   const handle: NonNullable<LinkServerDeps['handle']> = (body, context) => rpcHandler.handle(body, context)
+  let lastKey = ''
+  let head: HeadContext | undefined
+  const isOnlyPosition = (): boolean => {
+    const before = lastKey
+    head = applier.decided().at(-1) ?? head
+    lastKey = [
+      sharedStatus.sequence(),
+      sharedStatus.isReady(),
+      sharedStatus.conditions(),
+      head && sharedStatus.settings.suggestedTip(head.head),
+      Object.values(rpcHandler.settings()),
+    ].join()
+    return lastKey === before && applier.decided().length === 0
+  }
   return startLinkServer(
     { address: options.link, member, secret: options.secret },
     {
@@ -273,7 +287,7 @@ async function openLink(
       forward: createFilterStore(clock),
       state: serveState,
       status,
-      onChange: (changed) => applier.onChange(changed),
+      onChange: (changed) => applier.onChange(() => changed(isOnlyPosition() ? 'position' : undefined)),
       feedEnd: () => applier.feedEnd(),
       moves: () => applier.moves(),
       isShort,

@@ -19,6 +19,7 @@ import { type TrieStatus, triePermille } from '#store/trie/trie-status.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import { isTrusted } from '#store/base-state/repair-marker.ts'
+import { waitForTick } from '#io/ticks.ts'
 
 const TRIE_CONDITIONS = ['replica/wrong-state', 'trie/mismatch', 'trie/no-state', 'trie/stalled'] as const
 type TrieCondition = (typeof TRIE_CONDITIONS)[number]
@@ -29,6 +30,8 @@ const [STEP_LEAVES_MIN, STEP_LEAVES_MAX] = [64, 8_192]
 /** The build loads only this machine, so it may work more than state sync, which spares its source. */
 const DUTY_CYCLE_PERCENT_MIN = 50
 const POLL_INTERVAL_MS = 250
+/** Interval of checks while there is nothing to build. */
+const IDLE_INTERVAL_MS = 1_000
 /** How long gossip may take to find a source of state. */
 const NO_STATE_GRACE_MS = 15_000
 const LOG_EVERY_MS = 30_000
@@ -76,7 +79,12 @@ export async function runTrieBuilder(
   signal: AbortSignal,
 ): Promise<never> {
   const builder = new TrieBuilder(options, deps)
-  for (;;) await deps.clock.sleep(await builder.step(signal), signal)
+  for (;;) {
+    const pause = await builder.step(signal)
+    await (pause === 'idle'
+      ? waitForTick(deps.clock, IDLE_INTERVAL_MS, signal)
+      : deps.clock.sleep(pause, signal))
+  }
 }
 
 class TrieBuilder {
@@ -103,7 +111,7 @@ class TrieBuilder {
   }
 
   /** Does the next piece of work, and returns the milliseconds to pause. */
-  async step(signal: AbortSignal): Promise<number> {
+  async step(signal: AbortSignal): Promise<number | 'idle'> {
     const { store, canWrite } = this.#deps
     try {
       const pauseMs = canWrite() ? await this.#work(signal) : POLL_INTERVAL_MS
@@ -119,9 +127,9 @@ class TrieBuilder {
     }
   }
 
-  async #work(signal: AbortSignal): Promise<number> {
+  async #work(signal: AbortSignal): Promise<number | 'idle'> {
     const { store, clock, importTrie } = this.#deps
-    if (store.trieStatus().kind === 'none') return POLL_INTERVAL_MS
+    if (store.trieStatus().kind === 'none') return 'idle'
     this.#followBase()
     const status = store.trieStatus()
     this.#claimSpace(status)
@@ -149,10 +157,10 @@ class TrieBuilder {
       }
       case 'verified':
         if (status.kind !== 'verified' || this.#conditions.has('trie/mismatch')) this.#trust(step.from)
-        return POLL_INTERVAL_MS
+        return 'idle'
       case 'none':
       case 'waiting':
-        return POLL_INTERVAL_MS
+        return 'idle'
       default:
         this.#repair(FINDINGS[step.kind])
         return POLL_INTERVAL_MS

@@ -85,7 +85,10 @@ export async function followFeed(
   const conditions = createConditions(REPLICA_CONDITIONS, {
     log: baseDeps.log,
     gauge: baseDeps.metrics.condition,
-    changed: sharedStatus.setConditions, // gateways receive them with the next status
+    changed(codes) {
+      sharedStatus.setConditions(codes)
+      moved([], []) // so that gateways receive a status
+    },
   })
   const deps: FollowContext = { ...baseDeps, conditions }
   const shareTraceFormat = (): void =>
