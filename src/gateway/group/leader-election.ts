@@ -330,8 +330,8 @@ export class LeaderElection {
   /** A follower reads the record now and then, so that it knows its peers if the store and the coordinator fail together. */
   #readIntervalMs(): number {
     const { clock, route } = this.#deps
-    const { tickMs, heartbeatMs, renewMs, takeoverMs } = route.times
-    if (this.lead?.isSteady() && this.lead.isFloorCurrent()) return renewMs // in time to clear a doubt
+    const { tickMs, heartbeatMs, takeoverMs } = route.times
+    if (this.lead?.isSteady() && this.lead.isFloorCurrent()) return 2 * heartbeatMs // in time to clear a doubt
     if (this.lead !== undefined) return this.lead.isWriting() ? tickMs : heartbeatMs
     if (this.#isServed()) return this.#settings.leaseDurationMs
     return clock.nowMs() < this.#servedMs + takeoverMs ? tickMs : heartbeatMs

@@ -78,6 +78,7 @@ export function startStateSync(options: SourceOptions, deps: StateSyncDeps, scop
         store,
         sources,
         onProblem,
+        version: () => [sharedStatus.sequence(), sharedStatus.conditions()].join(),
         onComplete: deps.dump.remove,
         fetched: sharedStatus.baseProgress,
       },

@@ -37,9 +37,12 @@ import { waitForTick } from '#io/ticks.ts'
 const POLL_INTERVAL_MS = 250
 /** How often the join point is looked after once the state is complete. */
 const COMPLETE_POLL_INTERVAL_MS = 1_000
+const UNCHANGED_MS_MAX = 10_000
 
 export interface StateSyncerDeps {
   /** Must have caught up with its feed. It reads the synced state from `copy`. */
+  /** Changes with each block and each condition of the replica. */
+  readonly version?: () => string
   readonly store: Pick<Store, 'snapshot'>
   /** The database of the synced state. */
   readonly copy: KeyValue
@@ -80,6 +83,7 @@ export async function runStateSyncer(
       failover.succeeded()
       await waitForTick(clock, COMPLETE_POLL_INTERVAL_MS, signal)
     }
+    const version = deps.version?.()
     const attempt = new AbortController()
     let pauseMs = POLL_INTERVAL_MS
     let candidate: SourceCandidate | undefined
@@ -109,9 +113,20 @@ export async function runStateSyncer(
       attempt.abort()
     }
     await (pauseMs === COMPLETE_POLL_INTERVAL_MS
-      ? waitForTick(clock, pauseMs, signal)
+      ? waitForChange(version, deps, signal)
       : clock.sleep(pauseMs, signal))
   }
+}
+
+/** Waits until a complete copy needs another check. Damage to its files changes no version, so the wait is bounded. */
+async function waitForChange(
+  before: string | undefined,
+  { clock, version }: StateSyncerDeps,
+  signal: AbortSignal,
+): Promise<void> {
+  const untilMs = clock.nowMs() + UNCHANGED_MS_MAX
+  do await waitForTick(clock, COMPLETE_POLL_INTERVAL_MS, signal)
+  while (version !== undefined && version() === before && clock.nowMs() < untilMs)
 }
 
 /**
