@@ -84,7 +84,7 @@ export function followCluster(
   scope.spawn('heartbeat', async (signal) => {
     for (; ; subscribers.changed()) {
       if (subscribers.untilWatched) await orAborted(subscribers.untilWatched(), signal)
-      unwatched.wake()
+      if (subscribers.isWatched()) unwatched.wake()
       await waitForTick(clock, HEARTBEAT_MS, signal)
     }
   })

@@ -52,7 +52,6 @@ export class CoordinatorTerm {
   /** A head index that another gateway could serve but this one cannot, and since when. */
   #missed: { readonly index: number; readonly sinceMs: number } | undefined
   #isOutranked = false
-  #hasOrder = false
   #ticks = 0
   #floorDueMs = -Infinity
 
@@ -81,11 +80,11 @@ export class CoordinatorTerm {
     return this.#deps.clock.nowMs() < this.state.authorityUntilMs
   }
 
-  /** Returns true if no switch or write is under way, and every gateway is recorded and responds. */
+  /** Returns true if no head switch or write is under way, and every gateway is recorded and responds. */
   isSteady(): boolean {
     const { phase, ledger, gateways } = this.state
     if (phase.kind !== 'open' || this.isWriting() || !this.followers.areAllVoting()) return false
-    if (this.#hasOrder || this.#switcher.isPausingHead() || this.#switcher.isFailingOver()) return false
+    if (this.#deps.feeds.summaries().length > 1) return false // a failover advances with each tick
     return gateways.size === ledger.members.length && ledger.members.every((id) => gateways.has(id))
   }
 
@@ -209,7 +208,6 @@ export class CoordinatorTerm {
    * @returns the new response to the operator's order, if there is one
    */
   stepFeedSwitch(order: SwitchOrder | undefined): string | undefined {
-    this.#hasOrder = order !== undefined
     return this.#switcher.step(order, (input) => this.step(input))
   }
 

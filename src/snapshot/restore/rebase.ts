@@ -40,7 +40,7 @@ export interface BlockDeps {
   /** Returns the oldest block to store. Default: all of them. */
   readonly oldest?: () => number
   readonly compress: Compressor
-  readonly clock: Clock
+  readonly clock: Pick<Clock, 'nowMs' | 'sleep'>
 }
 
 export interface RebaseDeps extends BlockDeps {
@@ -80,7 +80,7 @@ export function canRebaseOnto(
  * blocks. Retries after a Fault. The store must have caught up.
  * @throws the signal's reason when it is aborted
  */
-export async function runRebaseLoop(deps: RebaseDeps, signal: AbortSignal): Promise<never> {
+export async function runRebaseLoop(deps: RebaseDeps & { readonly clock: Clock }, signal: AbortSignal): Promise<never> {
   const problem = createProblemLog(deps.log, {
     job: 'rebase',
     message: 'cannot rebase onto snapshot or store its blocks: retrying',
