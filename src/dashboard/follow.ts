@@ -77,7 +77,8 @@ export function followCluster(
       const watchedMs = Math.min(PAUSE_MS.max, PAUSE_MS.min + PAUSE_MS.perMember * known.length)
       await clock.sleep(watchedMs, signal)
       const { verdict, served } = view.status
-      const isIdle = verdict.level === before.verdict.level && served?.number === before.served?.number && isUnread()
+      const isIdle =
+        verdict.level === before.verdict.level && served?.number === before.served?.number && isUnread()
       if (!subscribers.isWatched()) await unwatched.wait(isIdle ? IDLE.pauseMs : PAUSE_MS.max, signal)
     }
   })

@@ -81,7 +81,7 @@ import { Admission } from './routing/admission.ts'
 import { Coverage } from './routing/coverage.ts'
 import { EndpointSettings } from './routing/endpoint-settings.ts'
 import { feedOf, type Identity, Links } from './routing/links.ts'
-import { clientOf, isWell, statusDueMs } from './routing/members.ts'
+import { clientOf, isResponsive, statusDueMs } from './routing/members.ts'
 import { RouteLoop } from './routing/route-loop.ts'
 import { Router } from './routing/router.ts'
 import type { SlotDemand, SlotGrants } from './routing/shared-slots.ts'
@@ -275,23 +275,23 @@ function createCluster({ options, deps, monitoring: { metrics, conditions }, sco
     { transport, peers, directory, memory, clock, random, log, chunks, chain: worker?.chain },
     scope,
   )
-  const allLinks = () => [...links.all('replica'), ...links.all('master')]
   const statuses: StatusPace = new StatusPace({
     clock,
-    links: allLinks,
+    links: () => [...links.all('replica'), ...links.all('master')],
     isHealthy: () =>
       head.isReady() &&
       !isNodeHead(head.served()) &&
       head.lagMs() < HEALTHY_LAG_MS_MAX &&
-      links.all('master').length === masters.count() &&
-      allLinks().every((link) => isWell(link, clock)),
+      masters.refresh().every(({ state }) => state === 'ready') &&
+      links
+        .all('replica')
+        .every((link) => link.lastStatus()?.status.phase === 'ready' && isResponsive(link, clock)),
     onFast(link) {
       if (link.member.role === 'replica' && link.lastStatus())
         head.take({ kind: 'due', id: link.address, dueMs: statusDueMs(link) }, feedOf(link.member))
     },
   })
-  const pace = () => statuses.pace
-  const masters = new MasterSelector({ links, clock, pace, pendingMaster: worker?.pendingMaster })
+  const masters = new MasterSelector({ links, clock, pendingMaster: worker?.pendingMaster })
   const standIn = new StandIn(masters, clock)
   const silentLoad = new SilentLoad(clock)
   const [newHeads, feedMoves] = [new Listeners<DecidedHead>(), new Listeners<HeadMove>()]
@@ -328,7 +328,7 @@ function createCluster({ options, deps, monitoring: { metrics, conditions }, sco
         transport,
         peers,
         random,
-        pace,
+        pace: () => statuses.pace,
         control: sharing.control,
         hardState: sharing.hardState,
       },

@@ -14,6 +14,8 @@ import { fuzzMember } from './testing/fuzz.ts'
 import { inspectGossip } from './inspect.ts'
 import { fetchGenesis, genesisHashOf } from '#gossip/tasks/genesis.ts'
 import { holdStateSlot } from '#gossip/tasks/state-slot.ts'
+import { GOSSIP_VERSIONS } from '#net/versions.ts'
+import { IDLE_TICK_VERSION } from './limits.ts'
 
 installCommittedWasm()
 
@@ -485,4 +487,21 @@ test('a replica that returns at a new address is listed within a second, and its
   await cluster.clock.advance(70_000)
   for (const membership of observers)
     assert.deepEqual([membership.table.rows.has(killed.address), membership.lost()], [false, []])
+})
+
+test('an idle member sends two keep-alives a second, but five to the previous release', async (t) => {
+  const { to } = GOSSIP_VERSIONS
+  t.after(() => Object.assign(GOSSIP_VERSIONS, { to }))
+  for (const [version, rate] of [
+    [IDLE_TICK_VERSION, 2],
+    [IDLE_TICK_VERSION - 1, 5],
+  ]) {
+    Object.assign(GOSSIP_VERSIONS, { to: version })
+    const { clock, startMany } = createTestCluster()
+    const [{ member }] = await startMany(2)
+    await clock.advance(5_000)
+    const { mock } = t.mock.method(member, 'onFrame')
+    await clock.advance(10_000)
+    assert.equal(mock.calls.filter((call) => call.arguments[1].kind === 'keepAlive').length / 10, rate)
+  }
 })

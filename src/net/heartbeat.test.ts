@@ -8,13 +8,14 @@ import { isHeartbeat, startHeartbeats } from './heartbeat.ts'
 /** Connects to a peer that only answers pings. */
 function connect() {
   const clock = createVirtualClock()
-  const seen = { heartbeats: 0, sentMs: 0, gapMs: 0, roundTripMs: 1 }
+  const seen = { heartbeats: 0, pings: 0, sentMs: 0, gapMs: 0, roundTripMs: 1 }
   let receive = (_: Uint8Array): void => {}
   const raw: Partial<Connection> = {
     send(message) {
       seen.gapMs = Math.max(seen.gapMs, clock.nowMs() - seen.sentMs)
       seen.sentMs = clock.nowMs()
       if (isHeartbeat(message)) seen.heartbeats++
+      if (message[1] === 0) seen.pings++
       if (message[1] === 0) clock.after(seen.roundTripMs, () => receive(Uint8Array.of(0xff, 1)))
     },
     onMessage: (handler) => void (receive = handler),
@@ -57,4 +58,12 @@ test('a connection in use sends a ping every two seconds, or twice a second once
   seen.roundTripMs = 80
   await sendAfter(Array(20).fill(100))
   assert.equal(await countIn4s(), 8)
+})
+
+test('an idle connection sends a ping every ten seconds', async () => {
+  const { seen, sendAfter } = connect()
+  await sendAfter([10_000])
+  seen.pings = 0
+  await sendAfter([30_000])
+  assert.equal(seen.pings, 3)
 })

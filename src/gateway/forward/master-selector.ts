@@ -15,15 +15,14 @@ import { Listeners } from '#lib/listeners.ts'
 import type { Link, Status } from '#link/client.ts'
 import type { MasterStatus } from '#link/codec/master-status.ts'
 import { nearestFirst } from '#net/distance.ts'
-import { type Pace, STATUS_INTERVAL_MS } from '#link/codec/link.ts'
 
 /** Nodes that follow the same chain, or keep the same window, differ by this much from time to time. */
 export const SKEW_BLOCKS = 8
 /** The usual bound on a node's time for a light call. */
 const LIGHT_CALL_MS = 50
 const SLOW_AFTER_MS_MAX = 1_000
-/** Statuses are never this late, unless this process is paused. */
-const PAUSE_MS_MIN = 300
+/** While a node is not ready, statuses arrive more often than this, unless this process is paused. */
+const PAUSE_MS_MIN = 400
 
 export type NodeSource = Source & { readonly link?: Link | undefined }
 
@@ -40,7 +39,6 @@ interface Node {
 interface Deps {
   readonly links: Pick<Links, 'all' | 'members'>
   readonly clock: Clock
-  readonly pace?: () => Pace
   /** Set in a worker, so that all workers read `pending` from the same node. */
   readonly pendingMaster?: SharedChoice<string> | undefined
 }
@@ -53,7 +51,6 @@ export class MasterSelector {
   #nodes: readonly Node[] = []
   #served = 0
   #refreshedMs = Infinity
-  #intervalMs = STATUS_INTERVAL_MS.fast
 
   constructor(deps: Deps) {
     this.#deps = deps
@@ -68,12 +65,8 @@ export class MasterSelector {
     const { links, clock } = this.#deps
     const [connected, nowMs] = [links.all('master'), clock.nowMs()]
     const gapMs = nowMs - this.#refreshedMs
-    const before =
-      gapMs < this.#intervalMs + PAUSE_MS_MIN
-        ? this.#nodes
-        : this.#nodes.map((node) => afterPause(node, gapMs))
+    const before = gapMs < PAUSE_MS_MIN ? this.#nodes : this.#nodes.map((node) => afterPause(node, gapMs))
     this.#refreshedMs = nowMs
-    this.#intervalMs = STATUS_INTERVAL_MS[this.#deps.pace?.() ?? 'fast']
     this.#served = served
     this.#nodes = links.members('master').map((address): Node => {
       const link = connected.find((one) => one.address === address)

@@ -51,12 +51,6 @@ export function isStalled(link: Link, clock: Clock): boolean {
   return link.lastStatus()?.status.phase === 'ready' && !isResponsive(link, clock)
 }
 
-/** Returns true for a member that is ready and responsive, as is its node if it has one. */
-export function isWell(link: Link, clock: Clock): boolean {
-  const hasNode = (clientOf(link)?.state ?? 'connected') === 'connected'
-  return hasNode && link.lastStatus()?.status.phase === 'ready' && isResponsive(link, clock)
-}
-
 /** Returns true for a member that has sent a status, and whose next one is not overdue. */
 export function isResponsive(link: Link, clock: Clock): boolean {
   return clock.nowMs() <= statusDueMs(link)

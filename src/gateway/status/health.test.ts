@@ -18,6 +18,7 @@ async function cluster(config: Partial<Parameters<typeof openHarness>[0]> = {}) 
   const [master = assert.fail(), replica] = [stage.masters[0], stage.replicas[0]]
   const clientAt = async (number: number, state: 'connected' | 'unreachable' = 'connected') => {
     master.client = { state, number, behind: 0 }
+    master.changed()
     await stage.clock.advance(600)
   }
   await clientAt(105)

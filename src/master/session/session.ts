@@ -148,6 +148,7 @@ export function setPhase(session: Session, phase: Phase): void {
   session.deps.log.info('master phase changed', { from: session.phase, to: phase })
   Object.assign(session, { phase })
   session.heartbeatNow() // the other masters' ranks depend on it
+  session.statusChanged()
 }
 
 /**

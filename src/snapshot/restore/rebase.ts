@@ -80,7 +80,10 @@ export function canRebaseOnto(
  * blocks. Retries after a Fault. The store must have caught up.
  * @throws the signal's reason when it is aborted
  */
-export async function runRebaseLoop(deps: RebaseDeps & { readonly clock: Clock }, signal: AbortSignal): Promise<never> {
+export async function runRebaseLoop(
+  deps: RebaseDeps & { readonly clock: Clock },
+  signal: AbortSignal,
+): Promise<never> {
   const problem = createProblemLog(deps.log, {
     job: 'rebase',
     message: 'cannot rebase onto snapshot or store its blocks: retrying',

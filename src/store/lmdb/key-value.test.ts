@@ -242,3 +242,15 @@ test('only the optimised build of lmdb is loaded, on the platform that has one',
   )
   assert.equal(process.env['LMDB_PREBUILD'], undefined)
 })
+
+test('a reader sets no timer, and pins no pages once it is released', async (t) => {
+  const path = join(directory, 'released')
+  const kv = openLmdb({ path, mode: 'writer', durable: true })
+  const { mock } = t.mock.method(globalThis, 'setTimeout')
+  kv.read().release()
+  assert.equal(mock.callCount(), 0)
+  const other = lmdb.open({ path, noSubdir: false, pageSize: PAGE_BYTES })
+  assert.doesNotMatch(other.readerList(), / \d+$/m, 'no reader has a transaction id')
+  await other.close()
+  await kv.close()
+})
