@@ -87,7 +87,7 @@ export async function followFeed(
     gauge: baseDeps.metrics.condition,
     changed(codes) {
       sharedStatus.setConditions(codes)
-      moved([], []) // so that gateways receive a status
+      if (sharedStatus.isReady()) moved([], []) // so that gateways receive a status
     },
   })
   const deps: FollowContext = { ...baseDeps, conditions }
@@ -360,9 +360,9 @@ function createProgress(
   return {
     setReadyIfCaughtUp(): void {
       if (sharedStatus.isReady() || sharedStatus.applied() < sharedStatus.feedEnd()) return
+      conditions.set('replica/catching-up', false, { position: applier.position() })
       sharedStatus.setReady()
       rpcThreads.post({ kind: 'moved' })
-      conditions.set('replica/catching-up', false, { position: applier.position() })
     },
     logProgress(): void {
       const nowMs = clock.nowMs()
