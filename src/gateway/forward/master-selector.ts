@@ -21,7 +21,7 @@ export const SKEW_BLOCKS = 8
 /** The usual bound on a node's time for a light call. */
 const LIGHT_CALL_MS = 50
 const SLOW_AFTER_MS_MAX = 1_000
-/** Statuses arrive more often than this, unless this process is paused. */
+/** While a node is not ready, statuses arrive more often than this, unless this process is paused. */
 const PAUSE_MS_MIN = 400
 
 export type NodeSource = Source & { readonly link?: Link | undefined }

@@ -85,7 +85,10 @@ export async function followFeed(
   const conditions = createConditions(REPLICA_CONDITIONS, {
     log: baseDeps.log,
     gauge: baseDeps.metrics.condition,
-    changed: sharedStatus.setConditions, // gateways receive them with the next status
+    changed(codes) {
+      sharedStatus.setConditions(codes)
+      if (sharedStatus.isReady()) moved([], []) // so that gateways receive a status
+    },
   })
   const deps: FollowContext = { ...baseDeps, conditions }
   const shareTraceFormat = (): void =>
@@ -357,9 +360,9 @@ function createProgress(
   return {
     setReadyIfCaughtUp(): void {
       if (sharedStatus.isReady() || sharedStatus.applied() < sharedStatus.feedEnd()) return
+      conditions.set('replica/catching-up', false, { position: applier.position() })
       sharedStatus.setReady()
       rpcThreads.post({ kind: 'moved' })
-      conditions.set('replica/catching-up', false, { position: applier.position() })
     },
     logProgress(): void {
       const nowMs = clock.nowMs()
