@@ -41,6 +41,8 @@ export const bench: Bench = {
       process.platform === 'linux' ? needs('geth').skip : 'it reads CPU times from the /proc of Linux'
     if (missing !== undefined) exitWithError('bench workload', missing)
 
+    // Its calls would count as geth's CPU time, and as forwarded.
+    process.env['DROVER_SKIP_SELF_CHECK'] = '*'
     const bed = await openBed(size, log)
     const runDir = createRunDir(flags['keep'])
     const beside = flags['beside'] && bundleCheckout(resolve(flags['beside']), join(runDir, 'checkout'))
