@@ -19,7 +19,7 @@ export interface EnteredFrame {
   /** The address of the code, the new contract or the beneficiary of a self-destruct. */
   readonly to: Uint8Array
   /** In wei. Absent for a static call. A delegate call inherits its caller's value and transfers nothing. */
-  readonly value?: bigint
+  readonly value?: bigint | undefined
   readonly gas: bigint
   /** The state gas that the frame starts with, from Amsterdam on (EIP-8037). */
   readonly reservoir: bigint
@@ -242,7 +242,15 @@ function readEntered(r: FlatReader): EnteredFrame {
   const [opcode, from, to] = [r.u8(), r.bytes(20), r.bytes(20)]
   const hasValue = r.u8() === 1
   const value = r.u256()
-  return { opcode, from, to, gas: r.u64(), reservoir: r.u64(), input: r.sized(), ...(hasValue && { value }) }
+  return {
+    opcode,
+    from,
+    to,
+    gas: r.u64(),
+    reservoir: r.u64(),
+    input: r.sized(),
+    value: hasValue ? value : undefined,
+  }
 }
 
 function readExited(r: FlatReader): ExitedFrame {

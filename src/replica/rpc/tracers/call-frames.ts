@@ -75,8 +75,15 @@ export function watchFrames(
       enter(entered) {
         // The top frame includes the transaction's intrinsic gas.
         const gas = open.length === 0 ? traced.gas : entered.gas
+        // V8 adds the members after a spread one by one, which costs more than most calls do.
+        const { opcode, from, to, value, reservoir, input } = entered
         const frame = {
-          ...entered,
+          opcode,
+          from,
+          to,
+          value,
+          reservoir,
+          input,
           gas,
           calls: [],
           logs: [],

@@ -53,7 +53,7 @@ export function openRenewingSnapshot(
   const revision = revisionOf(underlying.current)
   let isHeld = borrowed === undefined
   let untilMs = clock.nowMs() + SNAPSHOT_MS_MAX
-  const snapshot = Object.assign(facade(underlying), fieldsOf(underlying.current))
+  const snapshot = facade(underlying)
   const release = (): void => {
     if (isHeld) underlying.current.release()
     isHeld = false
@@ -66,7 +66,7 @@ export function openRenewingSnapshot(
     }
     release()
     isHeld = true
-    if (fresh !== underlying.current) Object.assign(snapshot, fieldsOf(fresh))
+    if (fresh !== underlying.current) Object.assign(snapshot, facade(underlying, fresh))
     underlying.current = fresh
     underlying.chainFrom = Math.min(underlying.chainFrom, fresh.chainFrom)
     untilMs = clock.nowMs() + SNAPSHOT_MS_MAX
@@ -98,38 +98,13 @@ interface Underlying {
 }
 
 /**
- * Copies the snapshot's plain fields. Getters are avoided because V8 allocates those of an object literal in
- * the old generation, where they retain each call's garbage.
- */
-function fieldsOf(from: Snapshot) {
-  const { sequence, heads, position, historyFrom, chainFrom, hasPartialState } = from
-  const { headersFrom, catchingUpTo, indexed, compress } = from
-  return {
-    sequence,
-    heads,
-    position,
-    historyFrom,
-    prunedTo: from.prunedTo,
-    repairedAt: from.repairedAt,
-    lastClearedAt: from.lastClearedAt,
-    chainFrom,
-    prunedBelow: from.prunedBelow,
-    hasPartialState,
-    holds: from.holds,
-    isSideChain: from.isSideChain,
-    headersFrom,
-    catchingUpTo,
-    indexed,
-    pageCache: from.pageCache,
-    compress,
-  }
-}
-
-/**
  * Delegates each method to the snapshot that is current at call time. There is no spread, so that a new
  * `Snapshot` member fails to compile until it is added here.
+ *
+ * @param fields supplies the plain fields. V8 would allocate getters in the old generation, where they retain each
+ *   call's garbage.
  */
-function facade(underlying: Underlying): Omit<Snapshot, keyof ReturnType<typeof fieldsOf>> {
+function facade(underlying: Underlying, fields = underlying.current): Snapshot {
   const reading = <T>(read: (from: Snapshot) => T): T => {
     underlying.activeReads++
     try {
@@ -145,6 +120,23 @@ function facade(underlying: Underlying): Omit<Snapshot, keyof ReturnType<typeof 
     return number
   }
   return {
+    sequence: fields.sequence,
+    heads: fields.heads,
+    position: fields.position,
+    historyFrom: fields.historyFrom,
+    prunedTo: fields.prunedTo,
+    repairedAt: fields.repairedAt,
+    lastClearedAt: fields.lastClearedAt,
+    chainFrom: fields.chainFrom,
+    prunedBelow: fields.prunedBelow,
+    hasPartialState: fields.hasPartialState,
+    holds: fields.holds,
+    isSideChain: fields.isSideChain,
+    headersFrom: fields.headersFrom,
+    catchingUpTo: fields.catchingUpTo,
+    indexed: fields.indexed,
+    pageCache: fields.pageCache,
+    compress: fields.compress,
     identity: () => underlying.current.identity(),
     first: () => underlying.current.first(),
     retainedTo: () => underlying.current.retainedTo(),
