@@ -50,7 +50,7 @@ function stateInsideBlock(
   const count = context.snapshot.blockSummary(number)?.transactionCount
   if (count === undefined) throw prunedHistory(context)
   if (transactionIndex === count) return undefined
-  const replay = { ...replayOf(context, number, transactionIndex), pace: evmPace(context) }
+  const replay = replayOf(context, number, { index: transactionIndex, pace: evmPace(context) })
   const before = stateBeforeTransaction(replay, Math.min(transactionIndex, count))
   if ('reason' in before) throw missingState(context)
   return { view: before.view, header: replay.block.header, rules: replay.rules }

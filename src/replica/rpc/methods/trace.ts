@@ -30,7 +30,6 @@ import { clientTracersIn } from '#rpc/pass-through/tracers.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { ClientTracerRequired, createTracer } from '#replica/rpc/tracers/create-tracer.ts'
 import { createDeadline } from '#replica/rpc/tracers/deadline.ts'
-import { resumeReplay } from '#replica/rpc/tracers/resume-replay.ts'
 import { type TracedRange, traceTransactions } from '#replica/rpc/tracers/trace-block.ts'
 import {
   executionResultOf,
@@ -83,12 +82,7 @@ export function traceMethods() {
       }
       const range = { ...tracing(config), first: found.index, last: found.index, around: unwrapped }
       return writeTrace(context, (output) =>
-        traceTransactions(
-          context,
-          resumeReplay(context, replayOf(context, found.number, found.index), found.index),
-          range,
-          output,
-        ),
+        traceTransactions(context, replayOf(context, found.number, { index: found.index }), range, output),
       )
     },
     debug_traceCall: (params, context) => {

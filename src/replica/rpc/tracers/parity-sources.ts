@@ -22,7 +22,6 @@ import { ClientCalls } from '#replica/rpc/trace-state/client-calls.ts'
 import { type Position, PRESTATE_TRACER, PrestateView } from '#replica/rpc/trace-state/prestate-view.ts'
 import { prestateCalls, type RawCall } from '#replica/rpc/trace-state/prestate-call.ts'
 import { replayOf, stateAfter } from './replayed-block.ts'
-import { resumeReplay } from './resume-replay.ts'
 import { type TracedRange, traceTransactions } from './trace-block.ts'
 import type { Tracer, TracerDeps } from './tracer.ts'
 import {
@@ -130,19 +129,13 @@ function storeSource(context: RpcContext): TraceSource {
     replay(number, index) {
       // A backfilled block (`--block-history`) is stored without its parent's state.
       if (snapshot.hasPartialState && number <= snapshot.headersFrom) throw prunedHistory(context)
-      const replay = replayOf(context, number, index)
+      const replay = replayOf(context, number, { index })
       const range = { ...UNTIMED, first: index ?? 0, last: index ?? replay.block.transactions.length - 1 }
       return {
         header: replay.block.header,
         rules: replay.rules,
-        ommers: () => snapshot.block(number)?.ommers ?? [],
-        trace: (tracing, output) =>
-          traceTransactions(
-            context,
-            resumeReplay(context, replay, range.first),
-            { ...tracing, ...range },
-            output,
-          ),
+        ommers: () => snapshot.blockSummary(number)?.ommers ?? [],
+        trace: (tracing, output) => traceTransactions(context, replay, { ...tracing, ...range }, output),
       }
     },
     withState: (number, calls, trace) => trace(stateAfter(context, number, calls)),

@@ -2,6 +2,8 @@
  * Loads the block and the state that a trace starts from, with geth's errors if they are missing
  * (eth/tracers/api.go).
  */
+import type { Address } from '#chain/block/block-ref.ts'
+import type { Header } from '#chain/header/header.ts'
 import { headerDifference } from '#chain/header/header-rules.ts'
 import { recoverSender } from '#chain/transaction/sender.ts'
 import { decodeKnownTransaction } from '#chain/transaction/transaction-rlp.ts'
@@ -9,6 +11,8 @@ import type { Transaction } from '#chain/transaction/transaction.ts'
 import { prefetchBlock } from '#evm/block/prefetch-block.ts'
 import type { CallOutcome } from '#evm/call/call.ts'
 import { type Replay, type ReplayedBlock, stateBeforeTransaction } from '#evm/trace/block-session.ts'
+import { assert } from '#lib/assert.ts'
+import type { Pace } from '#lib/pace.ts'
 import type { BlockSelector } from '#rpc/decode/params.ts'
 import { tracedBlock } from '#rpc/decode/traced-block.ts'
 import { failed } from '#rpc/errors.ts'
@@ -24,7 +28,9 @@ import {
   requireTrustedState,
 } from '#replica/rpc/view/rpc-context.ts'
 import { requireRules, rulesOfBlock } from '#replica/rpc/view/block-rules.ts'
+import { type Group, GROUP_TRANSACTIONS } from '#store/rows/body-rows.ts'
 import { createDeadline } from './deadline.ts'
+import { firstUncached, resumeReplay } from './resume-replay.ts'
 import type { TracedResult } from './tracer.ts'
 import type { RawCall } from '#replica/rpc/trace-state/prestate-call.ts'
 
@@ -50,15 +56,19 @@ export function stateAfter(context: RpcContext, number: number, calls: readonly 
 }
 
 /**
- * Loads what a replay needs: the block, its fork rules and its parent's state.
+ * Loads what a replay needs: the block, its fork rules and the state to start from.
  *
- * @param last the index of the last transaction that will run. The block may lack later ones.
+ * @param options.index the only transaction of interest. The replay starts as close to it as cached steps allow, and
+ *   its block has only the transactions from there to this one.
  */
 export function replayOf(
   context: RpcContext,
   number: number,
-  last = Number.POSITIVE_INFINITY,
-): Omit<Replay, 'pace'> {
+  {
+    index,
+    pace = createDeadline(context).pace,
+  }: { readonly index?: number | undefined; readonly pace?: Pace } = {},
+): Replay {
   if (number === 0) throw failed('server', 'genesis is not traceable')
   const parent = { kind: 'number', number: number - 1 } as const
   const { snapshot } = context
@@ -70,57 +80,55 @@ export function replayOf(
     parent.number >= snapshot.historyFrom
   if (isFirst) requireTrustedState(snapshot)
   const view = isFirst ? snapshot.stateAt(parent.number) : viewAt(context, parent)
+  const [header, count] = [snapshot.header(number), snapshot.blockSummary(number)?.transactionCount]
+  if (header === undefined || count === undefined) throw prunedHistory(context)
   // A witness is requested once for a block, so all of the state that it proves is kept.
-  const block = cachedBlock(
+  const range =
+    index === undefined || context.supplied?.kind === 'witness'
+      ? { from: 0, to: count }
+      : { from: firstUncached(context.cache, header.hash, index), to: Math.min(index + 1, count) }
+  const block = readTransactions(context, header, range)
+  const replay = { block, view, pace, rules: rulesOfBlock(context, number, header.timestamp) }
+  prefetchReplay(context, replay, range.from)
+  return resumeReplay(
     context,
-    number,
-    context.supplied?.kind === 'witness' ? Number.POSITIVE_INFINITY : last,
+    { ...replay, view: stateOfBlock(context, replay) },
+    Math.min(index ?? 0, count),
   )
-  if (block === undefined) throw prunedHistory(context)
-  const replay = { block, view, rules: rulesOfBlock(context, number, block.header.timestamp) }
-  prefetchReplay(context, replay, last)
-  return { ...replay, view: stateOfBlock(context, replay) }
 }
 
-/** Loads the cold state of the transactions up to `last` side by side, where a replay would meet it in turn. */
-function prefetchReplay(
-  context: RpcContext,
-  { block, rules }: Pick<Replay, 'block' | 'rules'>,
-  last: number,
-): void {
-  const { snapshot } = context
+/** Decodes the transactions `[from, to)` of a stored block. They keep their indexes, so the arrays start with holes. */
+function readTransactions(
+  { snapshot }: RpcContext,
+  header: Header,
+  { from, to }: { readonly from: number; readonly to: number },
+): ReplayedBlock {
+  const [transactions, senders] = [new Array<Transaction>(from), new Array<Address>(from)]
+  const hashes = snapshot.logContext(header.number)
+  let group: Group | undefined
+  for (let i = from; i < to; i++) {
+    const at = i % GROUP_TRANSACTIONS
+    if (i === from || at === 0)
+      group = snapshot.transactionGroup(header.number, (i - at) / GROUP_TRANSACTIONS)
+    const [raw, sender, hash] = [group?.transactions[at], group?.senders[at], hashes?.transactionHash(i)]
+    assert(raw !== undefined && sender !== undefined && hash !== undefined, 'a stored block is complete')
+    transactions.push(decodeKnownTransaction(raw, hash))
+    senders.push(sender)
+  }
+  return { header, transactions, senders }
+}
+
+/** Loads the cold state of the transactions from `first` on side by side, where a replay would meet it in turn. */
+function prefetchReplay({ snapshot }: RpcContext, { block, rules, pace }: Replay, first: number): void {
   const { pageCache } = snapshot
   // A first trial shows by itself whether the state is cold.
   if (pageCache.trials?.totalMisses === 0) return
+  const { header } = block
+  const [transactions, senders] = [block.transactions.slice(first), block.senders.slice(first)]
   // Unlike the replay's view, this one never fetches a missing key, which a guess may have made up.
-  const view = snapshot.stateAt(block.header.number - 1)
-  const transactions = block.transactions.slice(0, last + 1)
-  prefetchBlock({ ...block, transactions }, rules, { view, pageCache, pace: createDeadline(context).pace })
+  const view = snapshot.stateAt(header.number - 1)
+  prefetchBlock({ header, transactions, senders }, rules, { view, pageCache, pace })
 }
-
-/**
- * Returns a block from the cache, with its transactions decoded at least up to `last`. Callers often trace a
- * block's transactions one by one, and decoding the block takes longer than running one of them.
- */
-function cachedBlock(
-  { snapshot, cache }: RpcContext,
-  number: number,
-  last: number,
-): ReplayedBlock | undefined {
-  const cached = cache.get(`replayed ${snapshot.hashAt(number)}`, () => {
-    const block = snapshot.rawBlock(number)
-    return block && { block, transactions: [] as Transaction[], heldBytes: DECODED_FACTOR * block.size }
-  })
-  if (cached === undefined) return undefined
-  const { block, transactions } = cached
-  for (let i = transactions.length; i <= last && i < block.transactions.length; i++)
-    transactions.push(
-      decodeKnownTransaction(block.transactions[i] as Uint8Array, block.hashes[i] as Uint8Array),
-    )
-  return { header: block.header, senders: block.senders, transactions }
-}
-/** Size of a decoded block in memory, as a multiple of its RLP size. */
-const DECODED_FACTOR = 8
 
 /**
  * Like `replayOf`, for an RLP block from the caller. Its header must be valid for its parent, because it sets
@@ -153,14 +161,20 @@ export function stateBeforeIndex(
   txIndex: bigint,
 ): BlockState & { readonly logsBefore: number } {
   if (number === 0) throw failed('server', 'no transaction in genesis')
-  const replay = { ...replayOf(context, number), pace: createDeadline(context).pace }
-  const { header, transactions } = replay.block
   const index = BigInt.asIntN(64, txIndex)
-  if (index < 0n || (index > 0n && index >= transactions.length))
-    throw failed('server', `transaction index ${index} out of range for block ${header.hash}`)
+  const count = context.snapshot.blockSummary(number)?.transactionCount ?? 0
+  const isInRange = index === 0n || (index > 0n && index < count)
+  const replay = replayOf(context, number, { index: isInRange ? Number(index) : 0 })
+  const { header } = replay.block
+  if (!isInRange) throw failed('server', `transaction index ${index} out of range for block ${header.hash}`)
   const before = stateBeforeTransaction(replay, Number(index))
   if ('reason' in before) throw missingState(context)
-  return { view: before.view, header, rules: replay.rules, logsBefore: before.logs }
+  return {
+    view: before.view,
+    header,
+    rules: replay.rules,
+    logsBefore: (replay.logsBefore ?? 0) + before.logs,
+  }
 }
 
 /** Converts a call's outcome into the result that tracers receive, and throws if the call could not run. */

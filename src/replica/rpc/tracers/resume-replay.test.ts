@@ -82,7 +82,7 @@ function createContext() {
 }
 
 /** Draws a block that calls the accounts above and an absent one, creates contracts and calls those. */
-function drawReplay(fork: Fork): Omit<Replay, 'pace'> {
+function drawReplay(fork: Fork): Replay {
   const [world, prng, from] = [createWorld(ACCOUNTS, fork), createPrng(fork), address(1)]
   const targets = [2, 3, 4, 5, 6, 7].map(address)
   const drawn = Array.from({ length: LAST + 1 }, (_, nonce): WorldTransaction => {
@@ -103,7 +103,7 @@ function drawReplay(fork: Fork): Omit<Replay, 'pace'> {
     type: 0 as const,
     gasPrice: 2n * 10n ** 9n,
   }))
-  return { rules: world.rules, view: world.view, block: { ...block, transactions } }
+  return { rules: world.rules, view: world.view, pace: unpaced, block: { ...block, transactions } }
 }
 
 function failingAt(reads: number, view: StateView, fail: () => Lookup): StateView {

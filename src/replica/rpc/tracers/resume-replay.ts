@@ -5,6 +5,7 @@
  *
  * Invariant: only the changes of a complete step are cached, and none that follow from a guess.
  */
+import type { BlockHash } from '#chain/block/block-ref.ts'
 import { accountRecord } from '#chain/delta/delta-builder.ts'
 import type { StateChanges } from '#chain/delta/delta.ts'
 import { StagedState } from '#chain/delta/staged-state.ts'
@@ -12,8 +13,6 @@ import { ACCOUNT_BYTES, type StateView } from '#chain/state-view.ts'
 import { type Replay, stateBeforeTransaction } from '#evm/trace/block-session.ts'
 import { type RpcContext, missingState } from '#replica/rpc/view/rpc-context.ts'
 import { ByteReader, ByteWriter } from '#store/codec/bytes.ts'
-import { createDeadline } from './deadline.ts'
-import type { TraceContext } from './trace-block.ts'
 
 export const STEP_TRANSACTIONS = 16
 const TRACED = { heldBytes: 0 }
@@ -24,31 +23,41 @@ interface Step {
 }
 
 /**
- * Advances the replay of a stored block to a transaction at or before `index`.
+ * Returns the first transaction that has to run before the one at `index`, because its step is not cached. That holds
+ * until something is added to the cache.
+ */
+export function firstUncached(cache: RpcContext['cache'], hash: BlockHash, index: number): number {
+  let to = STEP_TRANSACTIONS
+  while (to <= index && cache.get(`step ${to} ${hash}`, () => undefined)) to += STEP_TRANSACTIONS
+  return to - STEP_TRANSACTIONS
+}
+
+/**
+ * Advances the replay of a stored block to a transaction at or before `index`. It reads none before `firstUncached`.
  *
- * @throws RpcFailure on a timeout; ForwardRequired if state is missing
+ * @throws ForwardRequired if state is missing, and whatever the replay's `pace` throws
  */
 export function resumeReplay(
-  context: TraceContext &
-    Pick<RpcContext, 'cache'> & { readonly snapshot: Pick<RpcContext['snapshot'], 'pageCache'> },
-  replay: Omit<Replay, 'pace'>,
+  context: Pick<RpcContext, 'cache'> & {
+    readonly snapshot: Pick<RpcContext['snapshot'], 'pageCache' | 'hasPartialState'>
+  },
+  replay: Replay,
   index: number,
-): Omit<Replay, 'pace'> {
+): Replay {
   // The irregular state change of the DAO fork is in no step.
   if (index < STEP_TRANSACTIONS || replay.rules.isDaoFork) return replay
   const { cache } = context
   const { hash } = replay.block.header
-  if (cache.get(`traced ${hash}`, () => undefined) === undefined) {
+  if (firstUncached(cache, hash, STEP_TRANSACTIONS) === 0 && !cache.get(`traced ${hash}`, () => undefined)) {
     cache.set(`traced ${hash}`, TRACED)
     return replay
   }
-  const { pace } = createDeadline(context)
   const changed: Uint8Array[] = []
   const view = new StagedState(withOwnersOfCode(replay.view, changed))
   let resumed = { ...replay, view, logsBefore: 0 }
   for (let to = STEP_TRANSACTIONS; to <= index; to += STEP_TRANSACTIONS) {
     const bytes = cache.get(`step ${to} ${hash}`, () => {
-      const step = stateBeforeTransaction({ ...resumed, pace }, to)
+      const step = stateBeforeTransaction(resumed, to)
       context.snapshot.pageCache.endIfMissed()
       return 'reason' in step ? undefined : encodeStep(step)
     })
