@@ -150,7 +150,7 @@ export const replicaOptions = {
     default: '64MiB',
     min: 0,
     group: 'JSON-RPC',
-    help: "Size of each RPC thread's cache of encoded blocks and receipts; 0 disables it",
+    help: "Size of each RPC thread's cache of encoded blocks, receipts and logs; 0 disables it",
     over: 'the least recently used entries are evicted',
   },
   ...vhostOptions,

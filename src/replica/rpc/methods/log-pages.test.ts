@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/wasm.ts'
-import { concatBytes, fromUtf8 } from '#lib/bytes.ts'
+import { concatBytes, fromUtf8, toHex } from '#lib/bytes.ts'
 import { unpaced } from '#lib/pace.ts'
+import { createPrng } from '#lib/prng.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { openStore } from '#store/open-store.ts'
 import type { Store } from '#store/store.ts'
@@ -11,6 +12,7 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { type Paging, ResultPage } from '#replica/rpc/view/result-page.ts'
+import { CACHED_LOGS_MIN } from './log-cache.ts'
 import { logMethods, PAGE_BYTES_MAX } from './logs.ts'
 import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 import { ScanPaused, type Turn } from '#replica/rpc/view/rpc-context.ts'
@@ -42,7 +44,8 @@ function chainOfLargeLogs() {
     getLogs({ fromBlock: 'earliest', ...filter }, paging, turn)
 }
 
-function createGetLogs(store: Store, chain: ChainBuilder) {
+function createGetLogs(store: Store, chain: ChainBuilder, { cacheBytes = 0, logsMax = 10_000 } = {}) {
+  const cache = createResultCache(cacheBytes, createMeterRegistry())
   const snapshot = store.snapshot()
   const { head, safe, finalized } = snapshot.heads
   return (filter: object, paging?: Paging, turn?: Turn) =>
@@ -53,12 +56,12 @@ function createGetLogs(store: Store, chain: ChainBuilder) {
       config: chain.genesis.config,
       gasMax: 0n,
       options: { ...REPLICA_DEFAULTS, callTimeMaxMs: 0 },
-      settings: { ...DEFAULT_SETTINGS, logsMax: 10_000 },
+      settings: { ...DEFAULT_SETTINGS, logsMax },
       turn,
       nowMs: () => 0,
       pace: unpaced,
       paging,
-      cache: createResultCache(0, createMeterRegistry()),
+      cache,
     })
 }
 
@@ -135,4 +138,39 @@ test('eth_getLogs gives the same result if it pauses at every block, paged or no
     assert.ok(pauses >= 2)
     assert.ok(fromUtf8(inPages(inTurns, filter)) === whole)
   }
+})
+
+test('eth_getLogs gives the same results and errors with cached blocks, wherever earlier queries have paused', () => {
+  const [chain, prng] = [createChainBuilder(), createPrng('cached logs')]
+  const store = openStore(memoryKeyValue(), { compress: stored })
+  store.initialise(chain.identity, chain.genesis)
+  const [addresses, topic] = [[1, 2].map(makeAddress), new Uint8Array(32)]
+  const counts = [150, 0, 90, CACHED_LOGS_MIN, 40, 150, 1, 90]
+  for (const [i, length] of counts.entries()) {
+    const logs = Array.from({ length }, () => ({
+      address: prng.pick(addresses),
+      topics: prng.pick([[], [topic], [topic, topic]]),
+      data: new Uint8Array(0),
+    }))
+    store.commit((writer) => writer.apply(chain.next({ logs: [logs] })))
+    if (i === 4) store.commit((writer) => void writer.index(1_000_000))
+  }
+  const outcomeOf = (getLogs: typeof uncached, filter: object, resumed?: object): string => {
+    try {
+      return fromUtf8(getLogs(filter, undefined, { resumed, isOver: () => prng.chance(0.2) }).bytes)
+    } catch (error) {
+      return error instanceof ScanPaused ? outcomeOf(getLogs, filter, error.progress) : String(error)
+    }
+  }
+  const uncached = createGetLogs(store, chain, { logsMax: 200 })
+  const cached = createGetLogs(store, chain, { logsMax: 200, cacheBytes: 1e7 })
+  for (let i = 0; i < 400; i++) {
+    const [fromBlock, toBlock] = [0, 1].map(() => `0x${1 + prng.pick([...counts.keys()])}`).sort()
+    const address = addresses.filter(() => prng.chance(0.5)).map((one) => toHex(one))
+    const filter = { fromBlock, toBlock, address, topics: prng.pick([[], [null], [null, toHex(topic)]]) }
+    assert.ok(outcomeOf(cached, filter) === outcomeOf(uncached, filter), JSON.stringify(filter))
+  }
+  const first = { fromBlock: '0x1', toBlock: '0x1' }
+  cached(first)
+  cached(first, undefined, { resumed: undefined, isOver: () => assert.fail('a cached block was scanned') })
 })

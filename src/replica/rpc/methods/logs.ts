@@ -35,6 +35,7 @@ import {
   tooManyBlocks,
   tooManyLogs,
 } from '#rpc/size-errors.ts'
+import { type BlockLogs, type LogCache, logCacheFor } from './log-cache.ts'
 
 /** Size limit of an unpaged result. It leaves space for the other responses of its batch. */
 const UNPAGED_BYTES_MAX = replicaRpcLimits.bufferedResponseBytesMax.value - 4 * 1024 * 1024
@@ -121,20 +122,32 @@ function writeMatching(
     const progress = { number, logIndex, count: writer.count(), bytes: out.copy(), next: writer.next() }
     throw new ScanPaused(progress satisfies ScanProgress, out.length)
   }
+  // A page or a later turn may have only a part of a block.
+  const cache = options.written || resumed ? undefined : logCacheFor(filter, from, options.context)
   const onBlock = (number: number): void => {
+    writer.endBlock(cache)
     if (number > begin) pauseIfOver(number, 0)
   }
   let visited = 0
-  visitCandidates(
-    filter,
-    { from: begin, to, firstIndex: resumed?.logIndex ?? 0 },
-    { snapshot, pace, onBlock },
-    (number, log) => {
-      if (number === resumed?.number && log.logIndex < resumed.logIndex) return true
-      if (++visited % LOGS_PER_CHECK === 0) pauseIfOver(number, log.logIndex)
-      return writer.take(number, log)
-    },
-  )
+  const visit = (number: number, log: StoredLog): boolean => {
+    if (number === resumed?.number && log.logIndex < resumed.logIndex) return true
+    if (++visited % LOGS_PER_CHECK === 0) pauseIfOver(number, log.logIndex)
+    return writer.take(number, log)
+  }
+  let unread = begin
+  const scanTo = (last: number): void => {
+    const range = { from: unread, to: last, firstIndex: resumed?.logIndex ?? 0 }
+    if (unread <= last) visitCandidates(filter, range, { snapshot, pace, onBlock }, visit)
+    writer.endBlock(cache)
+    unread = last + 1
+  }
+  for (let number = begin; cache !== undefined && number <= to; number++) {
+    const cached = cache.get(number)
+    if (cached === undefined) continue
+    scanTo(number - 1)
+    if (writer.takeAll(cached)) unread++
+  }
+  scanTo(to)
   if (writer.next() === undefined) out.text(']')
   return writer.next()
 }
@@ -303,12 +316,15 @@ function createLogWriter(
   let next = resumed?.next
   let block: LogContext | undefined
   let shared = createLogContext(PLACEHOLDER_BLOCK)
+  /** The offset of the block's first log in the output, and the logs before it. */
+  let start = { at: 0, count: 0 }
 
   const write = (number: number, log: StoredLog): void => {
     if (block?.number !== number) {
       block = snapshot.logContext(number)
       assert(block !== undefined, 'the block of a log is stored')
       shared = createLogContext(block)
+      start = { at: out.length + (count > 0 ? JSON_TEXT.comma.length : 0), count }
     }
     const { transactionIndex, logIndex } = log
     const transactionHash = block.transactionHash(transactionIndex)
@@ -320,6 +336,21 @@ function createLogWriter(
     isLaterPage,
     next: () => next,
     count: () => count,
+    /** Call it once all logs of the last block have been taken. */
+    endBlock(cache: LogCache | undefined): void {
+      if (block)
+        cache?.set(block.number, { count: count - start.count, bytes: out.view().subarray(start.at) })
+      block = undefined
+    },
+    /** Writes a block's matches to an unpaged result. Returns false instead at a limit, which `take` enforces. */
+    takeAll(logs: BlockLogs): boolean {
+      if (exceeds(count + logs.count, logsMax) || out.length + logs.bytes.length > PAUSED_BYTES_MAX)
+        return false
+      if (count > 0) out.put(JSON_TEXT.comma)
+      out.raw(logs.bytes)
+      count += logs.count
+      return true
+    },
     take(number: number, log: StoredLog): boolean {
       pace()
       if (written !== undefined && number === written.number && log.logIndex < written.logIndex) return true

@@ -1,5 +1,5 @@
 /**
- * A byte-bounded LRU cache for encoded blocks and receipts, and for the blocks from which single transactions
+ * A byte-bounded LRU cache for encoded blocks, receipts and logs, and for the blocks from which single transactions
  * and receipts are read. Entries are keyed by block hash, so a reorg does not invalidate them.
  */
 import { LRUCache } from 'lru-cache'
@@ -27,7 +27,7 @@ const SHARE_MAX = 4
 export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
   const lookups = meter.counter(
     'drover_replica_cache_lookups_total',
-    'Result cache lookups, for encoded blocks and receipts, by outcome.',
+    'Result cache lookups, for encoded blocks, receipts and logs, by outcome.',
     { outcome: ['hit', 'miss'] },
   )
   const held = meter.additiveGauge('drover_replica_cache_size_bytes', 'Result cache size.')
