@@ -92,9 +92,9 @@ async function setUp(runDir: string, stack: AsyncDisposableStack, log: (line: st
     const block = await deployment.importNext()
     await net.importBlock(node, block)
     await Promise.all([deployment.announce(), net.setHead(node, block.hash)])
+    await deployment.untilServed({ replica, gateway })
   }
   while (deployment.blocks.length < RECENT_BLOCKS) await nextBlock()
-  await deployment.untilServed({ replica, gateway })
 
   const geth: Server = { server: 'geth', url: node.http, pids: [node.pid as number] }
   const drover: Server = {
@@ -106,7 +106,7 @@ async function setUp(runDir: string, stack: AsyncDisposableStack, log: (line: st
   const from = { prng: createPrng('requests'), targets: await targetsOf(deployment, bed, RECENT_BLOCKS) }
   log('warming up')
   await Promise.all([
-    warmUp([drover], ['mix'], from),
+    warmUp([drover], ['mix'], { from, nextBlock }),
     sendAll(geth, drawRequests('mix', 2, from), MIX.connections),
   ])
 
@@ -118,7 +118,6 @@ async function setUp(runDir: string, stack: AsyncDisposableStack, log: (line: st
     const endMs = performance.now() + ROUND_MS
     // Responses can be compared only while both sides have the same head.
     await nextBlock()
-    await deployment.untilServed({ replica, gateway })
     const responses = await sendEvenly([geth, drover], bodies, endMs)
     await untilIdle([...geth.pids, ...drover.pids])
     const cores = meters.map((usedMs) => usedMs() / ROUND_MS)

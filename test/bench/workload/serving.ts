@@ -25,6 +25,8 @@ export const MIX = { connections: 8, turnsPerRound: 4 }
 const SINGLE_KIND = { connections: 4, turnsPerRound: 1 }
 /** V8 compiles for this long: 20,000 requests of the mix. */
 const PROCESS_WARM_UP_ROUNDS = 20
+/** The first new heads make V8 discard much of that code, so they must not be left to the measurement. */
+const ROUNDS_WITH_BLOCK = [1, 2]
 const WARM_UP_ROUNDS = 2
 const NOT_COPIED = ['.git', '.peers', 'dist', 'node_modules', 'target']
 
@@ -85,7 +87,7 @@ export async function measureServing(
   }
   const forwardedBefore = await forwardedCalls()
   log('warming up')
-  await warmUp(drovers, loads.includes('mix') ? ['mix'] : loads, from)
+  await warmUp(drovers, loads.includes('mix') ? ['mix'] : loads, { from, nextBlock })
 
   const rows: BenchRow[] = []
   for (const load of loads) {
@@ -121,9 +123,10 @@ export async function measureServing(
 export async function warmUp(
   servers: readonly Server[],
   loads: readonly Load[],
-  from: Parameters<typeof drawRequests>[2],
+  { from, nextBlock }: { readonly from: Parameters<typeof drawRequests>[2]; nextBlock(): Promise<void> },
 ): Promise<void> {
   for (let round = 0; round < PROCESS_WARM_UP_ROUNDS; round++) {
+    if (ROUNDS_WITH_BLOCK.includes(round)) await nextBlock()
     const bodies = loads.flatMap((load) => drawRequests(load, 1, from))
     await Promise.all(servers.map((server) => sendAll(server, bodies, MIX.connections)))
   }
