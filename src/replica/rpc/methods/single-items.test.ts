@@ -38,7 +38,7 @@ test('every method of a replica that is named after one item has an example', ()
 
 /** Returns the parameters that select the transaction at `index` of block 1, its log, or a part of that block. */
 function callsFor(block: string, hash: string, index: number): Record<string, readonly unknown[]> {
-  const [number, at, call] = ['0x1', quantityText(index), { to: toHex(makeAddress(0xc000)) }]
+  const [number, at, call] = ['0x1', quantityText(index), { to: toHex(makeAddress(0xb001)) }]
   return {
     eth_getHeaderByNumber: [number],
     eth_getHeaderByHash: [block],
@@ -61,7 +61,7 @@ function callsFor(block: string, hash: string, index: number): Record<string, re
     eth_getLogs: [{ blockHash: block, address: toHex(makeAddress(index)) }],
     drover_getLogs: [{ fromBlock: number, address: toHex(makeAddress(index)) }],
     debug_traceTransaction: [hash],
-    debug_traceCall: [call, number, { txIndex: at }],
+    debug_traceCall: [call, number, { txIndex: at, tracer: 'prestateTracer' }],
     eth_callMany: [[{ transactions: [call] }], { blockNumber: number, transactionIndex: index }],
     trace_transaction: [hash],
     trace_get: [hash, ['0x0']],
@@ -121,12 +121,13 @@ function openBlock(length: number) {
     )
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params: calls[method] }))
     const send = async () => handler.handle(body, new AbortController())
-    await send()
+    const first = await send()
     await send()
     store.commit(() => {}) // so that no state is cached
     rows = 0
     const response = await send()
     handler.releaseIdleSnapshot()
+    assert.deepEqual(response, first)
     assert.ok('items' in response)
     assert.match(responseText(response) ?? '', /^\{"jsonrpc":"2.0","id":1,"result":(?!null|\[\]|"0x")/)
     return rows
