@@ -189,7 +189,7 @@ function blockReaders(snapshot: Snapshot, at: ReadAt) {
     transactionHashes: (number) =>
       at(
         number,
-        ({ block }) => block.transactions.map(({ hash }) => hash),
+        ({ block }) => concatBytes(...block.transactions.map(({ hash }) => hash)),
         (n) => snapshot.transactionHashes(n),
       ),
     logContext: (number) =>

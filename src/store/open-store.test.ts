@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { faultCode } from '#lib/fault.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
-import { utf8 } from '#lib/bytes.ts'
+import { concatBytes, utf8 } from '#lib/bytes.ts'
 import { sized } from '#test/support/size.ts'
 import { openStore } from './open-store.ts'
 import type { Store } from './store.ts'
@@ -112,7 +112,7 @@ test('a stored receipt includes its gas used, first log index and contract addre
   )
   assert.equal(receipts[0]?.contractAddress?.length, 20)
   assert.equal(receipts[1]?.contractAddress, undefined)
-  assert.equal(snapshot.transactionHashes(1)?.length, 3)
+  assert.equal(snapshot.transactionHashes(1)?.length, 3 * 32)
   snapshot.release()
 })
 
@@ -142,7 +142,7 @@ test('Snapshot.receipt agrees with Snapshot.receipts for logs of any length', ()
   assert.equal(context?.hash, snapshot.hashAt(1))
   assert.equal(context?.timestamp, snapshot.header(1)?.timestamp)
   assert.deepEqual(
-    all.map((_, i) => context?.transactionHash(i)),
+    concatBytes(...all.map((_, i) => context?.transactionHash(i) as Uint8Array)),
     snapshot.transactionHashes(1),
   )
   snapshot.release()

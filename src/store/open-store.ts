@@ -23,7 +23,7 @@ import {
   readNumber,
   readReceiptList,
   readTimestamp,
-  readTransactionHashes,
+  readJoinedHashes,
 } from './rows/chain-rows.ts'
 import { isInGap, readGroup, readGroups, readProvenance } from './rows/body-rows.ts'
 import { BaseLayers, type BaseSources } from './base-state/base-layers.ts'
@@ -340,7 +340,7 @@ function bindSnapshot(
     },
     transactionGroup: (number, group) =>
       hasBlock(number) ? readGroup(tx, { number, group }, compress) : undefined,
-    transactionHashes: (number) => (hasBlock(number) ? readTransactionHashes(tx, number) : undefined),
+    transactionHashes: (number) => (hasBlock(number) ? readJoinedHashes(tx, number) : undefined),
     logContext: (number) => (hasBlock(number) ? readLogContext(tx, number) : undefined),
     receipts: (number, pace) =>
       hasBlock(number) ? readStoredReceipts(tx, number, { compress, pace }) : undefined,

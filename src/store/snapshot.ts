@@ -168,8 +168,8 @@ export interface Snapshot {
   ): Pick<RawBlock, 'senders' | 'transactions' | 'annexes'> | undefined
   /** Reads the block-level fields that all logs of a block share. */
   logContext(number: number): LogContext | undefined
-  /** The transaction hashes in order. Cheaper than reading the block. */
-  transactionHashes(number: number): readonly Hash32[] | undefined
+  /** The transaction hashes, concatenated in order. Cheaper than reading the block. */
+  transactionHashes(number: number): Uint8Array | undefined
   /** Reads all receipts of a block with their logs. `pace` is called for each log. */
   receipts(number: number, pace?: Pace): readonly StoredReceipt[] | undefined
   /** Reads the gas used by each transaction of a block, which is much cheaper than reading its receipts. */

@@ -13,6 +13,7 @@ import { type TransactionContext, createTransactionContext, writeTransaction } f
 /** A block with only the hashes of its transactions. */
 export interface BlockWithHashes {
   readonly header: Header
+  /** An element may be several hashes in a row, because a view of each costs as much as encoding it. */
   readonly hashes: readonly Uint8Array[]
   readonly ommers: readonly Header[]
   readonly withdrawals?: readonly Withdrawal[]
@@ -47,13 +48,16 @@ export function encodedBlock(block: BlockWithHashes | RawBlockData, pace: Pace =
   })
 }
 const N = memberNames('size', 'transactions')
+const HASH_BYTES = 32
 
 /** Writes hashes as the elements of a JSON array. */
 export function writeHashes(out: JsonBytes, hashes: readonly Uint8Array[]): void {
-  for (let i = 0; i < hashes.length; i++) {
-    if (i > 0) out.put(JSON_TEXT.comma)
-    out.hex(hashes[i] as Uint8Array)
-  }
+  let count = 0
+  for (const bytes of hashes)
+    for (let at = 0; at < bytes.length; at += HASH_BYTES) {
+      if (count++ > 0) out.put(JSON_TEXT.comma)
+      out.hex(bytes, at, at + HASH_BYTES)
+    }
 }
 
 function writeTransactions(

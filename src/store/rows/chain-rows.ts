@@ -155,11 +155,16 @@ export function readBlockHash(tx: Gets, number: number): Uint8Array | undefined 
   return tx.get('blockHashes', partKey(u32(number), 0))?.slice(0, HASH_BYTES)
 }
 
+/** Implements `Snapshot.transactionHashes`. */
+export function readJoinedHashes(tx: Gets, number: number): Uint8Array | undefined {
+  return getParts(tx, 'blockHashes', u32(number))?.subarray(HASH_BYTES)
+}
+
 export function readTransactionHashes(tx: Gets, number: number): Hash32[] | undefined {
-  const bytes = getParts(tx, 'blockHashes', u32(number))
+  const bytes = readJoinedHashes(tx, number)
   if (bytes === undefined) return undefined
   const hashes: Hash32[] = []
-  for (let at = 32; at < bytes.length; at += 32) hashes.push(bytes.subarray(at, at + 32))
+  for (let at = 0; at < bytes.length; at += 32) hashes.push(bytes.subarray(at, at + 32))
   return hashes
 }
 

@@ -260,7 +260,7 @@ function blockResult(context: RpcContext, selector: BlockSelector, full: boolean
 function blockWithHashes(context: RpcContext, number: number): (BlockSummary & BlockWithHashes) | undefined {
   const summary = context.snapshot.blockSummary(number)
   const hashes = summary && context.snapshot.transactionHashes(number)
-  return summary && hashes && { header: headerAt(context, number), hashes, ...summary }
+  return summary && hashes && { header: headerAt(context, number), hashes: [hashes], ...summary }
 }
 
 /**

@@ -8,6 +8,7 @@
  */
 import { DEV_CHAIN_IDS, publicBlockTimeMs } from '#chain/fork/public-chains.ts'
 import { medianMs } from '#chain/header/timestamps.ts'
+import { HASH_BYTES } from '#store/base-state/entries.ts'
 import type { Clock } from '#io/clock.ts'
 import { syncLimits } from '#replica/sync/limits.ts'
 import type { ApplierMetrics, ReplicaCondition } from '#replica/sync/metrics.ts'
@@ -97,7 +98,7 @@ export function readChainPace(
   if (isDevNode || DEV_CHAIN_IDS.includes(identity.chainId)) {
     const recent = Array.from({ length: Math.min(number, RECENT_BLOCKS) }, (_, i) => number - i)
     // Mining on demand puts each transaction in a block of its own.
-    const singles = recent.filter((each) => snapshot.transactionHashes(each)?.length === 1)
+    const singles = recent.filter((each) => snapshot.transactionHashes(each)?.length === HASH_BYTES)
     if (2 * singles.length >= recent.length) return { headTimestampMs, kind: 'onDemand' }
     // Only a timer spaces all blocks exactly alike.
     const times = recent.flatMap((each) => snapshot.header(each)?.timestamp ?? [])
