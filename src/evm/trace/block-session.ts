@@ -54,20 +54,28 @@ export function replayBlock<T>(replay: Replay, run: (next: NextTransaction) => T
 
 /**
  * Replays the transactions before `index` and returns the resulting state with their changes and the number of
- * their logs, or a failure if state is missing.
+ * their logs, or a failure if state is missing. An invalid transaction is skipped, and sets `hasInvalid`.
  *
  * @param index `end` replays all, followed by the system calls that collect requests (EIP-7685)
  */
 export function stateBeforeTransaction(
   replay: Replay,
   index: number | 'end',
-): { readonly view: StateView; readonly changes: StateChanges; readonly logs: number } | Failure {
+):
+  | {
+      readonly view: StateView
+      readonly changes: StateChanges
+      readonly logs: number
+      readonly hasInvalid: boolean
+    }
+  | Failure {
   const { rules, pace } = replay
   const view = startState(replay)
   const evm = threadEvm()
   let failure = begin(evm, { ...replay, view })
   let isComplete = false
   let logs = 0
+  let hasInvalid = false
   try {
     const next = inOrder(evm, replay)
     const count = index === 'end' ? replay.block.transactions.length : index
@@ -75,6 +83,7 @@ export function stateBeforeTransaction(
       pace()
       const outcome = next()
       if ('logs' in outcome) logs += outcome.logs.length
+      hasInvalid ||= outcome.kind === 'invalid'
       if (outcome.kind === 'missing') failure = { reason: 'missing state', missing: outcome.keys }
     }
     if (index === 'end' && failure === undefined && isActive(rules, 'prague')) {
@@ -89,7 +98,7 @@ export function stateBeforeTransaction(
   const state = new StagedState(view)
   const changes = changesFrom(evm.finish(), view, rules)
   state.apply(changes)
-  return { view: state, changes, logs }
+  return { view: state, changes, logs, hasInvalid }
 }
 
 /** Returns the parent's state, with the irregular state change of the DAO fork if this is its block. */

@@ -69,7 +69,7 @@ function callsFor(block: string, hash: string, index: number): Record<string, re
   }
 }
 
-/** Stores a block of `length` transactions, each with a sender and a log of its own. */
+/** Stores a block of about `length` transactions, each with a sender and a log of its own. */
 function openBlock(length: number) {
   const builder = createChainBuilder({
     accounts: Array.from({ length }, (_, i) => ({
@@ -81,8 +81,14 @@ function openBlock(length: number) {
   const logs = Array.from({ length }, (_, i) => [
     { address: makeAddress(i), topics: [], data: new Uint8Array(0) },
   ])
-  const frame = builder.next({ logs, ommers: [header] })
-  const hash = toHex(frame.block.transactions.at(-2)?.hash as Uint8Array)
+  const { block, receipts, ...built } = builder.next({ logs, ommers: [header] })
+  // The builder's first transaction has too little gas to run.
+  const frame = {
+    ...built,
+    block: { ...block, transactions: block.transactions.slice(1), senders: block.senders.slice(1) },
+    receipts: receipts.slice(1),
+  }
+  const hash = toHex(frame.block.transactions.at(-1)?.hash as Uint8Array)
   const calls = callsFor(frame.block.header.hash, hash, length - 2)
 
   let rows = 0

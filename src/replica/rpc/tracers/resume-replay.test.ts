@@ -71,6 +71,16 @@ test('resumeReplay caches nothing of a step in which a read throws or finds a ke
     }
 })
 
+test('a resumed replay fails at an invalid transaction, as one from the start does', () => {
+  const [valid, context] = [drawReplay('osaka'), createContext()]
+  const senders = valid.block.senders.with(STEP_TRANSACTIONS + 1, address(7))
+  const replay = { ...valid, block: { ...valid.block, senders } }
+  resumeReplay(context, replay, LAST)
+  const resumed = resumeReplay(context, replay, LAST)
+  assert.equal(resumed.startIndex, STEP_TRANSACTIONS)
+  assert.throws(() => tracesOf(resumed, LAST), /tracing failed/)
+})
+
 function createContext() {
   const cache = createResultCache(1e6, createMeterRegistry())
   return {

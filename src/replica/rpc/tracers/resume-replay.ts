@@ -59,9 +59,10 @@ export function resumeReplay(
     const bytes = cache.get(`step ${to} ${hash}`, () => {
       const step = stateBeforeTransaction(resumed, to)
       context.snapshot.pageCache.endIfMissed()
-      return 'reason' in step ? undefined : encodeStep(step)
+      if ('reason' in step) throw missingState(context)
+      return step.hasInvalid ? undefined : encodeStep(step)
     })
-    if (bytes === undefined) throw missingState(context)
+    if (bytes === undefined) break // a trace must meet the invalid transaction, and fail
     const { changes, logs } = decodeStep(bytes)
     for (const { address } of changes.accounts) changed.push(address)
     view.apply(changes)
