@@ -71,6 +71,16 @@ test('resumeReplay caches nothing of a step in which a read throws or finds a ke
     }
 })
 
+test('a resumed replay fails at an invalid transaction, as one from the start does', () => {
+  const [valid, context] = [drawReplay('osaka'), createContext()]
+  const senders = valid.block.senders.with(STEP_TRANSACTIONS + 1, address(7))
+  const replay = { ...valid, block: { ...valid.block, senders } }
+  resumeReplay(context, replay, LAST)
+  const resumed = resumeReplay(context, replay, LAST)
+  assert.equal(resumed.startIndex, STEP_TRANSACTIONS)
+  assert.throws(() => tracesOf(resumed, LAST), /tracing failed/)
+})
+
 function createContext() {
   const cache = createResultCache(1e6, createMeterRegistry())
   return {
@@ -82,7 +92,7 @@ function createContext() {
 }
 
 /** Draws a block that calls the accounts above and an absent one, creates contracts and calls those. */
-function drawReplay(fork: Fork): Omit<Replay, 'pace'> {
+function drawReplay(fork: Fork): Replay {
   const [world, prng, from] = [createWorld(ACCOUNTS, fork), createPrng(fork), address(1)]
   const targets = [2, 3, 4, 5, 6, 7].map(address)
   const drawn = Array.from({ length: LAST + 1 }, (_, nonce): WorldTransaction => {
@@ -103,7 +113,7 @@ function drawReplay(fork: Fork): Omit<Replay, 'pace'> {
     type: 0 as const,
     gasPrice: 2n * 10n ** 9n,
   }))
-  return { rules: world.rules, view: world.view, block: { ...block, transactions } }
+  return { rules: world.rules, view: world.view, pace: unpaced, block: { ...block, transactions } }
 }
 
 function failingAt(reads: number, view: StateView, fail: () => Lookup): StateView {
