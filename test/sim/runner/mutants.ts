@@ -704,9 +704,9 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'one block in four does not update existing trie rows',
     file: 'src/store/trie/block-trie.ts',
-    find: `    ...rowsWithoutHistory(tx),
+    find: `    ...rowsWithoutHistory(tx, pageCache),
     changed:`,
-    replace: `    ...rowsWithoutHistory(tx),
+    replace: `    ...rowsWithoutHistory(tx, pageCache),
     put: (key, row) => {
       if (number % 4 !== 2 || tx.get('trie', key) === undefined) tx.put('trie', key, row)
     },
@@ -717,9 +717,9 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'deleted trie rows stay in the store',
     file: 'src/store/trie/block-trie.ts',
-    find: `    ...rowsWithoutHistory(tx),
+    find: `    ...rowsWithoutHistory(tx, pageCache),
     changed:`,
-    replace: `    ...rowsWithoutHistory(tx),
+    replace: `    ...rowsWithoutHistory(tx, pageCache),
     remove: () => {},
     changed:`,
     caughtBy: ['bug', 'P2', 'P5'],

@@ -52,8 +52,8 @@ export const stateSyncMutants: readonly TestedMutant[] = [
   {
     name: 'state-sync: a range is accepted without its contract code',
     file: 'src/replica/state-sync/syncer.ts',
-    find: '      await fetchCodes(range, source, copy)\n',
-    replace: '',
+    find: '[fetchCodes(range, source, copy),',
+    replace: '[undefined,',
     test: [TESTS, 'through kills'],
   },
   {

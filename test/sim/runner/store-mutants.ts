@@ -24,7 +24,7 @@ export const storeMutants: readonly TestedMutant[] = [
   {
     name: 'store: rule 2: diff layers are dropped after the first merge step',
     file: 'src/store/diff-layers/merge.ts',
-    find: 'merge: change && { to, next: change.key } }\n  if (change === undefined) for',
+    find: 'merge: rest && { to, next: rest.key } }\n  if (rest === undefined) for',
     replace: 'merge: undefined }\n  for',
     test: FULL_STATE,
   },
@@ -80,8 +80,8 @@ export const storeMutants: readonly TestedMutant[] = [
   {
     name: 'store: rule 9: a step merges the whole run',
     file: 'src/store/diff-layers/merge.ts',
-    find: ' && history.all.length < changesMax',
-    replace: '',
+    find: 'takeChanges(sorted, changesMax)',
+    replace: 'takeChanges(sorted, Infinity)',
     test: [TESTS, 'idle merge step'],
   },
   {
