@@ -218,7 +218,7 @@ async function fillOptions(
  * Fetches the genesis from another member into the data directory, unless it is already there, and returns
  * its path.
  */
-async function downloadGenesis(
+export async function downloadGenesis(
   { dataPath, hash }: { readonly dataPath: string; readonly hash: string },
   member: Member,
   runtime: Runtime,

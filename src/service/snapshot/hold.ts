@@ -94,7 +94,8 @@ export function watchHolds(
   return () => hold && (hold.text === '' ? 'base' : 'localLayer')
 }
 
-async function readHold(file: string): Promise<string | undefined> {
+/** Returns the text of a hold file, or undefined if it is missing, expired or damaged. */
+export async function readHold(file: string): Promise<string | undefined> {
   if (!existsSync(file) || Date.now() - (await stat(file)).mtimeMs > TTL_MS) return undefined
   return decodeChecked(await readFile(file))
 }

@@ -1,13 +1,14 @@
 /** The kinds of file of docs/internals/files.md, each written and read by the code that does so in production. */
 import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
-import { readFileSync, writeFileSync } from 'node:fs'
+import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { openDataDir } from '#control/server/disk/data-dir.ts'
 import { defaultSettings } from '#control/server/settings.ts'
 import { entryData, Store } from '#control/server/store/store.ts'
 import { loadOrCreateNodeKey } from '#devp2p/rlpx/node-key.ts'
 import { openHardState } from '#gateway/group/hard-state.ts'
+import { genesisHashOf } from '#gossip/tasks/genesis.ts'
 import { silent } from '#io/logger.ts'
 import { collectBody } from '#io/net/http.ts'
 import { checksum } from '#io/node/checksum/crc32c.ts'
@@ -33,6 +34,8 @@ import { resolveId } from '#runtime/member-id.ts'
 import { openSpools } from '#runtime/spools.ts'
 import { openControlCache } from '#service/control/open.ts'
 import { openMemberCache } from '#service/gossip/member-cache.ts'
+import { downloadGenesis } from '#service/gossip/replica.ts'
+import { holdReplica, readHold } from '#service/snapshot/hold.ts'
 import { backUpClient, restoreClient } from '#service/snapshot/client-files.ts'
 import { chunksOf, framesOf, putSegment } from '#snapshot/repository/history.ts'
 import { Repository } from '#snapshot/repository/repository.ts'
@@ -199,6 +202,27 @@ async function unlessReplaced(path: string, load: () => unknown): Promise<unknow
   return value
 }
 
+const hold: Fixture = {
+  async create(dir) {
+    await using scope = openScope('create')
+    await holdReplica(dir, scope)(1_234_567)
+    cpSync(join(dir, 'snapshot.hold'), join(dir, 'kept.hold'))
+  },
+  open: (dir) => [async () => (await readHold(join(dir, 'kept.hold'))) ?? assert.fail()],
+}
+
+const GENESIS = JSON.stringify({ extraData: toHex(bytesOf(1, 5_000)) })
+/** Fetching the genesis again fails here, since there are no other members. */
+const genesis: Fixture = {
+  create: (dir) => writeFileSync(join(dir, 'fetched-genesis.json'), GENESIS),
+  open: (dataPath) => [
+    async () =>
+      readFileSync(
+        await downloadGenesis({ dataPath, hash: genesisHashOf(GENESIS) }, {} as never, {} as never),
+      ),
+  ],
+}
+
 const staleLock: Fixture = {
   create(dir) {
     const path = join(dir, 'writer.lock')
@@ -222,6 +246,7 @@ const spool: Fixture = {
   },
   open: (dir) => [
     ...range(17).map((i) => () => spoolsOf(dir).readAt(recall(dir), i * 5_000, 5_000)),
+    () => spoolsOf(dir).readAll(recall(dir)),
     () => collectBody({ body: spoolsOf(dir).read(recall(dir)) }),
   ],
 }
@@ -299,6 +324,15 @@ const backup: Fixture = {
   ],
 }
 
+const interruptedRestore: Fixture = {
+  async create(dir) {
+    await backup.create(dir)
+    for (const restore of await backup.open(dir, openScope('create'))) await restore()
+    writeFileSync(join(dir, 'restored', '.drover-is-restoring'), 'data')
+  },
+  open: backup.open,
+}
+
 const openStore = (path: string) =>
   openLmdb({ path, mode: 'writer', durable: false, access: 'random', mapBytes: 16 << 20 })
 
@@ -374,6 +408,9 @@ export const KINDS: readonly (readonly [
   ['snapshot manifest', snapshot, 'manifests/*'],
   ['snapshot history', history, 'chunks/*'],
   ['node backup', backup, '{chunks,clients}/*'],
+  ['interrupted restore', interruptedRestore, 'restored/{data,.drover-is-restoring}'],
+  ['snapshot hold', hold, 'kept.hold'],
+  ['fetched genesis', genesis, 'fetched-genesis.json'],
   ['LMDB lock', closedStore, 'lock.mdb'],
   // Stores hold nearly all data, so they get more turns.
   ...range(4).map(() => ['LMDB store', closedStore, 'data.mdb'] as const),
