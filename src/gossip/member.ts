@@ -292,7 +292,10 @@ export class Member {
   /** Resumes regular ticks. */
   #wake(): void {
     this.#activeUntilMs = this.taskDeps.clock.nowMs() + ACTIVE_MS
-    if (this.#isIdle) this.#schedule()
+    if (!this.#isIdle) return
+    this.#isIdle = false
+    this.#timer.cancel()
+    this.#timer = this.taskDeps.clock.after(0, () => this.#tick()) // a keep-alive may be due
   }
 
   #schedule(): void {

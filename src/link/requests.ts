@@ -112,7 +112,7 @@ export interface RequestDeps {
   readonly chunks: BufferPool
   /** Under memory pressure, a response that would have to be buffered resolves as `overloaded`. */
   readonly memory?: MemoryGuard | undefined
-  /** Called when a request has become slow, and before one is sent that causes a backlog. */
+  /** Called when a request has become slow or must be repeated, and before one is sent that causes a backlog. */
   readonly onWaiting?: (waitedMs: number) => void
 }
 
@@ -245,6 +245,8 @@ export class PendingRequests {
     if (request === undefined) return
     this.#pending.delete(id)
     if (request.onAbort !== undefined) request.caller.signal.removeEventListener('abort', request.onAbort)
+    // The member's next status decides where it goes, for example if its node has just gone down.
+    if (outcome.kind !== 'response' || outcome.response.items[0]?.kind === 'retry') this.#deps.onWaiting?.(0)
     request.settle(outcome)
   }
 

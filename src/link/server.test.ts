@@ -9,6 +9,7 @@ import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
+import type { ResponseItem } from '#rpc/response.ts'
 import { type LinkOptions, openLink, type Status } from './client.ts'
 import { startLinkServer } from './server.ts'
 import type { StatusListener } from './server-deps.ts'
@@ -25,7 +26,8 @@ const STATUS: Status = {
   client: { state: 'connected', number: 0, behind: 0 },
 }
 
-async function rig(secret = 'sesame') {
+async function rig(secret = 'sesame', item: ResponseItem = { kind: 'responded', json: '1' }) {
+  const waits: number[] = []
   const clock = createVirtualClock()
   const transport = createMemoryTransport(clock)
   const member = { role: 'master', cluster: 'c', chainId: 1, generation: 1, name: 'm', streams: 1 } as const
@@ -44,7 +46,7 @@ async function rig(secret = 'sesame') {
         changed = take
         return () => {}
       },
-      forward: () => ({ batch: false, items: [{ kind: 'responded', json: '1' }] }),
+      forward: () => ({ batch: false, items: [item] }),
     },
   )
   const link = async (given: string | undefined = secret, role: LinkOptions['role'] = 'gateway') => {
@@ -58,13 +60,14 @@ async function rig(secret = 'sesame') {
         onOpen() {},
         onStatus: () => void statuses[role]++,
         onFeedEnd() {},
+        onWaiting: (ms) => void waits.push(ms),
       },
     )
     opened.catch(() => {})
     await clock.advance(10)
     return opened
   }
-  return { clock, link, statuses, change: changed }
+  return { clock, link, statuses, waits, change: changed }
 }
 
 test('a link server with a secret rejects callers without that secret', async () => {
@@ -89,6 +92,15 @@ test('a link server sends heartbeats at the pace of each caller, and each change
   change('position')
   await clock.advance(10)
   assert.deepEqual(statuses, { gateway: 32, operator: 7 })
+})
+
+test('a call that the node has lost counts as waiting, however soon that is known', async () => {
+  for (const item of [undefined, { kind: 'retry', cause: 'lost', json: '1' }] as const) {
+    const { link, clock, waits } = await rig(undefined, item)
+    void (await link()).request({ body: utf8('{}'), deadlineMs: 100 }, new AbortController())
+    await clock.advance(10)
+    assert.deepEqual(waits, item ? [0] : [])
+  }
 })
 
 test('a link with the previous release stays at the fast pace', async (t) => {

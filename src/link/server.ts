@@ -19,7 +19,7 @@ import type { LinkServerOptions, LinkServerDeps } from './server-deps.ts'
 
 /** Concurrent state sync connections; further ones are closed, and their members retry. */
 const STATE_CONNECTIONS_MAX = 32
-/** A heartbeat that is this late shows a stall. No gateway takes a shorter delay for silence. */
+/** A heartbeat that is this late shows a stall. Between two slow ones, a short stall goes unnoticed. */
 const STALL_MS = 2 * STATUS_INTERVAL_MS.fast
 const LINKS_MAX = linkServerLimits.linksMax.value
 

@@ -36,11 +36,11 @@ const MEASURE_MS = 4_000
 /** Allows for the network's delay, which also extends the timeout. */
 const EVICTION_MS_MAX = STATUS_TIMEOUT_MS.min + 20
 
-async function startIdleCluster() {
+async function startIdleCluster(replicas?: number) {
   const world = createWorld(1, 'full')
   const { runUntil } = createRunner(world, createDriver())
   const { cluster, network } = createSimulation(
-    { ...defaultOptions, scenario: 'zones', roundTripMs: 0 },
+    { ...defaultOptions, scenario: 'zones', roundTripMs: 0, replicas },
     world,
   )
   const nowMs = () => world.scheduler.nowMs()
@@ -109,6 +109,27 @@ test('an idle gateway evicts a paused replica once a slow heartbeat is overdue',
     await run(1_810)
   }
   assert.equal(world.violation(), undefined)
+})
+
+test('a request is not blamed for two replicas that froze between slow heartbeats', async () => {
+  const { world, cluster, network, nowMs, run } = await startIdleCluster(3)
+  const gateway = cluster.gateways[0]?.name ?? ''
+  assert.ok(cluster.replicas.length > 2)
+  for (const [i, spared] of cluster.replicas.entries()) {
+    await run(8_400 - (nowMs() % STATUS_INTERVAL_MS.slow))
+    const frozen = cluster.replicas.filter((replica) => replica !== spared)
+    for (const { process } of frozen) process.pause()
+    let isServed = false
+    new SimProcess(`caller-${i}`, world, async (caller) => {
+      const query = { kind: 'balance', address: toHex(sender(i)), selector: 'latest' } as const
+      await sendBatch(caller, { network, nowMs }, [query], { minBlock: 0, isInBurst: false, gateway })
+      isServed = true
+      await caller.clock.sleep(60_000)
+    }).start()
+    await run(2 * EVICTION_MS_MAX)
+    assert.ok(isServed, `replica ${i}`)
+    for (const { process } of frozen) process.resume()
+  }
 })
 
 test('one request makes an idle gateway evict all paused replicas within the status timeout', async () => {

@@ -151,7 +151,9 @@ export class ReplicaSources {
   #noteSilence(link: Link, sentMs: number): void {
     this.#silentGroup = link.group
     const last = link.lastStatus()
-    if (sentMs - silentSinceMs(link) <= 2 * STATUS_INTERVAL_MS.fast) this.silences.push({ link, last })
+    // Slow heartbeats leave open when the first silence began. Any other live replica has sent a status since.
+    const sinceMs = this.silences.length === 0 ? silentSinceMs(link) : (last?.atMs ?? sentMs)
+    if (sentMs - sinceMs <= 2 * STATUS_INTERVAL_MS.fast) this.silences.push({ link, last })
   }
 }
 

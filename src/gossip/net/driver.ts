@@ -63,6 +63,7 @@ export class GossipDriver {
   #ids = 0
   #tickedMs = -Infinity
   #intervalMs = TICK_MS
+  #timeout: Timer | undefined
   #ticksIsolated = 0
   #ticksToCycle: number
   #timer: Timer | undefined
@@ -99,6 +100,7 @@ export class GossipDriver {
 
   markActive(peer: string): void {
     if (this.#silentTicks.has(peer)) this.#silentTicks.set(peer, -this.ticksPassed())
+    if (this.#untilTimeoutMs() >= this.#intervalMs) this.#timeout?.cancel()
   }
 
   lost(peer: string): void {
@@ -122,9 +124,18 @@ export class GossipDriver {
       silences.every(
         ([peer, ticks]) => ticks * TICK_MS < IDLE_TICK_MS + JITTER_MS && links.allowsIdling(peer),
       )
-    const leftMs = TICK_MS * Math.min(...silences.map(([peer, ticks]) => this.#silentTicksMax(peer) - ticks))
     this.#intervalMs = isIdle ? IDLE_TICK_MS : TICK_MS
-    return leftMs < TICK_MS ? clock.after(Math.ceil(leftMs), tick) : onTick(clock, this.#intervalMs, tick)
+    const leftMs = this.#untilTimeoutMs()
+    this.#timeout = leftMs < this.#intervalMs ? clock.after(Math.ceil(leftMs), tick) : undefined
+    const timers = [onTick(clock, this.#intervalMs, tick), this.#timeout]
+    return { cancel: () => timers.forEach((timer) => timer?.cancel()) }
+  }
+
+  /** Returns the time from the last tick until the first neighbour times out. */
+  #untilTimeoutMs(): number {
+    return (
+      TICK_MS * Math.min(...[...this.#silentTicks].map(([peer, ticks]) => this.#silentTicksMax(peer) - ticks))
+    )
   }
 
   tick(ticks: number): void {

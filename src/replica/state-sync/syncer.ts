@@ -40,9 +40,9 @@ const COMPLETE_POLL_INTERVAL_MS = 1_000
 const UNCHANGED_MS_MAX = 10_000
 
 export interface StateSyncerDeps {
-  /** Must have caught up with its feed. It reads the synced state from `copy`. */
   /** Changes with each block and each condition of the replica. */
   readonly version?: () => string
+  /** Must have caught up with its feed. It reads the synced state from `copy`. */
   readonly store: Pick<Store, 'snapshot'>
   /** The database of the synced state. */
   readonly copy: KeyValue

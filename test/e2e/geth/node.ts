@@ -54,6 +54,7 @@ export class GethNode {
 
   constructor(settings: NodeSettings) {
     this.settings = settings
+    process.setMaxListeners(process.getMaxListeners() + 1)
     process.once('exit', () => this.#process?.kill('SIGKILL')) // a test that dies leaves no geth behind
   }
 

@@ -215,7 +215,7 @@ for (const [name, requests, tables] of [
 
 test('cold reads overlap at a head that a reorg has removed', async () => {
   const first = refOf(frames[0]?.block.header ?? assert.fail())
-  const head = { head: refOf(removed.block.header), safe: first, finalized: first }
+  const head = { position: 0, head: refOf(removed.block.header), safe: first, finalized: first }
   const calls = [call('sum', 60), ...balances]
   // A longer call is left to the gateway, which repeats it at the new head.
   const inOneSlice = { sliceMs: 10 }
