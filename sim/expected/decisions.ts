@@ -150,12 +150,9 @@ class ReferenceForkChoice {
     producer.parts = isNext ? { digest, received: index + 1 } : undefined
     if (index === 0 || producer.parts?.received === count) this.#compare(id, part)
     if (producer.parts?.received !== count || this.#isRefused(part)) return
-    const block = this.#block(part.block.hash)
-    if (part.level === 'healing' && this.#dispute === undefined && this.#isReplaceable(block))
-      this.#void(block)
     const key = part.block.hash + part.deltaHash
     if (!this.completedAt.has(key)) this.completedAt.set(key, position)
-    this.#complete(block, part)
+    this.#complete(this.#block(part.block.hash), part)
   }
 
   /** Applies the rules for frames in and after a gap that is healed. */
@@ -166,20 +163,7 @@ class ReferenceForkChoice {
     if (!isHealFrame(level))
       return this.#healingTo >= floor && (!hasParent || block.number <= this.#healingTo + 1)
     const hasChild = [...this.#completeBlocks].some(({ parent }) => parent === block)
-    return (
-      !hasParent || block.number <= floor || (level === 'healing' && hasChild && !this.#isReplaceable(block))
-    )
-  }
-
-  #isReplaceable(block: BuiltBlock): boolean {
-    return (this.#deltas.get(block)?.level ?? 'healing') !== 'healing' && this.#lacksVotes(block)
-  }
-
-  #void(block: BuiltBlock): void {
-    this.#completeBlocks.delete(block)
-    this.#deltas.delete(block)
-    for (const key of this.completedAt.keys()) if (key.startsWith(block.hash)) this.completedAt.delete(key)
-    for (const child of this.#completeBlocks) if (child.parent === block) this.#void(child)
+    return !hasParent || block.number <= floor || (level === 'healing' && hasChild)
   }
 
   #vote({ block, deltaHash, level }: CheckedBlock, client: string | undefined): void {

@@ -58,8 +58,6 @@ export type FeedEffect =
   | { readonly kind: 'finalityMoved'; readonly safe: BlockRef; readonly finalized: BlockRef }
   /** These non-canonical frames can no longer become canonical. */
   | { readonly kind: 'sideDropped'; readonly blocks: readonly BlockRef[] }
-  /** These frames were never canonical, and give way to those that heal a gap. Their blocks may get new ones. */
-  | { readonly kind: 'sideVoided'; readonly blocks: readonly BlockRef[] }
   /**
    * The feed continues at a newer base after a gap. All earlier blocks, frames and parts are void, and all
    * local state is stale.

@@ -4,7 +4,6 @@
  * Invariant: no ordinary frame has a parent of level `healing`. Its delta would be applied to a state that is not
  * the one from which it was derived.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
 import { isHealFrame } from '#chain/block/frame.ts'
 import type { CompleteFrame } from './effects.ts'
 import type { FeedState } from './machine-state.ts'
@@ -20,23 +19,9 @@ export function fitsParent(
   const hasParent = tree.hasCompleteFrame({ number: block.number - 1, hash: parent }, voidFrom)
   if (isHealFrame(level)) {
     if (state.startBlockNumber === null || !hasParent) return false
-    return (
-      level === 'healed' ||
-      isReplaceable(state, block) ||
-      tree.side().every((side) => side.parent !== block.hash)
-    )
+    return level === 'healed' || tree.side().every((side) => side.parent !== block.hash)
   }
   if (healingTo < sideBlocksRetainedAbove(floor.number, highest)) return true
   // A parent that is still missing might be needed for healing.
   return hasParent && block.number - 1 > healingTo
-}
-
-/**
- * Checks whether a `healing` frame would replace the block's frame, and void its descendants. The missing votes for
- * that frame need a state which the nodes may have pruned.
- */
-export function isReplaceable({ firstFrames }: FeedState, block: BlockRef): boolean {
-  return firstFrames.some(
-    ({ hash, level, votes }) => hash === block.hash && level !== 'healing' && votes !== undefined,
-  )
 }

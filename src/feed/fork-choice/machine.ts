@@ -11,7 +11,6 @@ import { dropUnfinished, addPart } from '#feed/records/assembly.ts'
 import { type MachineState, applyRebase, initialState, mayRebase } from './base.ts'
 import type { Alarm, Dispute, FeedEffect } from './effects.ts'
 import { DOWN_AFTER_HEARTBEATS, evaluateHeadEvent, parkedEvents } from './head-selection.ts'
-import { isReplaceable } from './healing.ts'
 import { decodeState, encodeState, type FeedState, type ProducerState } from './machine-state.ts'
 import { publishingOrder, ranking } from './ranking.ts'
 import type { FeedRecord, Fence } from '#feed/records/records.ts'
@@ -92,8 +91,6 @@ export interface FeedMachine {
   /** The level of a recent block's accepted frame. */
   levelOf(hash: BlockHash): Level | undefined
   hasCompleteFrame(block: BlockRef): boolean
-  /** True if a `healing` frame would replace the block's frame. */
-  isReplaceable(block: BlockRef): boolean
   isFenced(id: string): boolean
   /** Returns the ids of the fenced masters. */
   fenced(): readonly string[]
@@ -187,7 +184,6 @@ function machine(restored: MachineState | undefined): FeedMachine {
     healingTo: () => current?.state.healingTo ?? -1,
     levelOf: (hash) => current?.state.firstFrames.find((first) => first.hash === hash)?.level,
     hasCompleteFrame: (block) => current?.tree.hasCompleteFrame(block, current.state.voidFrom) === true,
-    isReplaceable: (block) => current !== undefined && isReplaceable(current.state, block),
     voidFrom: () => current?.state.voidFrom,
     isFenced: (id) => current !== undefined && isFenced(current.state, id),
     fenced: () => current?.state.fenced.map(({ master }) => master) ?? [],

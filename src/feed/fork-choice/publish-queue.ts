@@ -83,7 +83,7 @@ export interface PublishContext {
    */
   readonly openSinceMs: number
   /** See {@link CompleteFrames.needs}. */
-  readonly needs: (block: BlockRef, deltaHash: Hex, level?: Level) => boolean
+  readonly needs: (block: BlockRef, deltaHash: Hex) => boolean
 }
 
 export type PublishAction<F extends ProvenFrame> =
@@ -181,7 +181,7 @@ export class PublishQueue<F extends ProvenFrame> {
     assert(this.#appending === 0, 'frames must not be dropped during an append')
     const before = this.#items.length
     this.#items = this.#items.filter(
-      (item) => item.kind === 'head' || needs(item.frame.block, item.frame.deltaHash, item.frame.level),
+      (item) => item.kind === 'head' || needs(item.frame.block, item.frame.deltaHash),
     )
     this.#unconfirmed = this.#unconfirmed.filter(({ block, deltaHash }) => needs(block, deltaHash))
     return before - this.#items.length

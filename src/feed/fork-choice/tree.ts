@@ -121,13 +121,6 @@ export class BlockTree {
     return dropped
   }
 
-  /** Forgets a side block and its descendants, and returns them. */
-  dropBranch(root: BlockRef): BlockRef[] {
-    if (!this.#side.delete(root.hash)) return []
-    const children = this.side().filter(({ parent }) => parent === root.hash)
-    return [root, ...children.flatMap(({ block }) => this.dropBranch(block))]
-  }
-
   /** Forgets all blocks. The chain begins at `base` now. */
   restart(base: BlockRef): void {
     this.#canonical.clear()

@@ -1,14 +1,14 @@
 /**
  * Assembles frames from their parts. Each producer has at most one unfinished frame, and the first complete
- * frame of a block wins, unless healing replaces it.
+ * frame of a block wins.
  */
 import { sameBlock } from '#chain/block/block-ref.ts'
-import { detectDispute, forgetFirstFrames, recordFirstFrame } from '#feed/fork-choice/disputes/disputes.ts'
+import { detectDispute, recordFirstFrame } from '#feed/fork-choice/disputes/disputes.ts'
 import type { FeedEffect, CompleteFrame } from '#feed/fork-choice/effects.ts'
 import type { FeedState, ProducerState } from '#feed/fork-choice/machine-state.ts'
 import type { FramePart } from './records.ts'
 import { type BlockTree, sideBlocksRetainedAbove } from '#feed/fork-choice/tree.ts'
-import { fitsParent, isReplaceable } from '#feed/fork-choice/healing.ts'
+import { fitsParent } from '#feed/fork-choice/healing.ts'
 
 /** Processes one part. If the effects contain `frameComplete`, the frame is already in the tree. */
 export function addPart(
@@ -57,8 +57,7 @@ function isWanted(state: FeedState, tree: BlockTree, frame: Omit<CompleteFrame, 
   if (state.dispute !== undefined) return false // the fence that ends it would make the frame void
   return (
     block.number > sideBlocksRetainedAbove(state.floor.number, state.highest) &&
-    (!tree.hasCompleteFrame(block, state.voidFrom) ||
-      (frame.level === 'healing' && isReplaceable(state, block))) &&
+    !tree.hasCompleteFrame(block, state.voidFrom) &&
     fitsParent(state, tree, frame)
   )
 }
@@ -77,13 +76,8 @@ function complete(
   producer.unfinished = undefined
   const { received: _received, count: _count, ...rest } = unfinished
   const frame: CompleteFrame = { ...rest, producer: id }
-  const blocks = tree.dropBranch(frame.block)
-  forgetFirstFrames(state, blocks)
   tree.add({ block: frame.block, parent: frame.parent })
   recordFirstFrame(state, frame)
   if (frame.level === 'healing') state.healingTo = Math.max(state.healingTo ?? 0, frame.block.number)
-  return [
-    ...(blocks.length > 0 ? [{ kind: 'sideVoided', blocks } as const] : []),
-    { kind: 'frameComplete', frame },
-  ]
+  return [{ kind: 'frameComplete', frame }]
 }

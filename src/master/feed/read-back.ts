@@ -8,7 +8,6 @@
  * process with the same id.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import type { Level } from '#chain/block/frame.ts'
 import type { FeedRecords, RulesRecord } from '#chain/fork/trust.ts'
 import { assert } from '#lib/assert.ts'
 import { bigintFrom, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#lib/bytes.ts'
@@ -373,8 +372,8 @@ export class ReadBack {
   }
 
   /** Returns whether the feed lacks a complete frame of this block and delta, and would still accept one. */
-  needs(block: BlockRef, deltaHash: Hex, level?: Level): boolean {
-    return this.#frames.needs(block, deltaHash) || (level === 'healing' && this.#machine.isReplaceable(block))
+  needs(block: BlockRef, deltaHash: Hex): boolean {
+    return this.#frames.needs(block, deltaHash)
   }
 
   hasCompleteFrame(hash: BlockHash): boolean {
@@ -409,9 +408,6 @@ export class ReadBack {
         break
       case 'frameComplete':
         if (this.#isFilling(effect.frame.producer)) this.#progress++
-        break
-      case 'sideVoided':
-        for (const { hash } of effect.blocks) this.#frames.forget(hash)
         break
       case 'fenced':
         this.#frames.keepOnly(this.canonical())

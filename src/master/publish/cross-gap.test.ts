@@ -5,11 +5,11 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import { createPrng } from '#lib/prng.ts'
 import { silent } from '#io/logger.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import type { FramePart, Generation, RecordBody } from '#feed/records/records.ts'
+import type { Generation, RecordBody } from '#feed/records/records.ts'
 import { History, refNamed } from '#feed/fork-choice/testing/history.ts'
 import type { AdvanceResult, Walker } from '#master/client/chain-walker.ts'
 import { ReadBack } from '#master/feed/read-back.ts'
-import { decodeRecord, encodeRecord } from '#feed/codec/record.ts'
+import { encodeRecord } from '#feed/codec/record.ts'
 import { crossGaps, type CrossGapDeps } from './cross-gap.ts'
 import { Fault } from '#lib/fault.ts'
 
@@ -284,22 +284,6 @@ test('crossGaps reports healing during and between steps, but not once it has st
   assert.deepEqual(await reportsOf(), [true, true, false])
   assert.deepEqual(await reportsOf('peer/no-snap'), [true, false, false])
   assert.deepEqual(await reportsOf('peer/no-snap'), [false, false, false])
-})
-
-test('a master publishes a healing frame over an unconfirmed one with the same delta, and voided frames again', () => {
-  const { read, readBack } = masterAfter(
-    'generation m1 quorum=2 base=14',
-    'frame m1 15 14 delta=a',
-    'frame m1 16 15 delta=a',
-  )
-  const { deltaHash } = decodeRecord(readBack.last()?.bytes as Uint8Array).body as FramePart
-  const needed = () => [
-    readBack.needs(refNamed('15'), deltaHash, 'healing'),
-    readBack.needs(refNamed('16'), deltaHash, 'healed'),
-  ]
-  assert.deepEqual(needed(), [true, false])
-  read('frame m2 15 14 delta=a level=healing')
-  assert.deepEqual(needed(), [false, true])
 })
 
 test('crossGaps reports healing while it waits for its local store, until the state timeout', async () => {

@@ -108,12 +108,6 @@ function healerOf(roots: readonly Uint8Array[], { storeHead = 0, proposed = '', 
   )
 }
 
-test('a master heals on if the node has pruned the state that would confirm a healed frame', async () => {
-  const step = healerOf([keccak256(EMPTY), EMPTY, EMPTY, EMPTY], { proposed: 'healed' })
-  await assert.rejects(step(), { code: 'master/changes-incomplete' })
-  assert.deepEqual(await step(), ['healing'])
-})
-
 test('a master stops republishing lost blocks at one that has got a healing frame', async () => {
   assert.deepEqual(await healerOf([EMPTY, EMPTY], { storeHead: 3 })(), ['healed', 'healed'])
   assert.deepEqual(await healerOf([EMPTY, EMPTY], { storeHead: 3, lostTo: 2 })(), ['healed'])

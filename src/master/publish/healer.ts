@@ -10,7 +10,7 @@
  * As in geth's trie healing, the trie itself records the progress. The pivot may therefore move, and any master can
  * take the next step.
  */
-import { type BlockHash, type BlockRef, describeBlock, sameBlock } from '#chain/block/block-ref.ts'
+import { type BlockRef, describeBlock, sameBlock } from '#chain/block/block-ref.ts'
 import { refOf } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
 import { type AccountDiff, deltaFromDiffs } from '#chain/delta/state-diff.ts'
@@ -80,8 +80,6 @@ export class Healer {
   #leaves: number
   #depth = PIVOT_DEPTH_MAX
   #pivot = Number.NEGATIVE_INFINITY
-  /** The last pivot whose trie the node did not serve. */
-  #unserved: BlockHash | undefined
 
   constructor(deps: HealerDeps, leavesMax = LEAVES_MAX) {
     this.#deps = deps
@@ -105,9 +103,8 @@ export class Healer {
     if (isAhead && sameBlock(parent, at.block) && (await this.#republish(at, head, signal)) > feedHead.number)
       return
     const child = await this.#fetchHeader(parent.number + 1)
-    // If masters must agree, the first frame of a block decides whether it ends the gap, unless it cannot be confirmed.
-    const level = readBack.trust().levelOf(child.hash)
-    const proposed = level === 'healed' && child.hash === this.#unserved ? undefined : level
+    // If masters must agree, the first frame of a block decides whether it ends the gap.
+    const proposed = readBack.trust().levelOf(child.hash)
     const pivot = proposed === 'healed' ? child : await this.#fetchHeader(await this.#choosePivot(position))
     // No block follows the node's head that could carry a remainder.
     const leaves = proposed === 'healed' || child.number === nodeHead ? Infinity : this.#leaves
@@ -266,7 +263,6 @@ export class Healer {
     } catch (error) {
       if (faultCode(error) === 'master/changes-too-large') this.#leaves = Math.ceil(this.#leaves / 4)
       if (faultCode(error) === 'master/changes-incomplete') {
-        this.#unserved = pivot.hash
         this.#depth >>= 2
         this.#pivot = Number.NEGATIVE_INFINITY
       }

@@ -226,7 +226,7 @@ export class Publisher {
       turn: (frame) => readBack.turn(frame),
       graceMs: this.#readBacks.graceMs(this.#deps.blockTimeMs?.()),
       openSinceMs: link.openSinceMs(),
-      needs: (...frame) => readBack.needs(...frame),
+      needs: (block, deltaHash) => readBack.needs(block, deltaHash),
     }
   }
 

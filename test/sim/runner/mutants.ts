@@ -329,7 +329,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'a frame that was read back is published again',
     file: 'src/feed/fork-choice/publish-queue.ts',
-    find: "(item) => item.kind === 'head' || needs(item.frame.block, item.frame.deltaHash, item.frame.level),",
+    find: "(item) => item.kind === 'head' || needs(item.frame.block, item.frame.deltaHash),",
     replace: "(item) => item.kind === 'head' || item.frame.bytes.length > 0,",
     caughtBy: ['P5'],
     scenario: 'calm',

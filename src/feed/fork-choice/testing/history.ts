@@ -236,8 +236,6 @@ function print(effect: FeedEffect): string {
       return `safe ${nameOf(effect.safe)} finalized ${nameOf(effect.finalized)}`
     case 'sideDropped':
       return `side dropped ${names(effect.blocks)}`
-    case 'sideVoided':
-      return `void ${names(effect.blocks)}`
     case 'rebased':
       return `rebased to ${nameOf(effect.rebase.base)}`
     case 'fenced':

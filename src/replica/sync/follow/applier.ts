@@ -296,8 +296,6 @@ export class Applier {
       case 'sideDropped':
         this.#pending.drop(effect.blocks)
         return
-      case 'sideVoided':
-        return this.#sideChain.discard(effect.blocks)
       case 'fenced':
         return this.#handleFence(effect)
       case 'alarm':

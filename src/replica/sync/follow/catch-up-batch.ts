@@ -133,10 +133,9 @@ export class CatchUpBatch {
       case 'sideDropped':
         for (const { hash } of effect.blocks) this.#frames.delete(hash)
         return this.#pending.drop(effect.blocks)
-      case 'sideVoided':
       case 'fenced':
         for (const { hash } of effect.blocks) this.#frames.delete(hash)
-        return sideChain.discard(effect.blocks, effect.kind === 'fenced' ? effect.from : undefined)
+        return sideChain.discard(effect.blocks, effect.from)
       case 'alarm': // reported in its time
       case 'finalityMoved': // read from fork choice at the end
         return

@@ -3,18 +3,17 @@ import { test } from 'node:test'
 import '#test/support/wasm.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import { fallsShortOf } from '#chain/block/decided-head.ts'
-import type { FramePart, HeadEvent, Heartbeat } from '#feed/records/records.ts'
+import type { Heartbeat } from '#feed/records/records.ts'
 import { silent } from '#io/logger.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { Feed, headAt, heartbeatAt, partsOf, stored } from '#replica/sync/testing/feed.ts'
-import { attachedFeed, feedWithGap, slotBlocks } from '#replica/sync/testing/gap.ts'
+import { feedWithGap, slotBlocks } from '#replica/sync/testing/gap.ts'
 import { openStore } from '#store/open-store.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import { inSnapshot } from '#store/store.ts'
 import { comparable, dumpTables } from '#store/testing/dump.ts'
-import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { Applier } from './applier.ts'
@@ -54,7 +53,6 @@ async function replicaOf({ chain, log }: Feed) {
     follow,
     rollbacks: sharedStatus.rollbacks,
     heads: () => inSnapshot(store, ({ heads }) => heads),
-    sideRows: () => dumpTables(kv).side,
     tables: () => comparable(dumpTables(kv)),
     /** Returns whether the records that are on the feed now suffice. */
     async rejoin(feed: RecordLog, { hasTrie = false } = {}): Promise<boolean> {
@@ -220,33 +218,6 @@ test('a store keeps a finalized gap, unless the feed now has another frame at or
     const expected = changed === 0 || changed === 1 ? [] : (await replicaOf(rest)).tables().storage
     assert.deepEqual(replica.tables().storage, expected, `frame ${changed} differs`)
   }
-})
-
-test('frames that healing has replaced leave no trace in a store, even if it rejoins the feed', async () => {
-  const chain = createChainBuilder({ number: 300 })
-  const [exact = [], other = []] = [2, 3].map((value) => slotBlocks(chain, 4, value))
-  const feedWith = async (unconfirmed: readonly Frame[]): Promise<Feed> => {
-    const feed = await attachedFeed(chain, 2)
-    await publish(feed, 'm1', unconfirmed)
-    for (const [i, { block }] of exact.slice(0, 3).entries()) {
-      const frame: Frame = { ...(other[i] as Frame), block, level: i < 2 ? 'healing' : 'healed' }
-      const checked = partsOf(frame) as FramePart[]
-      for (const client of ['m1', 'm2'])
-        await feed.publish(client, ...checked, { ...(headAt(frame, exact[0]) as HeadEvent), client, checked })
-    }
-    return feed
-  }
-  const [feed, expected] = [await feedWith(exact), await replicaOf(await feedWith([]))]
-  const rest = await truncated(feed, Infinity)
-  await feed.publish('m1', headAt(exact[2] as Frame, exact[1]))
-  await rest.publish('m2', headAt(exact[2] as Frame, exact[1]))
-  const [follower, rejoiner] = [await replicaOf(rest), await replicaOf(feed)]
-  assert.ok(await rejoiner.rejoin(rest.log))
-  for (const { heads, tables, sideRows } of [follower, rejoiner])
-    assert.deepEqual(
-      [heads().head.number, tables().storage, sideRows()],
-      [303, expected.tables().storage, expected.sideRows()],
-    )
 })
 
 test('rollbacks excuse a lower head only if the feed has been as high as the served one', async () => {

@@ -175,14 +175,6 @@ class Replay {
         return sideChain.dropParts(effect.producer)
       case 'frameComplete':
         return this.#addFrame(effect.frame)
-      case 'sideVoided':
-        // The frames that replace them may be the store's own.
-        for (const { number, hash } of this.#stored.machine.canonical()) {
-          if (!effect.blocks.some((block) => block.hash === hash)) continue
-          this.#storedChain.add(hash)
-          if (number === this.#floor) this.#hasOtherFloor = false
-        }
-        return sideChain.discard(effect.blocks)
       case 'fenced':
         if (this.#stored.machine.isFenced(effect.master)) return
         this.#voidFrom = Math.max(this.#floor + 1, Math.min(effect.from, this.#voidFrom ?? Infinity))

@@ -106,7 +106,7 @@ export class SideChainStore {
   }
 
   /** Removes void frames. New frames for the same blocks may arrive before the next commit. */
-  discard(blocks: readonly BlockRef[], from = Number.POSITIVE_INFINITY): void {
+  discard(blocks: readonly BlockRef[], from: number): void {
     this.#voidFrom = Math.min(from, this.#voidFrom ?? from)
     for (const { hash } of blocks) {
       this.#frames.delete(hash)

@@ -35,7 +35,17 @@ export async function feedWithGap(
   beforeGap?: (head: Frame) => readonly RecordBody[],
 ): Promise<{ readonly feed: Feed; readonly last: Frame; readonly young: ChainBuilder }> {
   const [old, young] = [createChainBuilder({ number: 300 }), createChainBuilder({ number: 500 })]
-  const feed = await attachedFeed(old)
+  const feed = new Feed(old)
+  const { header, config } = old.genesis
+  await feed.publish('m1', {
+    kind: 'generation',
+    chainId: config.chainId,
+    generation: 1,
+    settings: { agree: 1 },
+    genesisHash: header.hash,
+    baseStateRoot: toHex(header.stateRoot),
+    ...baseOf(old),
+  })
   const before = slotBlocks(old, 6)
   for (const frame of before.slice(0, 4))
     await feed.publish('m1', ...partsOf(frame), headAt(frame, before[0]))
@@ -46,20 +56,4 @@ export async function feedWithGap(
   const since = slotBlocks(young, 3)
   for (const frame of since) await feed.publish('m1', ...partsOf(frame), headAt(frame))
   return { feed, young, last: since[2] as Frame }
-}
-
-/** Creates a feed whose start block is the first block of a chain. */
-export async function attachedFeed(chain: ChainBuilder, agree = 1): Promise<Feed> {
-  const feed = new Feed(chain)
-  const { header, config } = chain.genesis
-  await feed.publish('m1', {
-    kind: 'generation',
-    chainId: config.chainId,
-    generation: 1,
-    settings: { agree },
-    genesisHash: header.hash,
-    baseStateRoot: toHex(header.stateRoot),
-    ...baseOf(chain),
-  })
-  return feed
 }
