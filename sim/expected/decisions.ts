@@ -95,6 +95,8 @@ class ReferenceForkChoice {
   #cluster: string | undefined
   #quorum = 1
   #healingTo = -1
+  /** The value of `#healingTo` when a `healing` frame last reached its quorum. */
+  #confirmedTo = -1
   /** True if a fence has invalidated the head's frame. */
   #isHeadInvalid = false
   /** For each valid complete frame, its delta hash and the nodes that produced the same delta. */
@@ -145,23 +147,24 @@ class ReferenceForkChoice {
     const { index, count, frameDigest: digest } = part
     const isNext =
       index === 0
-        ? !this.#isRefused(part)
+        ? !this.#isRefused(id, part)
         : producer.parts?.digest === digest && producer.parts.received === index
     producer.parts = isNext ? { digest, received: index + 1 } : undefined
     if (index === 0 || producer.parts?.received === count) this.#compare(id, part)
-    if (producer.parts?.received !== count || this.#isRefused(part)) return
+    if (producer.parts?.received !== count || this.#isRefused(id, part)) return
     const key = part.block.hash + part.deltaHash
     if (!this.completedAt.has(key)) this.completedAt.set(key, position)
     this.#complete(this.#block(part.block.hash), part)
   }
 
   /** Applies the rules for frames in and after a gap that is healed. */
-  #isRefused({ block: { hash }, level }: FramePart): boolean {
+  #isRefused(id: string, { block: { hash }, level }: FramePart): boolean {
     const block = this.#block(hash)
     const floor = Math.max(this.current.finalized.number, this.#base.number)
     const hasParent = this.#completeBlocks.has(block.parent as BuiltBlock)
     if (!isHealFrame(level))
       return this.#healingTo >= floor && (!hasParent || block.number <= this.#healingTo + 1)
+    if (this.#quorum > 1 && this.current.head.number > this.#healingTo && this.#othersServe(id)) return true
     const hasChild = [...this.#completeBlocks].some(({ parent }) => parent === block)
     return !hasParent || block.number <= floor || (level === 'healing' && hasChild)
   }
@@ -170,7 +173,10 @@ class ReferenceForkChoice {
     const first = this.#deltas.get(this.#block(block.hash))
     const isSame =
       first?.level === 'healing' ? level === 'healing' : level !== 'healing' && first?.hash === deltaHash
-    if (isSame) first?.clients.add(client)
+    const endsGap = first?.level === 'healed' && block.number <= this.#healingTo + 1
+    if (!first || !isSame || first.clients.has(client) || (endsGap && level !== 'healed')) return
+    first.clients.add(client)
+    if (level === 'healing' && first.clients.size === this.#quorum) this.#confirmedTo = this.#healingTo
   }
 
   #producerOf({ producer: id, epoch, incarnation }: FeedRecord): Producer | undefined {
@@ -213,7 +219,7 @@ class ReferenceForkChoice {
     this.#base = first
     this.#completeBlocks = new Set([first])
     this.#deltas.clear()
-    this.#healingTo = -1
+    this.#healingTo = this.#confirmedTo = -1
     this.completedAt.clear()
     this.#isHeadInvalid = false
     this.#highest = base.number
@@ -223,11 +229,14 @@ class ReferenceForkChoice {
   }
 
   #othersServe(id: string): boolean {
-    return this.#serving().filter(([other]) => other !== id).length >= this.#quorum
+    return (
+      this.#serving(this.#quorum > 1 ? id : undefined).filter(([other]) => other !== id).length >=
+      this.#quorum
+    )
   }
 
-  #serving(): [string, Producer][] {
-    const all = [...this.#producers]
+  #serving(ignored?: string): [string, Producer][] {
+    const all = [...this.#producers].filter(([id]) => id !== ignored)
     return all.filter(
       ([other, { serving, lastPosition }]) =>
         serving &&
@@ -267,9 +276,12 @@ class ReferenceForkChoice {
       this.#dispute = undefined
     this.#isHeadInvalid ||= !this.#completeBlocks.has(this.current.head)
     this.completedAt.clear()
+    const gapEnd = this.#quorum > 1 ? this.#confirmedTo : this.#healingTo
+    const lastKept = Math.max(...[...this.#completeBlocks].map(({ number }) => number))
+    this.#healingTo = this.#confirmedTo = Math.min(gapEnd, lastKept)
     this.#producers.delete(master)
     for (const producer of this.#producers.values())
-      Object.assign(producer, { event: undefined, parts: undefined })
+      Object.assign(producer, { event: undefined, parts: undefined, rebase: undefined })
   }
 
   #complete(block: BuiltBlock, { deltaHash, level }: FramePart): void {

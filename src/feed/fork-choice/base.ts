@@ -66,6 +66,7 @@ export function applyRebase({ state, tree }: MachineState, producer: string, reb
   state.firstFrames = []
   state.voidFrom = undefined
   delete state.healingTo
+  delete state.confirmedHealingTo
   for (const each of state.producers.values())
     Object.assign(each, { event: undefined, unfinished: undefined })
   tree.restart(base)

@@ -79,6 +79,8 @@ export interface FeedState {
   revision: number
   /** The highest block with a frame of level `healing`, on any branch since the base. */
   healingTo?: number
+  /** `healingTo` when a `healing` frame last reached its quorum, or -1. Present only if more have arrived since. */
+  confirmedHealingTo?: number
 }
 
 /** The dispute and fence state of a new feed. */
@@ -124,8 +126,8 @@ export function encodeState({ state, side }: StoredState): Uint8Array {
     leader,
     highest,
   }
-  const { agree, dispute, fenced, voidFrom, revision, healingTo, rollbacks } = state
-  const trust = { agree, dispute, fenced, voidFrom, revision, healingTo }
+  const { agree, dispute, fenced, voidFrom, revision, healingTo, confirmedHealingTo, rollbacks } = state
+  const trust = { agree, dispute, fenced, voidFrom, revision, healingTo, confirmedHealingTo }
   return utf8(JSON.stringify({ ...heads, ...trust, rollbacks, producers, firstFrames, side }))
 }
 

@@ -37,5 +37,8 @@ export function publishingOrder(state: FeedState, self: string, hasRules: (id: s
  * Checks whether enough masters other than `self` are serving to move the head. Silent masters do not count.
  */
 export function othersServe(state: FeedState, self: string): boolean {
-  return servingProducers(state).filter(([id]) => id !== self).length >= state.agree
+  const producers = new Map(state.producers)
+  // Three heartbeats in a row would make all others silent. A quorum has a second master whose heartbeats can tell.
+  if (state.agree > 1) producers.delete(self)
+  return servingProducers({ ...state, producers }).filter(([id]) => id !== self).length >= state.agree
 }

@@ -8,6 +8,7 @@
  * process with the same id.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { isHealFrame } from '#chain/block/frame.ts'
 import type { FeedRecords, RulesRecord } from '#chain/fork/trust.ts'
 import { assert } from '#lib/assert.ts'
 import { bigintFrom, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#lib/bytes.ts'
@@ -451,10 +452,10 @@ export class ReadBack {
     this.#claims.step(record)
     const { body } = record
     if (body.kind === 'heartbeat' && body.healing && record.producer !== this.#id) this.#healingHeartbeats++
-    // A frame that was refused during healing may be needed afterwards.
+    // A frame that the rules for healing have refused may be needed afterwards.
     if (
       body.kind === 'framePart' &&
-      this.#machine.healingTo() >= 0 &&
+      (isHealFrame(body.level) || this.#machine.healingTo() >= 0) &&
       !this.#machine.hasCompleteFrame(body.block)
     )
       this.#frames.forget(body.block.hash)

@@ -6,7 +6,7 @@ import { createPrng } from '#lib/prng.ts'
 import { silent } from '#io/logger.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { Generation, RecordBody } from '#feed/records/records.ts'
-import { History, refNamed } from '#feed/fork-choice/testing/history.ts'
+import { hashOf, History, refNamed } from '#feed/fork-choice/testing/history.ts'
 import type { AdvanceResult, Walker } from '#master/client/chain-walker.ts'
 import { ReadBack } from '#master/feed/read-back.ts'
 import { encodeRecord } from '#feed/codec/record.ts'
@@ -254,7 +254,7 @@ test('crossGaps heals for as long as that takes, unless the node outruns it', as
   }
 })
 
-test('crossGaps skips no block while a peer reports that it is healing, however slowly', async () => {
+test('crossGaps skips no block while a peer reports that it is healing', async () => {
   const { read, clock, published, once, advance } = master('heartbeat m1 syncing', 'heartbeat m2 syncing')
   for (let i = 0; i < 20; i++) {
     read('heartbeat m1 syncing healing')
@@ -265,6 +265,26 @@ test('crossGaps skips no block while a peer reports that it is healing, however 
   await clock.advance(10_000)
   await once()
   assert.equal(published.length, 1)
+})
+
+test('crossGaps stops waiting for a healing peer that has made no progress for the state timeout', async () => {
+  const { read, clock, published, once } = master('heartbeat m1 syncing', 'heartbeat m2 syncing')
+  for (let seconds = 0; seconds <= 930; seconds += 10) {
+    assert.equal(published.length, 0)
+    read('heartbeat m1 syncing healing')
+    if (seconds === 300) read('frame m1 15 14 level=healing')
+    await once()
+    await clock.advance(10_000)
+  }
+  assert.equal(published.length, 1)
+})
+
+test('a refused healing or healed frame does not keep a master from publishing the same delta', () => {
+  for (const level of ['healing', 'healed']) {
+    const { read, readBack } = masterAfter('generation m1 quorum=2 base=14', 'heartbeat m2', 'heartbeat m3')
+    read(`frame m1 15 14 delta=a level=${level}`)
+    assert.ok(readBack.needs(refNamed('15'), hashOf('a')))
+  }
 })
 
 test('crossGaps reports healing during and between steps, but not once it has stopped or given up', async () => {

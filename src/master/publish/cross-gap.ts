@@ -87,7 +87,6 @@ export function crossGaps(
   }
 
   let peerHealing = { heartbeats: readBack.healingHeartbeats(), atMs: Number.NEGATIVE_INFINITY }
-  /** One step of healing may take longer than the wait for a peer's frames. That peer decides when to give up. */
   const isPeerHealing = (): boolean => {
     const heartbeats = readBack.healingHeartbeats()
     if (heartbeats !== peerHealing.heartbeats) peerHealing = { heartbeats, atMs: clock.nowMs() }
@@ -134,8 +133,9 @@ export function crossGaps(
       (isBegun && (readBack.hasMovedHead() || readBack.trust().agree() > 1))
     const mayHeal = isOwnTurn && (isBegun || readBack.mayRebase())
     if (mayHeal && (await healing.attempt(target.number - head.number, signal))) return 'gap'
-    if (!isPeerHealing() && mayHeal && !mayPeerFill(peerFillWaitMs) && readBack.mayRebase())
-      await writeRebase(head, target, signal)
+    // One step of healing may take longer than the wait for a peer's frames, but it may also hang.
+    const waitMs = peerFillWaitMs + (isPeerHealing() ? stateWaitMs : 0)
+    if (mayHeal && !mayPeerFill(waitMs) && readBack.mayRebase()) await writeRebase(head, target, signal)
     else waiting.report({ feedEnd: describeBlock(head) })
     return 'gap'
   }

@@ -52,7 +52,7 @@ test('a step only probes the node’s trie while the store is ahead of the feed'
 })
 
 /** Creates a healer at block 1, whose state is empty. The node has blocks with these state roots, but serves no trie nodes. */
-function healerOf(roots: readonly Uint8Array[], { storeHead = 0, proposed = '', lostTo = -1 }) {
+function healerOf(roots: readonly Uint8Array[], { storeHead = 0, isRefused = false, lostTo = -1 }) {
   const body = {
     transactionsRoot: EMPTY,
     receiptsRoot: EMPTY,
@@ -100,7 +100,11 @@ function healerOf(roots: readonly Uint8Array[], { storeHead = 0, proposed = '', 
       heads: () => ({ head, floor: head }),
       canonical: () => [head],
       ownHead: () => ownHead,
-      trust: () => ({ revision: () => 0, healingTo: () => (ownHead ? lostTo : -1), levelOf: () => proposed }),
+      trust: () => ({
+        revision: () => 0,
+        healingTo: () => (ownHead ? lostTo : -1),
+        levelOf: () => (isRefused ? undefined : 'healed'),
+      }),
     },
   } as unknown as HealerDeps)
   return async () => (
@@ -108,7 +112,8 @@ function healerOf(roots: readonly Uint8Array[], { storeHead = 0, proposed = '', 
   )
 }
 
-test('a master stops republishing lost blocks at one that has got a healing frame', async () => {
+test('a master stops republishing lost blocks at one that has got a healing frame, or still could', async () => {
   assert.deepEqual(await healerOf([EMPTY, EMPTY], { storeHead: 3 })(), ['healed', 'healed'])
   assert.deepEqual(await healerOf([EMPTY, EMPTY], { storeHead: 3, lostTo: 2 })(), ['healed'])
+  assert.deepEqual(await healerOf([EMPTY, EMPTY], { storeHead: 3, isRefused: true })(), ['healed'])
 })

@@ -187,13 +187,16 @@ export class Healer {
   }
 
   /**
-   * Waits until this master has read back its report of a block. Another master's `healing` frame may have won, and the
-   * next block's own changes would then lead to a wrong state.
+   * Waits until this master has read back its report of a block. Another master's `healing` frame may have won, or may
+   * still win if this one's was refused. The next block's own changes would then lead to a wrong state.
    */
   async #hasExactState(block: BlockRef, signal: AbortSignal): Promise<boolean> {
     const { readBack, clock } = this.#deps
     for (let polls = 0; polls < READ_BACK.pollsMax; polls++) {
-      if (readBack.ownHead()?.hash === block.hash) return block.number > readBack.trust().healingTo()
+      if (readBack.ownHead()?.hash === block.hash)
+        return (
+          readBack.trust().levelOf(block.hash) !== undefined && block.number > readBack.trust().healingTo()
+        )
       await clock.sleep(READ_BACK.intervalMs, signal)
     }
     return false

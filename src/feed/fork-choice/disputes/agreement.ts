@@ -3,25 +3,36 @@
  * have derived the delta in its frame. The blocks that a head event lists as checked are its master's votes.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
-import type { HeadEvent, Rebase } from '#feed/records/records.ts'
-import type { FeedState } from '#feed/fork-choice/machine-state.ts'
+import type { CheckedBlock, HeadEvent, Rebase } from '#feed/records/records.ts'
+import type { FeedState, FirstFrame } from '#feed/fork-choice/machine-state.ts'
 
 /** Counts the votes in a head event. Returns true if a block has received its last missing vote. */
 export function countVotes(state: FeedState, producer: string, { client, checked }: HeadEvent): boolean {
   if (client === undefined) return false
   let isAnyAgreed = false
-  for (const { block, deltaHash, level } of checked) {
-    const first = state.firstFrames.find(({ hash }) => hash === block.hash)
-    if (first?.votes === undefined || (first.level === 'healing') !== (level === 'healing')) continue
-    // Within a gap, a vote confirms only the block. The votes for the `healed` frame confirm the resulting state.
-    if (level !== 'healing' && first.deltaHash !== deltaHash) continue
+  for (const report of checked) {
+    const first = state.firstFrames.find(({ hash }) => hash === report.block.hash)
+    if (first?.votes === undefined || !confirms(state, first, report)) continue
     if (first.votes.some((vote) => vote.client === client || vote.producer === producer)) continue
     first.votes.push({ producer, client })
     if (first.votes.length < state.agree) continue
     delete first.votes
+    if (first.level === 'healing') delete state.confirmedHealingTo
     isAnyAgreed = true
   }
   return isAnyAgreed
+}
+
+function confirms(
+  { healingTo = -1 }: FeedState,
+  first: FirstFrame,
+  { block, deltaHash, level }: CheckedBlock,
+): boolean {
+  // Within a gap, a vote confirms only the block. The votes for the `healed` frame confirm the resulting state.
+  if (first.level === 'healing' || level === 'healing') return first.level === level
+  // A master that has executed the block has not seen the state that the gap's frames have left.
+  if (first.level === 'healed' && level !== 'healed' && block.number - 1 <= healingTo) return false
+  return first.deltaHash === deltaHash
 }
 
 /** Returns the hashes of the blocks that have a complete frame but not enough votes yet. */

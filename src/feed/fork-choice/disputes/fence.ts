@@ -9,6 +9,7 @@ import type { MachineState } from '#feed/fork-choice/base.ts'
 import type { FeedEffect } from '#feed/fork-choice/effects.ts'
 import type { Fence } from '#feed/records/records.ts'
 import type { FeedState } from '#feed/fork-choice/machine-state.ts'
+import { truncateGap } from '#feed/fork-choice/healing.ts'
 import { sideBlocksRetainedAbove } from '#feed/fork-choice/tree.ts'
 import { forgetFirstFrames } from './disputes.ts'
 
@@ -30,9 +31,13 @@ export function applyFence({ state, tree }: MachineState, fence: Fence): FeedEff
   state.fenced = [...state.fenced.slice(1 - FENCED_MAX), { master, from: fence.from }]
   state.voidFrom = from <= state.head.number ? from : undefined
   forgetFirstFrames(state, blocks)
+  truncateGap(state, from)
   state.revision++
   if (state.leader === master) state.leader = undefined
-  for (const producer of state.producers.values()) producer.event = undefined
+  for (const producer of state.producers.values()) {
+    producer.event = undefined
+    delete producer.proposal // the gap may have been the fenced master's doing
+  }
   return { kind: 'fenced', master, from, blocks }
 }
 

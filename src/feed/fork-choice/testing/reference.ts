@@ -77,7 +77,7 @@ export function decideSlowly(records: readonly FeedRecord[]): Decisions {
       if (fences.some((each) => each.master === master && each.from <= from)) continue
       fence(now, record.body, accepted)
       fences.push(record.body)
-      proposed.delete(master)
+      proposed.clear()
       voidTo = record.position
     } else if (record !== undefined) {
       if (!now.allowRewind || now.agree > 1) compare(now, record, accepted)
@@ -112,10 +112,11 @@ function isRebaseValid(
   { after, base }: Rebase,
   accepted: AcceptedRecords,
 ): boolean {
+  const counted = accepted.filter(({ producer }) => agree === 1 || producer !== own)
   const isServing = (id: string): boolean => {
     const records = accepted.filter(({ producer }) => producer === id)
     const heartbeats = records.flatMap(({ body }) => (body.kind === 'heartbeat' ? [body] : []))
-    return heartbeats.at(-1)?.phase === 'serving' && !isSilent(id, accepted)
+    return heartbeats.at(-1)?.phase === 'serving' && !isSilent(id, counted)
   }
   const others = new Set(accepted.map(({ producer }) => producer).filter((id) => id !== own))
   return (
