@@ -48,7 +48,7 @@ function setup(t: TestContext, { bytesMax = 1e9, freeBytesMin = 0, timesOut = fa
   })
   const readAll = t.mock.method(spools, 'readAll')
   /** Virtual time does not wait for the real disk. */
-  const untilRead = () => Promise.allSettled(readAll.mock.calls.map(({ result }) => result))
+  const untilRead = () => Promise.allSettled(readAll.mock.calls.map(async ({ result }) => result))
   const prefetcher = new WitnessPrefetcher({ client, heavy: client, spools, clock, log: silent })
   prefetcher
     .run(() => ({ ...at, method: 'debug_executionWitness' }), stop.signal)
