@@ -48,6 +48,7 @@ const DIRECT = {
     'store/lmdb/data-file.ts',
     'store/lmdb/key-value.ts',
     'store/lmdb/add-checksums.ts',
+    'store/lmdb/page-loader.ts',
   ],
 }
 const HARMLESS =

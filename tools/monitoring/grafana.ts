@@ -226,7 +226,7 @@ function runtimeCharts(): readonly Panel[] {
     chart('Uptime', [[`time() - process_start_time_seconds{${SELECTED}}`, '{{instance}}']], 's'),
     gauge('Main thread heap usage', 'nodejs_heap_size_used_bytes', 'bytes'),
     gauge(
-      'Main thread event loop lag (p99 of two samples a second)',
+      'Sampled event loop lag (p99)',
       'nodejs_eventloop_lag_p99_seconds',
       's',
     ),

@@ -67,7 +67,7 @@ export function lockDirectory(directory: string, { code, what }: LockConflict): 
     if (!(cause instanceof LockHeldError)) throw cause
     const { pid = 'unknown', where } = cause
     const remedy = {
-      here: 'stop it, or use a different directory',
+      here: `stop it, or use a different directory. If this is a copy of its directory, remove ${path}`,
       'another container': 'stop that container first, or use a different directory',
       'another container, without a socket': `this volume does not support sockets, so the process cannot be probed. Make sure that its container has stopped, then remove ${path}`,
     }[where]
