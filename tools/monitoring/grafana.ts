@@ -225,11 +225,7 @@ function runtimeCharts(): readonly Panel[] {
     gauge('Open file descriptors', 'process_open_fds', 'none'),
     chart('Uptime', [[`time() - process_start_time_seconds{${SELECTED}}`, '{{instance}}']], 's'),
     gauge('Main thread heap usage', 'nodejs_heap_size_used_bytes', 'bytes'),
-    gauge(
-      'Sampled event loop lag (p99)',
-      'nodejs_eventloop_lag_p99_seconds',
-      's',
-    ),
+    gauge('Sampled event loop lag (p99)', 'nodejs_eventloop_lag_p99_seconds', 's'),
     chart('Main thread time in garbage collection', [[gcTime, '{{instance}}']], 'percentunit'),
   ]
 }
