@@ -27,17 +27,18 @@ export interface RpcResponse {
 }
 
 export interface Listener {
-  readonly onEvent: (result: unknown) => void
+  readonly onEvent: (result: unknown, cursor: string | undefined) => void
   /** The subscription continues after a `GapError`. Any other error ends it. */
   readonly onError: (error: Error) => void
 }
 
-/** Events may have been missed. The subscription has already restarted, so `eth_getLogs` can fill the gap. */
+/** Events may have been missed. The subscription has already restarted, so reading logs or state can fill the gap. */
 export class GapError extends Error {
   override readonly name = 'GapError'
 
-  constructor(reason: string) {
-    super(`events may be missing: read them with eth_getLogs (${reason})`)
+  constructor(kind: unknown, reason: string) {
+    const remedy = kind === 'stateChanges' ? 'read the state again' : 'read them with eth_getLogs'
+    super(`events may be missing: ${remedy} (${reason})`)
   }
 }
 
@@ -58,10 +59,10 @@ interface Call {
 interface Message extends RpcResponse {
   readonly id?: number
   readonly method?: string
-  readonly params?: { readonly subscription: string; readonly result?: unknown; readonly cursor?: string }
+  readonly params?: RpcResponse & { readonly subscription: string; readonly cursor?: string }
 }
 
-const WITH_CURSORS: readonly unknown[] = ['newHeads', 'logs', 'transactionReceipts']
+const WITH_CURSORS: readonly unknown[] = ['newHeads', 'logs', 'transactionReceipts', 'stateChanges']
 const TRY_AGAIN = -32005
 /** About three minutes of retries against one gateway. */
 const SUBSCRIBE_ATTEMPTS_MAX = 100
@@ -127,13 +128,14 @@ export class Connection {
   /**
    * Opens a subscription. Events start when a gateway first accepts it.
    *
-   * @param params the parameters of `eth_subscribe`
+   * @param params the parameters of `eth_subscribe`. They may include the `cursor` after which to start.
    * @returns the id to pass to `unsubscribe`
    */
   subscribe(params: readonly unknown[], listener: Listener): `0x${string}` {
     const id = `0x${(++this.#lastId).toString(16)}` as const
     this.#openIds.add(id)
-    this.#sendSubscribe({ ...listener, id, params })
+    const { cursor } = Object(params[1]) as { cursor?: unknown }
+    this.#sendSubscribe({ ...listener, id, params, cursor: typeof cursor === 'string' ? cursor : undefined })
     return id
   }
 
@@ -184,8 +186,10 @@ export class Connection {
     for (const [id, { method }] of this.#pending)
       if (method === 'eth_getFilterChanges') this.#settle(id, CHANGES_LOST)
     for (const subscription of this.#running.values()) {
-      if (hasCursors(subscription) && subscription.cursor === undefined)
-        subscription.gap = new GapError('the connection was lost before the first cursor')
+      const [kind] = subscription.params
+      // State changes begin with an event of their own, so nothing before it can be missing.
+      if (hasCursors(subscription) && subscription.cursor === undefined && kind !== 'stateChanges')
+        subscription.gap = new GapError(kind, 'the connection was lost before the first cursor')
       this.#sendSubscribe(subscription)
     }
     this.#running.clear()
@@ -219,8 +223,17 @@ export class Connection {
     if (id !== undefined) return this.#settle(id, message)
     const subscription = params && this.#running.get(params.subscription)
     if (params === undefined || subscription === undefined) return
+    if (params.error !== undefined) {
+      this.#running.delete(params.subscription)
+      return this.#restart(subscription, params.error)
+    }
     subscription.cursor = params.cursor
-    if (method === 'eth_subscription') subscription.onEvent(params.result)
+    if (method === 'eth_subscription') subscription.onEvent(params.result, params.cursor)
+  }
+
+  /** Subscribes again at the head, because the gateway cannot continue after the cursor. */
+  #restart(subscription: Subscription, { message }: RpcError): void {
+    this.#sendSubscribe({ ...subscription, cursor: undefined, gap: new GapError(subscription.params[0], message) })
   }
 
   /**
@@ -237,8 +250,7 @@ export class Connection {
       if (error === undefined) this.#onSubscribed(subscription, result as string)
       else if (error.code === TRY_AGAIN && attempt < SUBSCRIBE_ATTEMPTS_MAX)
         setTimeout(() => this.#sendSubscribe(subscription, losses === this.#losses ? attempt + 1 : 0), backoffMs(attempt))
-      else if (subscription.cursor !== undefined)
-        this.#sendSubscribe({ ...subscription, cursor: undefined, gap: new GapError(error.message) })
+      else if (subscription.cursor !== undefined) this.#restart(subscription, error)
       else if (this.#openIds.delete(subscription.id))
         subscription.onError(new Error(`subscription rejected: ${error.message}`, { cause: error }))
     })

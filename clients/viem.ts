@@ -23,7 +23,8 @@ export function drover(urls: string | readonly string[], options?: ConnectionOpt
   }
   const subscribe: Subscribe = async ({ params, onData, onError = () => {} }) => {
     const envelope = { jsonrpc: '2.0', id: 0 } as const
-    const id = connection.subscribe(params, { onEvent: (result) => onData({ ...envelope, result }), onError })
+    const onEvent = (result: unknown, cursor?: string) => onData({ ...envelope, result, ...(cursor && { cursor }) })
+    const id = connection.subscribe(params, { onEvent, onError })
     return { subscriptionId: id, unsubscribe: async () => ({ ...envelope, result: connection.unsubscribe(id) }) }
   }
   return ({ retryCount }) =>

@@ -23,6 +23,7 @@ export const SLOW_UNIT_FILES: readonly string[] = [
   'src/io/node/net/transport.test.ts',
   'src/io/record-log/finished-segments.port.test.ts',
   'src/master/feed/feed-index.test.ts',
+  'src/replica/rpc/methods/state-changes.test.ts',
   'src/replica/state-sync/syncer.sim.test.ts',
   'src/replica/sync/follow/catch-up.test.ts',
   'src/replica/sync/reorg/large-reorg.test.ts',

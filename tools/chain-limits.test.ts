@@ -21,6 +21,7 @@ const ON_CHAIN_DATA = {
   'frame on the feed': 'transport:MESSAGE_BYTES_MAX segment:RECORD_BYTES_MAX',
   'state that a replica fetches for a trace': 'fetchedResponseBytesMax stateFetchesMax',
   'logs of one block': 'logPageBytesMax filterChangesBytesMax',
+  'state changes of one block': 'statePageKeysMax stateBacklogBytesMax',
   '`drover_getBlockDelta`': 'deltaKeysMax',
   'EVM memory': 'callMemoryBytesMax',
   'block of a side chain': 'sideChainBlocksMax',

@@ -53,7 +53,17 @@ const linted = run('types, lint, import direction, cycles', 'oxlint', ['--type-a
 const cache = compileCacheDir()
 if (cache !== undefined) enableCompileCache(cache)
 const verdicts = await Promise.all([
-  run('format', 'biome', ['format', 'clients', 'sim', 'src', 'test', 'tools', 'web', 'oxlint.config.ts']),
+  run('format', 'biome', [
+    'format',
+    'clients',
+    'examples',
+    'sim',
+    'src',
+    'test',
+    'tools',
+    'web',
+    'oxlint.config.ts',
+  ]),
   linted,
   run('dashboard types', 'tsc', ['-p', 'web/tsconfig.json']),
   run('purity', 'tsc', ['-p', 'tsconfig.pure.json', '--singleThreaded', '--incremental']),

@@ -27,7 +27,7 @@ export const allowedImports: Record<string, readonly string[]> = {
   chain: ['lib', 'wasm'],
   devp2p: ['lib', 'wasm', 'io', 'chain'],
   evm: ['lib', 'wasm', 'chain'],
-  rpc: ['lib', 'io', 'telemetry', 'chain'],
+  rpc: ['lib', 'wasm', 'io', 'telemetry', 'chain'],
   store: [...BASE, 'chain'],
   link: [...BASE, 'chain', 'net', 'rpc'],
   feed: [...BASE, 'chain', 'net'],

@@ -14,7 +14,7 @@ const FILES = [
   '*.md',
   'Containerfile',
   '{.ci,.github,bin,deploy,findings,proto}/**/*',
-  '{clients,docs,sim,src,test,tools,vendor,web}/**/*.{md,ts,js,html,txt,yaml,yml}',
+  '{clients,docs,examples,sim,src,test,tools,vendor,web}/**/*.{md,ts,js,html,txt,yaml,yml}',
   'crates/*/src/**/*.rs',
 ]
 

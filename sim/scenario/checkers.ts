@@ -24,6 +24,9 @@ import { createOneHeadChecker } from '#sim/checker/one-head.ts'
 import { createProvenChecker } from '#sim/checker/proven.ts'
 import { createPublishedOnceChecker } from '#sim/checker/published-once.ts'
 import { checkWithoutLease } from '#sim/checker/without-lease.ts'
+import { toHex } from '#lib/bytes.ts'
+import { contractAddress, sender } from '#sim/client/genesis.ts'
+import { createStateSubscriptionChecker } from '#sim/user/state-subscriber.ts'
 import { createSubscriptionChecker } from '#sim/user/subscriber.ts'
 import {
   framesOfLevel,
@@ -84,6 +87,12 @@ export function createCheckers(
     createPublishedOnceChecker(deps),
     createBoundedChecker(deps),
     ...subscribed.map((_, i) => createSubscriptionChecker(deps, i, !followsNode(scenario))),
+    ...[{}, { address: [toHex(contractAddress), toHex(sender(0))] }].map((filter) =>
+      createStateSubscriptionChecker(deps, {
+        filter,
+        mayLoseBranches: scenario !== 'calm' && scenario !== 'reorgs',
+      }),
+    ),
     createExactFramesChecker(deps),
     ...(scenario === 'faulty-replicas' ? [createResponseLatencyChecker(deps)] : []),
     ...(scenario === 'dropped-blocks' ? [createLatestReadsChecker(deps)] : []),

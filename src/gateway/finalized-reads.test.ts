@@ -68,7 +68,7 @@ test('a gateway without a lease serves each method for a finalized block, and fo
   const served = [...(await servedFor(quantityText(FINALIZED))), ...(await servedFor(block(FINALIZED).hash))]
   assert.deepEqual(
     methods.filter((method) => !served.includes(method)),
-    ['debug_traceBadBlock', 'drover_getLogs', 'drover_transactionStatus'],
+    ['debug_traceBadBlock', 'drover_getStateChanges', 'drover_getLogs', 'drover_transactionStatus'],
   )
 })
 

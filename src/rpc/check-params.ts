@@ -31,6 +31,7 @@ import {
   strings,
 } from './decode/params.ts'
 import { checkSimulationSize, simulationRequest } from './decode/simulation.ts'
+import { stateQuery } from './decode/state-filter.ts'
 import { traceCallConfig, traceConfig } from './decode/trace-config.ts'
 import { TRACE_PARAMS } from './decode/trace-params.ts'
 import { tracedBlock } from './decode/traced-block.ts'
@@ -64,6 +65,7 @@ const READERS: Readonly<Record<string, Read>> = {
   overrides: stateOverrides,
   quantity: hexUint,
   slot: string,
+  stateFilter: stateQuery,
   text: string,
 }
 

@@ -47,6 +47,10 @@ test('a denial covers what can replace a method, and a permission only its varia
     ['eth_call', 'eth_simulateV1', true, false],
     ['eth_simulateV1', 'eth_call', false, false],
     ['eth_*', 'drover_getLogs', true, true],
+    ['drover_getStateChanges', 'eth_subscribe:stateChanges', true, true],
+    ['eth_subscribe:stateChanges', 'drover_getStateChanges', true, false],
+    ['eth_getStorageAt', 'eth_subscribe:stateChanges', true, false],
+    ['eth_getBalance', 'drover_getStateChanges', true, false],
     ['eth_*', 'debug_getRawBlock', true, false],
     ['drover_*', 'eth_getLogs', false, false],
     ['debug_*', 'trace_block', false, false],
@@ -74,4 +78,7 @@ test('no method costs less than one that it can replace, unless the operator nam
   }
   const costs = parseCosts(['eth_newFilter=1', 'eth_getLogs=3'])
   assert.deepEqual([costs.get('eth_newFilter'), costs.get('drover_getLogs')], [1, 3])
+  const usual = parseCosts([])
+  assert.equal(usual.get('drover_getStateChanges'), usual.get('drover_getLogs'))
+  assert.equal(usual.get('eth_subscribe:stateChanges'), usual.get('eth_subscribe:logs'))
 })

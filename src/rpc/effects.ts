@@ -13,6 +13,7 @@ export const SUBSCRIPTIONS: ReadonlyMap<string, Effect> = new Map(
   Object.entries({
     'eth_subscribe:newHeads': { same: 'eth_newBlockFilter' },
     'eth_subscribe:logs': { same: 'eth_getLogs' },
+    'eth_subscribe:stateChanges': { same: 'drover_getStateChanges' },
     'eth_subscribe:newPendingTransactions': { same: 'eth_newPendingTransactionFilter' },
     'eth_subscribe:transactionReceipts': { also: ['eth_getBlockReceipts'] },
     'eth_subscribe:syncing': { also: ['eth_syncing'] },

@@ -74,6 +74,8 @@ export type Trait =
   | 'needsTrie'
   /** The result for a finalized block may still change, with the node's fees, limits or database. */
   | 'impermanent'
+  /** It reads the branch that a reorg has removed, which only some replicas may have. */
+  | 'revertsReorgs'
   /** It submits a transaction that may be included only while its conditions hold. */
   | 'conditional'
 
@@ -469,6 +471,13 @@ export const METHODS = {
     forwarded: false,
     about: 'block → object?: accounts and slots that a block changed, with their new values',
   },
+  drover_getStateChanges: {
+    ...scan('search', 'state', 'readsHead', 'revertsReorgs'),
+    forwarded: false,
+    ...alsoDoes('drover_getBlockDelta', 'eth_getBalance', 'eth_getTransactionCount', 'eth_getStorageAt'),
+    about:
+      'filter:stateFilter, cursor:text?, limit:quantity? → object: a page of the `changes` of accounts and slots, its `cursor`, and whether `more` follow',
+  },
   drover_getStorageRange: {
     ...compute('dump', 'state'),
     forwarded: false,
@@ -565,7 +574,8 @@ function blockParamsOf({ about, data, traits, workload }: Method): BlockParam[] 
       fallback,
     })
     if (type === 'stateContext') return [STATE_CONTEXT]
-    if (type === 'filter') return [end('fromBlock', 'latest'), end('toBlock', 'latest')]
+    if (type === 'filter' || type === 'stateFilter')
+      return [end('fromBlock', 'latest'), end('toBlock', 'latest')]
     if (type === 'traceFilter') return [end('fromBlock', 'earliest'), end('toBlock', 'latest')]
     if (type === 'hash') return [{ index, by, isHashOnly: true }]
     if (type !== 'block' && type !== 'number') return []

@@ -51,6 +51,7 @@ export const TYPES = {
     description: 'blockNumber, which may also be a tag or hash; transactionIndex',
     type: 'object',
   },
+  stateFilter: { description: 'fromBlock and toBlock; address; slots', type: 'object' },
   text: { type: 'string' },
   traceFilter: {
     description: 'fromBlock, toBlock, fromAddress, toAddress, mode, after and count',

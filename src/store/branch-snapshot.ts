@@ -88,7 +88,8 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
         const value = valueIn(delta, tagged)
         if (value !== undefined) return value
       }
-      return snapshot.valueAt(Math.min(number, from - 1), tagged)
+      const later = frames.slice(framesTo(number).length)
+      return snapshot.valueAt(Math.min(number, from - 1), tagged) ?? valueBefore(later, tagged)
     },
     plainSlots: (range) =>
       firstSlots(
@@ -270,6 +271,17 @@ function valueIn({ accounts, slots, cleared }: Delta, tagged: Uint8Array): Uint8
   const i = rowOf(slots.accountHashes, account, (at) => compareBytes(row(slots.hashes, at, 32), slot))
   if (i !== undefined) return slotRow(slots, i)
   return rowOf(cleared, account) === undefined ? undefined : new Uint8Array(0)
+}
+
+/** Returns the stored value that a key had before these frames, if the first one that changes it says so. */
+function valueBefore(frames: readonly Frame[], tagged: Uint8Array): Uint8Array | undefined {
+  const { delta, before } = frames.find((frame) => valueIn(frame.delta, tagged) !== undefined) ?? {}
+  if (delta === undefined || before === undefined) return undefined
+  const [accounts, slots] = [
+    { ...delta.accounts, ...before },
+    { ...delta.slots, values: before.slotValues },
+  ]
+  return valueIn({ ...delta, accounts, slots, cleared: new Uint8Array(0) }, tagged)
 }
 
 /** Finds a hash in a sorted column. `then` orders the rows that have the same hash. */

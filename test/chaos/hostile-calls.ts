@@ -92,6 +92,7 @@ export function createHostileCalls(prng: Prng, hashes: readonly string[]): Hosti
     boolean: () => prng.chance(0.5),
     decimal: () => pick([0, 1, 50, 100, 1e15]),
     filter: () => ({ fromBlock: number(), toBlock: number(), ...criteria() }),
+    stateFilter: () => ({ fromBlock: number(), toBlock: number(), address: some(address) }),
     traceFilter: () => ({ fromBlock: 'latest', toBlock: number(), toAddress: some(address) }),
   } satisfies Record<TypeName & Uncapitalize<TypeName>, () => unknown>
   const around = (called: () => unknown): Generators => ({
@@ -130,6 +131,7 @@ export function createHostileCalls(prng: Prng, hashes: readonly string[]): Hosti
         ['newHeads'],
         ['logs', { ...criteria(), cursor }],
         ['logs', { cursor }],
+        ['stateChanges', { address: some(address), cursor }],
         ['transactionReceipts', { transactionHashes: [WORD, ...some(hash)], cursor }],
         prng.chance(0.1) ? ['newPendingTransactions', prng.chance(0.5)] : ['syncing'],
       ])

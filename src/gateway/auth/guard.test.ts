@@ -280,6 +280,10 @@ test("a key's limit on block ranges covers pages, cursors, subscriptions and the
     [rpc('drover_getLogs', [{}, cursor(94)]), true],
     [rpc('drover_getLogs', [long, cursor(95)]), false],
     [rpc('eth_subscribe', ['logs', { cursor: cursor(94) }]), true],
+    [rpc('drover_getStateChanges', [long]), true],
+    [rpc('drover_getStateChanges', [{ fromBlock: '0x69' }, cursor(94)]), true],
+    [rpc('drover_getStateChanges', [long, cursor(95)]), false],
+    [rpc('eth_subscribe', ['stateChanges', { cursor: cursor(94) }]), true],
     [
       rpc('drover_getLogs', [
         {},

@@ -18,10 +18,12 @@ import { oldestBlockOf, parseCursor } from '#rpc/subscriptions/resume/cursor.ts'
 import type { TraceFormat } from '#chain/trace-format.ts'
 import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
 
+const RANGE_QUERIES = ['eth_getLogs', 'trace_filter', 'drover_getStateChanges']
+
 export function queriesRange(item: Call | Settled): item is Call {
   // A new filter reads no old block. Its `eth_getFilterLogs` gets here as an `eth_getLogs`.
   if (isSettled(item) || item.where !== 'replica') return false
-  return hasEffect(item.method, 'eth_getLogs') || hasEffect(item.method, 'trace_filter')
+  return RANGE_QUERIES.some((query) => hasEffect(item.method, query))
 }
 
 /** Returns the calls with an error in place of each query that spans more than `blocksMax` blocks at this head. */
@@ -46,13 +48,14 @@ export function limitRanges(
   return { ...calls, items }
 }
 
-/** A page of logs continues at its cursor, unless the filter starts at a later number. */
+/** A page continues at its cursor, unless a filter of logs starts at a later number. */
 function rangeOf(call: Call, head: HeadContext): BlockRange {
   const range = queriedRange(call, head)
-  const [filter, text] =
-    call.method === 'drover_getLogs' ? (call.params as [{ fromBlock?: unknown }, string?]) : []
+  const [filter, text] = call.method.startsWith('drover_')
+    ? (call.params as [{ fromBlock?: unknown }, string?])
+    : []
   const cursor = parseCursor(text ?? '')
-  return cursor
-    ? { ...range, from: Math.max(oldestBlockOf(cursor) + 1, Number(filter?.fromBlock) || 0) }
-    : range
+  if (cursor === undefined) return range
+  const lowest = call.method === 'drover_getLogs' ? Number(filter?.fromBlock) || 0 : 0
+  return { ...range, from: Math.max(oldestBlockOf(cursor) + 1, lowest) }
 }

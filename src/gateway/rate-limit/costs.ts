@@ -25,6 +25,7 @@ const OWN_COSTS: Costs = new Map([
   ),
   ...Object.entries({
     eth_getLogs: 20,
+    drover_getStateChanges: 20,
     eth_getFilterChanges: 5,
     eth_getBlockReceipts: 10,
     txpool_content: 500,

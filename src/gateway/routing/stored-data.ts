@@ -5,6 +5,7 @@
  */
 import { covers, type NeededPart } from '#chain/part.ts'
 import type { Link } from '#link/client.ts'
+import type { ForwardReason } from '#rpc/forward-reasons.ts'
 import type { Need } from '#rpc/need.ts'
 import { hasTrait } from '#rpc/method-table.ts'
 import { feedOf } from './links.ts'
@@ -12,21 +13,23 @@ import { feedOf } from './links.ts'
 /** Replicas with the same history window prune at slightly different times. */
 const PRUNING_SKEW_BLOCKS = 8
 
-/** A replica that has passed a call on, and its `ForwardItem.prunedBelow`. */
+/** A replica that has passed a call on, with what its `ForwardItem` says. */
 interface Lacking {
   readonly from: Link
+  readonly reason?: ForwardReason
   readonly prunedBelow?: number
 }
 
 /** Returns true if a replica of the part that a call reads may have what the replica `lacking` does not. */
 export function mayHaveMore(
   link: Link,
-  { from: lacking, prunedBelow }: Lacking,
+  { from: lacking, reason, prunedBelow }: Lacking,
   { method, part, need }: { readonly method: string; readonly part: NeededPart; readonly need: Need },
 ): boolean {
   const [other, own] = [coverageOf(link), coverageOf(lacking, prunedBelow)]
   if (link.group === lacking.group || feedOf(link.member) !== feedOf(lacking.member)) return false
   if (!covers(own.holds, part)) return true
+  if (hasTrait(method, 'revertsReorgs')) return reason !== 'old_state' || other.historyFrom < own.historyFrom
   if (need.isPending || (need.blocks.length === 0 && part === 'headers')) return false
   if (hasTrait(method, 'needsTrie') && other.keepsTrie !== own.keepsTrie) return other.keepsTrie
   // A fee history ends at the block that it selects.

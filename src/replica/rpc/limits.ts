@@ -107,8 +107,14 @@ export const replicaRpcLimits = {
   deltaKeysMax: {
     value: 200_000,
     unit: 'values',
-    what: 'accounts and slots in one drover_getBlockDelta',
-    over: 'it runs on a compute thread, and is rejected with -32000 if that lacks the memory',
+    what: 'accounts and slots in one drover_getBlockDelta, or in one event of state changes after filtering',
+    over: 'the event is rejected with -32000; the delta runs on a compute thread, and is rejected if that lacks the memory',
+  },
+  statePageKeysMax: {
+    value: 20_000,
+    unit: 'values',
+    what: 'accounts and slots in one page of drover_getStateChanges, unless it has only one event',
+    over: 'the next page has the rest',
   },
   rangeSlotsMax: {
     value: 1_024,

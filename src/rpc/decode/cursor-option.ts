@@ -17,6 +17,7 @@ const WITH_CURSORS: readonly unknown[] = [
   'newHeads',
   'logs',
   'transactionReceipts',
+  'stateChanges',
 ] satisfies SubscriptionRequest['kind'][]
 
 /**

@@ -4,7 +4,7 @@ import { toHex } from '#lib/bytes.ts'
 import { CODE, failed, RpcFailure } from '#rpc/errors.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import { checkAlternatives, type LogFilter, logFilter } from './filter.ts'
-import { cannotUnmarshal, goKind } from './geth-hex.ts'
+import { cannotUnmarshal, goKind, invalidArgument } from './geth-hex.ts'
 import { fieldNames, listOf, objectOf, unmarshal, structFields } from './go-struct.ts'
 import {
   blockHash,
@@ -18,6 +18,7 @@ import {
   required,
   string,
 } from './params.ts'
+import { checkStateFilter, type StateFilter, stateQuery } from './state-filter.ts'
 import { traceConfig } from './trace-config.ts'
 
 export type SubscriptionRequest =
@@ -26,6 +27,7 @@ export type SubscriptionRequest =
   | { readonly kind: 'newPendingTransactions'; readonly full: boolean }
   /** An empty list means all transactions. */
   | { readonly kind: 'transactionReceipts'; readonly transactions: readonly BlockHash[] }
+  | { readonly kind: 'stateChanges'; readonly filter: StateFilter }
   | { readonly kind: 'syncing' }
 
 /** A `traceChain` subscription to the blocks after `start`, up to and including `end`. */
@@ -68,6 +70,16 @@ const KINDS: Readonly<
         'exceed max number of transaction hashes allowed per transactionReceipts subscription',
       )
     return { kind: 'transactionReceipts', transactions }
+  },
+  stateChanges: (params, logQueryLimit) => {
+    const [, { filter, from, to }] = readParams(params, NAME, optional(stateQuery, stateQuery({}, 1)))
+    if ((from ?? to) !== undefined)
+      throw invalidArgument(
+        1,
+        'remove fromBlock and toBlock: to start in the past, pass the cursor of a drover_getStateChanges page',
+      )
+    checkStateFilter(filter, logQueryLimit)
+    return { kind: 'stateChanges', filter }
   },
   syncing: (params) => {
     readParams(params, NAME)

@@ -48,6 +48,7 @@ const SUBSCRIPTIONS: Readonly<Record<string, string>> = {
   eth_subscribe: 'kind:text',
   'eth_subscribe logs': 'kind:text, filter',
   'eth_subscribe newPendingTransactions': 'kind:text, full:boolean?',
+  'eth_subscribe stateChanges': 'kind:text, filter:stateFilter?',
   'eth_subscribe transactionReceipts': 'kind:text, receipts:object?',
   'debug_subscribe traceChain': 'subscription:text, start:number, end:number, options:object?',
   eth_unsubscribe: 'id:text',

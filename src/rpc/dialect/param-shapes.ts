@@ -121,6 +121,12 @@ export function createParamRewrites(values: ValueRewrites): (param: Signature['p
     quantity,
     slot,
     stateContext,
+    stateFilter: struct({
+      fromBlock: blockNumber,
+      toBlock: blockNumber,
+      address: oneOrMany(address),
+      slots: listOf(slot),
+    }),
     traceFilter: struct({
       fromBlock: traceBound,
       toBlock: traceBound,

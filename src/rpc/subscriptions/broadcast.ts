@@ -63,6 +63,7 @@ export interface OwnerQueue<Id, At> {
   bytes: number
   /** A queue that is `due` is in the round-robin list. It may have been emptied since it was added. */
   state: 'idle' | 'due' | 'paused'
+  onDrained?: (() => void)[]
 }
 
 interface Position<Id, At> {
@@ -105,6 +106,12 @@ export class Broadcast<Id, At> {
     const queue = this.#queues.get(owner) ?? { first: undefined, last: undefined, bytes: 0, state: 'idle' }
     this.#queues.set(owner, queue)
     return queue
+  }
+
+  /** Calls back once a queue is empty. */
+  whenDrained(queue: OwnerQueue<Id, At>, callback: () => void): void {
+    if (queue.first === undefined) callback()
+    else (queue.onDrained ??= []).push(callback)
   }
 
   /** Sends all of `events`, in order, to each of `ids`. Batches may share events. */
@@ -196,10 +203,12 @@ export class Broadcast<Id, At> {
   #shift(queue: OwnerQueue<Id, At>): void {
     const { batch, next } = queue.first as Position<Id, At>
     queue.first = next
-    if (next === undefined) queue.last = undefined
     queue.bytes -= batch.bytes
     this.#queuedBytes -= POSITION_BYTES
     this.#release(batch)
+    if (next !== undefined) return
+    queue.last = undefined
+    for (const callback of queue.onDrained?.splice(0) ?? []) callback()
   }
 
   #release(batch: Batch<Id, At>): void {

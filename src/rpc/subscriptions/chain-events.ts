@@ -31,18 +31,17 @@ import {
 } from '#rpc/subscriptions/machine/subscriptions.ts'
 import { type Backpressure, Broadcast, type BroadcastEvent, type OwnerQueue } from './broadcast.ts'
 import { type Cursor, cursorAt, isAheadOf, NO_EVENT } from './resume/cursor.ts'
-import { subscriptionLimits } from './limits.ts'
+import { RESUME_RESPONSE_MS, subscriptionLimits } from './limits.ts'
 import { createMachine } from './machine.ts'
 import type { EventMetrics } from './metrics.ts'
 import { type BodyRequester, type BlockReader, createBlockReader } from './read-block.ts'
 import { replay } from './resume/replay.ts'
 import { shareReads } from './resume/shared-reads.ts'
 import { createHeadPaths, type HeadPaths } from './head-paths.ts'
+import { StateStream } from './state-changes/stream.ts'
 
 const RESUMING_MAX = subscriptionLimits.resumingMax.value
 const LAG_MS_MAX = subscriptionLimits.notificationLagMaxMs.value
-/** After this time in a replay or in the queue for one, a subscription gets its id before the replay has ended. */
-const RESUME_RESPONSE_MS = 5_000
 /** Blocks without an event after which a subscription receives a fresh cursor. */
 export const CURSOR_AGE_BLOCKS_MAX = 64
 
@@ -97,6 +96,7 @@ export interface ChainEvents {
    */
   resume(id: string, filter: SubscriptionFilter, consumer: Consumer, cursor: Cursor): Promise<ResumeOutcome>
   close(id: string): void
+  readonly stateChanges: Pick<StateStream, 'open' | 'resume' | 'close'>
 }
 
 export interface ChainEventsDeps {
@@ -139,10 +139,12 @@ export function createChainEvents(deps: ChainEventsDeps, scope: Scope): ChainEve
     open: (id, filter, consumer) => events.open(id, filter, consumer),
     resume: (id, filter, consumer, cursor) => events.resume(id, filter, consumer, cursor),
     close: (id) => events.close(id),
+    stateChanges: events.stateChanges,
   }
 }
 
 class EventSystem implements ChainEvents {
+  readonly stateChanges: StateStream
   readonly #deps: ChainEventsDeps
   readonly #scope: Scope
   readonly #blocks: BlockReader
@@ -170,6 +172,8 @@ class EventSystem implements ChainEvents {
     this.#blocks = createBlockReader(deps.request, deps.clock, scope.signal)
     this.#missedBlocks = shareReads(this.#blocks, deps.clock)
     this.#paths = createHeadPaths(this.#blocks)
+    const onCountChange = (): void => this.#countSubscriptions()
+    this.stateChanges = new StateStream({ ...deps, blocks: this.#blocks, onCountChange }, scope)
     this.#broadcast = new Broadcast<Entry | undefined, Cursor>(deps.clock, {
       queueOf: (entry) => entry?.queue,
       deliver: (entry, result, at) => entry?.notify(result, at),
@@ -198,7 +202,7 @@ class EventSystem implements ChainEvents {
     const { promise, resolve } = Promise.withResolvers<ServedPosition | undefined>()
     const { notify, onLost, wantsCursors = false, owner = consumer } = consumer
     this.#consumers.set(id, { id, notify, onLost, wantsCursors, queue: this.#broadcast.queueOf(owner) })
-    this.#deps.metrics.subscriptions.set(this.#consumers.size)
+    this.#countSubscriptions()
     const onStart = (at: ServedPosition | undefined): void => {
       if (at !== undefined && wantsCursors && this.#consumers.has(id)) void notify(NO_EVENT, cursorAt(at))
       resolve(at)
@@ -212,8 +216,12 @@ class EventSystem implements ChainEvents {
     const entry = this.#consumers.get(id)
     if (entry !== undefined) entry.queue = undefined
     const isOpen = this.#consumers.delete(id)
-    this.#deps.metrics.subscriptions.set(this.#consumers.size)
+    this.#countSubscriptions()
     return isOpen
+  }
+
+  #countSubscriptions(): void {
+    this.#deps.metrics.subscriptions.set(this.#consumers.size + this.stateChanges.size)
   }
 
   #processInbox(): void {
@@ -253,6 +261,7 @@ class EventSystem implements ChainEvents {
 
   served(head: HeadContext): void {
     this.#finalizedBlock = head.finalized
+    this.stateChanges.served(servedPositionOf(head))
     this.#inbox.push(servedPositionOf(head))
     this.#processInbox()
   }

@@ -17,7 +17,7 @@ export const subscriptionLimits = {
   queuedNotificationsBytesMax: {
     value: 256 * 1024 * 1024,
     unit: 'bytes',
-    what: 'block events that wait for slow WebSockets, and likewise pending transactions; shared bytes count once',
+    what: 'block events that wait for slow WebSockets, and likewise pending transactions and state changes; shared bytes count once',
     over: 'the WebSocket that is furthest behind is closed with code 1013',
   },
   resumingMax: {
@@ -26,13 +26,22 @@ export const subscriptionLimits = {
     what: 'subscriptions that replay missed notifications at the same time; one caller may use 80 %',
     over: 'a further one waits',
   },
+  stateBacklogBytesMax: {
+    value: 8 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'events of state changes that wait for one WebSocket',
+    over: 'its subscriptions to them pause, and continue without a gap once it has read these',
+  },
   replayBlocksMax: {
     value: 1_024,
     unit: 'blocks',
-    what: "blocks between a subscription's cursor and the served head",
+    what: "blocks between a subscription's cursor and the served head, except for state changes",
     over: 'rejected with -32000; fetch the logs by range instead',
   },
 } as const satisfies LimitTable
+
+/** After this time in a replay or in the queue for one, a subscription gets its id before the replay has ended. */
+export const RESUME_RESPONSE_MS = 5_000
 
 /** Time to read a block for subscribers; the WebSockets waiting for it are then closed with code 1013. */
 export const BLOCK_READ_TIMEOUT_MS = 30_000

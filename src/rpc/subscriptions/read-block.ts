@@ -102,13 +102,19 @@ export function createBlockReader(request: BodyRequester, clock: Clock, signal: 
  *   block
  */
 export async function resultOf(response: RpcResponse | undefined): Promise<string | undefined> {
+  const isLacking = response?.items[0]?.kind === 'forward'
+  const text = await responseOf(response)
+  if (isLacking) return 'null'
+  if (text?.startsWith(BEFORE)) return text.slice(BEFORE.length, -AFTER.length)
+  return text?.includes(RECEIPTS_DELETED) ? 'null' : undefined
+}
+
+/** Returns the JSON text of the response to a single call, or undefined if there is none, and frees the response. */
+export async function responseOf(response: RpcResponse | undefined): Promise<string | undefined> {
   const [item] = response?.items ?? []
   try {
-    if (item?.kind === 'forward') return 'null'
-    if (item?.kind !== 'responded' && item?.kind !== 'encoded' && item?.kind !== 'streamed') return undefined
-    const text = fromUtf8(await collectBody({ body: textOf(item) }))
-    if (!text.startsWith(BEFORE)) return text.includes(RECEIPTS_DELETED) ? 'null' : undefined
-    return text.slice(BEFORE.length, -AFTER.length)
+    if (item === undefined || item.kind === 'silent') return undefined
+    return item.kind === 'forward' ? item.otherwise : fromUtf8(await collectBody({ body: textOf(item) }))
   } catch {
     return undefined // the member failed in the middle of a streamed response
   } finally {

@@ -20,7 +20,7 @@ import {
 import { checkParams, paramsErrorOf } from '#rpc/check-params.ts'
 import { unknownMethod } from '#rpc/unknown-method.ts'
 import { type NamedHash, type Need, needOf, partReadBy } from '#rpc/need.ts'
-import { methodOf } from '#rpc/method-table.ts'
+import { hasTrait, methodOf } from '#rpc/method-table.ts'
 import {
   BlockNotYetServed,
   DeadlineExceeded,
@@ -141,8 +141,11 @@ export function* runCallInSteps(
       const unset = FINALITY_TAGS.find((tag) => blocks[0]?.value === tag && context.head[tag].number === 0)
       if (unset !== undefined && blocks.length === 1)
         return failure(call, { code: CODE.server, message: `${unset} block not found` })
-      // No node has such a method, but another replica may have older blocks.
-      const isOwn = methodOf(call.method)?.forwarded === false && error.fallback.reason !== 'old_block'
+      // No node has such a method, but another replica may have older blocks or state, or a removed branch.
+      const { reason } = error.fallback
+      const mayRefer =
+        reason === 'old_block' || reason === 'old_state' || hasTrait(call.method, 'revertsReorgs')
+      const isOwn = methodOf(call.method)?.forwarded === false && !mayRefer
       const { need } = error
       const fallback = isUnfetchable(error, context) ? NO_MASTERS : error.fallback
       if (isOwn && 'error' in fallback) return { ...failure(call, fallback.error), need }

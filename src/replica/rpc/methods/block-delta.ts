@@ -1,18 +1,19 @@
 /**
- * The result of drover_getBlockDelta: the keys that a block changed, with their new values. A deleted account is
- * null, and a deleted slot is zero. If the block's frame had only hashed keys, the fields have other names.
+ * Reads the keys that a block changed, and their values at any block. drover_getBlockDelta returns those of one block,
+ * and drover_getStateChanges (state-changes.ts) builds its events from them.
  */
 import type { Address } from '#chain/block/block-ref.ts'
-import type { DeltaPreimages } from '#chain/delta/delta.ts'
+import { row } from '#chain/delta/delta-builder.ts'
 import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
 import { keccak256 } from '#wasm/keccak.ts'
-import { bigintFrom, compareBytes, concatBytes, toHex } from '#lib/bytes.ts'
+import { assert } from '#lib/assert.ts'
+import { bigintFrom, fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import type { Steps } from '#lib/steps.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
+import { emptyDelta, type StateDelta, type StateMatcher } from '#rpc/subscriptions/state-changes/change.ts'
 import { slotsOf } from '#store/preimages.ts'
-import { cellsOf } from '#store/rows/delta-columns.ts'
-import { ACCOUNT_KEY_BYTES, accountIn, decodeAccount, decodeSlot, Tag } from '#store/rows/rows.ts'
+import { ACCOUNT_KEY_BYTES, decodeAccount, decodeSlot, Tag } from '#store/rows/rows.ts'
 import type { ChangedKeys } from '#store/snapshot.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { notSynced, type RpcContext, viewAt } from '#replica/rpc/view/rpc-context.ts'
@@ -21,114 +22,142 @@ const KEYS_MAX = replicaRpcLimits.deltaKeysMax.value
 /** The heap that a key takes until the result is encoded. */
 const KEY_BYTES = 1_000
 const ADDRESS_BYTES = 20
+const ZERO = toHex(new Uint8Array(32))
 
-type Storage = Record<string, Record<string, Json>>
+/** An account, by its hash and, if the block's frame had it, by its address. */
+export interface ChangedAccount {
+  readonly account: Hex
+  readonly address: Hex | undefined
+}
+
+/** An account or one of its slots. `slot` is plain if `address` is known, and otherwise hashed. */
+export interface ChangedKey extends ChangedAccount {
+  readonly tagged: Uint8Array
+  readonly slot?: Hex
+}
+
+export interface Changed {
+  /** They include no slot of a cleared account. */
+  readonly keys: readonly ChangedKey[]
+  readonly cleared: readonly ChangedAccount[]
+}
 
 /**
- * Lists the changes of a block above `historyFrom`.
+ * Lists the changes of a block above `historyFrom`. If its frame had only hashed keys, the fields have other names.
  *
- * @throws RpcFailure, and whatever `viewAt` throws
+ * @throws RpcFailure, ForwardRequired
  */
-export function blockDelta(number: number, context: RpcContext): Steps<Record<string, Json>> {
-  const changed = context.snapshot.changedBy(number)
-  const count = changed.keys.length
+export function* blockDelta(number: number, context: RpcContext): Steps<Record<string, Json>> {
+  const stored = context.snapshot.changedBy(number)
+  const count = stored.keys.length
   if (count > KEYS_MAX) context.offloadNow?.()
   if (count > KEYS_MAX && !context.hasRoom?.(KEY_BYTES * count))
     throw failed('server', `block ${number} changed ${count} keys, more than fit in this replica's memory`)
-  return changed.preimages
-    ? plainChanges(number, changed.preimages, context)
-    : hashedChanges(number, changed, context)
-}
-
-function* plainChanges(
-  number: number,
-  preimages: DeltaPreimages,
-  context: RpcContext,
-): Steps<Record<string, Json>> {
-  const { pace, isSliceOver } = context
-  const view = viewAt(context, { kind: 'number', number })
-  const owners = cellsOf(preimages.slotAddresses, ADDRESS_BYTES)
-  let slots = cellsOf(preimages.slotKeys, 32).map((key, i) => concatBytes(owners[i] as Address, key))
-  const clearedStorage: Json[] = []
-  for (const address of cellsOf(preimages.cleared, ADDRESS_BYTES).sort(compareBytes)) {
-    const deleted = yield* slotsAt(number - 1, { address, keysMax: KEYS_MAX - slots.length }, context)
-    if (deleted === undefined) clearedStorage.push(toHex(address))
-    else slots = slots.concat(deleted)
-  }
-  const [record, value] = [new Uint8Array(ACCOUNT_BYTES), new Uint8Array(32)]
-  const storage: Storage = {}
-  for (const slot of slots.sort(compareBytes)) {
-    if (isSliceOver?.()) yield
-    pace()
-    const [address, key] = [slot.subarray(0, ADDRESS_BYTES), slot.subarray(ADDRESS_BYTES)]
-    if (view.slot(address, key, value) === Lookup.missing) throw notSynced()
-    const ofAccount = (storage[toHex(address)] ??= {})
-    ofAccount[toHex(key)] = toHex(value)
-  }
-  const accounts: Record<string, Json> = {}
-  for (const address of cellsOf(preimages.addresses, ADDRESS_BYTES).sort(compareBytes)) {
-    if (isSliceOver?.()) yield
-    pace()
-    const found = view.account(address, record)
-    if (found === Lookup.missing) throw notSynced()
-    accounts[toHex(address)] = found === Lookup.found ? accountJson(record) : null
+  const delta = yield* valuesAt(number, yield* selectKeys(stored, undefined, context), context)
+  const { accounts, storage, hashedAccounts, hashedStorage, hashedClearedStorage } = delta
+  if (stored.preimages === undefined)
+    return { hashedAccounts, hashedStorage, ...(hashedClearedStorage.length > 0 && { hashedClearedStorage }) }
+  const clearedStorage: string[] = []
+  let keysMax = KEYS_MAX - stored.preimages.slotKeys.length / 32
+  for (const address of delta.clearedStorage.sort()) {
+    const deleted = yield* slotsAt(number - 1, { address: fromHex(address), keysMax }, context)
+    if (deleted === undefined) clearedStorage.push(address)
+    for (const slot of deleted ?? []) (storage[address] ??= {})[slot] = ZERO
+    keysMax -= deleted?.length ?? 0
   }
   return { accounts, storage, ...(clearedStorage.length > 0 && { clearedStorage }) }
 }
 
-/** Lists an account's non-zero slots after a block as `address ‖ slot`, or returns undefined if it cannot. */
+/** Pairs a block's keys with their preimages, which are in the same order, and keeps those that are wanted. */
+export function* selectKeys(
+  { keys, cleared, preimages }: ChangedKeys,
+  wanted: StateMatcher['hashed'] | undefined,
+  { pace, isSliceOver }: RpcContext,
+): Steps<Changed> {
+  const plain = (column: keyof NonNullable<typeof preimages>, i: number): Hex | undefined =>
+    preimages && toHex(row(preimages[column], i, column === 'slotKeys' ? 32 : ADDRESS_BYTES))
+  const clearedAccounts = cleared.map((hash, i) => ({ account: toHex(hash), address: plain('cleared', i) }))
+  const wiped = new Set(clearedAccounts.map(({ account }) => account))
+  const selected: ChangedKey[] = []
+  let [accounts, slots] = [0, 0]
+  for (const tagged of keys) {
+    if (isSliceOver?.()) yield
+    pace()
+    const [account, isSlot] = [toHex(tagged, 1, ACCOUNT_KEY_BYTES), tagged[0] === Tag.slot]
+    if (isSlot && wiped.has(account)) continue
+    const i = isSlot ? slots++ : accounts++
+    if (wanted?.addresses?.has(account) === false) continue
+    const hash = toHex(tagged, ACCOUNT_KEY_BYTES)
+    if (!isSlot) selected.push({ tagged, account, address: plain('addresses', i) })
+    else if (wanted?.slots?.has(hash) !== false)
+      selected.push({
+        tagged,
+        account,
+        address: plain('slotAddresses', i),
+        slot: plain('slotKeys', i) ?? hash,
+      })
+  }
+  if (preimages !== undefined)
+    assert(
+      preimages.addresses.length === ADDRESS_BYTES * accounts && preimages.slotKeys.length === 32 * slots,
+      'each key of a block must have one preimage',
+    )
+  const isWanted = ({ account }: ChangedAccount): boolean => wanted?.addresses?.has(account) !== false
+  return { keys: selected, cleared: clearedAccounts.filter(isWanted) }
+}
+
+/**
+ * Reads the values of changed keys after block `number`.
+ *
+ * @throws ForwardRequired if the store lacks one
+ */
+export function* valuesAt(
+  number: number,
+  { keys, cleared }: Changed,
+  { snapshot, pace, isSliceOver }: RpcContext,
+): Steps<Required<StateDelta>> {
+  const delta = emptyDelta()
+  const [record, word] = [new Uint8Array(ACCOUNT_BYTES), new Uint8Array(32)]
+  for (const { tagged, account, address, slot } of keys) {
+    if (isSliceOver?.()) yield
+    pace()
+    const value = snapshot.valueAt(number, tagged)
+    if (value === undefined) throw notSynced()
+    if (slot !== undefined) {
+      decodeSlot(value, word)
+      const slots = (delta[address ? 'storage' : 'hashedStorage'][address ?? account] ??= {})
+      slots[slot] = toHex(word)
+      continue
+    }
+    if (value.length > 0) decodeAccount(value, record)
+    delta[address ? 'accounts' : 'hashedAccounts'][address ?? account] =
+      value.length > 0 ? accountJson(record) : null
+  }
+  for (const { account, address } of cleared)
+    delta[address ? 'clearedStorage' : 'hashedClearedStorage'].push(address ?? account)
+  return delta
+}
+
+/** Lists an account's non-zero slots after a block, or returns undefined if it cannot. */
 function* slotsAt(
   number: number,
   { address, keysMax }: { readonly address: Address; readonly keysMax: number },
   context: RpcContext,
-): Steps<Uint8Array[] | undefined> {
+): Steps<Hex[] | undefined> {
   const { snapshot, pace, isSliceOver } = context
   const hash = keccak256(address)
   if (snapshot.hasHashOnlySlots(hash, number)) return undefined
   const candidates = snapshot.plainSlots(slotsOf(hash, keysMax + 1))
   if (candidates.length > keysMax) return undefined
   const [view, value] = [viewAt(context, { kind: 'number', number }), new Uint8Array(32)]
-  const slots: Uint8Array[] = []
+  const slots: Hex[] = []
   for (const candidate of candidates) {
     if (isSliceOver?.()) yield
     pace()
     const key = candidate.subarray(32)
-    if (view.slot(address, key, value) === Lookup.found) slots.push(concatBytes(address, key))
+    if (view.slot(address, key, value) === Lookup.found) slots.push(toHex(key))
   }
   return slots
-}
-
-function* hashedChanges(
-  number: number,
-  { keys, cleared }: ChangedKeys,
-  context: RpcContext,
-): Steps<Record<string, Json>> {
-  const { snapshot, pace, isSliceOver } = context
-  const clearedHashes = new Set(cleared.map((hash) => toHex(hash)))
-  const [record, word] = [new Uint8Array(ACCOUNT_BYTES), new Uint8Array(32)]
-  const hashedAccounts: Record<string, Json> = {}
-  const hashedStorage: Storage = {}
-  for (const tagged of keys) {
-    if (isSliceOver?.()) yield
-    pace()
-    const account = toHex(accountIn(tagged))
-    if (tagged[0] === Tag.slot && clearedHashes.has(account)) continue
-    const value = snapshot.valueAt(number, tagged)
-    if (value === undefined) throw notSynced()
-    if (tagged[0] === Tag.slot) {
-      decodeSlot(value, word)
-      const ofAccount = (hashedStorage[account] ??= {})
-      ofAccount[toHex(tagged, ACCOUNT_KEY_BYTES)] = toHex(word)
-      continue
-    }
-    if (value.length > 0) decodeAccount(value, record)
-    hashedAccounts[account] = value.length > 0 ? accountJson(record) : null
-  }
-  return {
-    hashedAccounts,
-    hashedStorage,
-    ...(cleared.length > 0 && { hashedClearedStorage: [...clearedHashes] }),
-  }
 }
 
 function accountJson(record: Uint8Array): Json {

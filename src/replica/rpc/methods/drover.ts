@@ -2,11 +2,18 @@
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { type BlockSelector, blockSelector, readParams, required } from '#rpc/decode/params.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
-import { failed } from '#rpc/errors.ts'
+import { CODE, failed } from '#rpc/errors.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
-import { findNumber, headerAt, requireTrustedState } from '#replica/rpc/view/rpc-context.ts'
+import {
+  findNumber,
+  ForwardRequired,
+  headerAt,
+  requireTrustedState,
+  SEEKS_MAX,
+} from '#replica/rpc/view/rpc-context.ts'
 import { offloadLargeBlock } from './block.ts'
 import { blockDelta } from './block-delta.ts'
+import { stateChanges } from './state-changes.ts'
 import { storageRange } from './storage-range.ts'
 import { forksAfter } from '#chain/fork/later-forks.ts'
 import { MISMATCH_KEY } from '#chain/fork/rules.ts'
@@ -38,20 +45,20 @@ export const droverMethods = {
     const { snapshot, head } = context
     if (number <= snapshot.historyFrom) {
       const range = `${snapshot.historyFrom + 1} to ${head.head.number}`
-      throw failed(
-        'server',
-        `the changes of block ${number} are not available: this replica has them for blocks ${range}`,
-      )
+      const message = `the changes of block ${number} are not available: this replica has them for blocks ${range}`
+      throw new ForwardRequired({ reason: 'old_state', error: { code: CODE.server, message } })
     }
     if (snapshot.isInGap(number) || snapshot.isInGap(number - 1))
       throw failed('server', `the changes of block ${number} are not available: it is in a gap of the feed`)
     requireTrustedState(snapshot)
+    if (snapshot.seeksAt(number) > SEEKS_MAX) context.offloadNow?.()
     offloadLargeBlock(context, number)
     return {
       ...refJson({ number, hash: snapshot.hashAt(number) as BlockRef['hash'] }),
       ...(yield* blockDelta(number, context)),
     }
   },
+  drover_getStateChanges: stateChanges,
   drover_getStorageRange: storageRange,
 } satisfies Handlers
 

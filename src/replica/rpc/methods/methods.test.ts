@@ -48,8 +48,8 @@ function rejectionOf(run: () => unknown): unknown {
 test('checkParams rejects exactly what each handler rejects before it reads the chain', () => {
   for (const [name, { handler }] of createMethods('test')) {
     const method = methodOf(name) as Method
-    // Only a replica can read the cursor of drover_getLogs.
-    if (method.where !== 'replica' || name === 'drover_getLogs') continue
+    // Only a replica can read the cursor of a page.
+    if (method.where !== 'replica' || name === 'drover_getLogs' || name === 'drover_getStateChanges') continue
     const valid: unknown[] = signatureOf(method).params.map(({ type, isList }) =>
       isList ? [] : (VALID[type] ?? {}),
     )

@@ -111,6 +111,7 @@ const HEAVY = {
     [{ fromBlock: large, toBlock: large }],
   ],
   drover_getLogs: [[{ fromBlock: old }], [{ fromBlock: old, address: who }]],
+  drover_getStateChanges: [[{ fromBlock: old }], [{ fromBlock: old, address: who }]],
 } satisfies Record<Growing, readonly (readonly unknown[])[]>
 const OTHERS = {
   eth_getBlockReceipts: [[large]],

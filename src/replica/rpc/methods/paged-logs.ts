@@ -42,15 +42,14 @@ import { branchTo } from '#replica/rpc/view/side-chain.ts'
 import { retryFailure } from '#rpc/retry-reasons.ts'
 
 const PAGE_BYTES_MAX = replicaRpcLimits.logPageBytesMax.value
-/** The most logs and blocks in one page. */
-const LOGS_MAX = 10_000
-const LOG_BLOCKS_MAX = 10_000
+/** The most logs or state changes in one page, and the most blocks. */
+export const PAGE_LENGTH_MAX = 10_000
 /** A page cannot be suspended, so an RPC thread serves only those of a caller that follows the head. */
-const INLINE_BLOCKS_MAX = 4
+export const INLINE_BLOCKS_MAX = 4
 const SHAPE = [
   required(logFilter),
   optional<Cursor | undefined>(cursor, undefined),
-  optional(hexUint, LOGS_MAX),
+  optional(hexUint, PAGE_LENGTH_MAX),
 ] as const
 
 /** A block range on one branch whose logs are either all added or all removed. */
@@ -71,7 +70,8 @@ interface Segment {
  */
 export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
   const [filter, after, limit] = readParams(params, ...SHAPE)
-  if (limit < 1 || limit > LOGS_MAX) throw invalidArgument(2, `limit must be between 1 and ${LOGS_MAX} logs`)
+  if (limit < 1 || limit > PAGE_LENGTH_MAX)
+    throw invalidArgument(2, `limit must be between 1 and ${PAGE_LENGTH_MAX} logs`)
   checkAlternatives(filter, context.settings.logQueryLimit)
   if (filter.where.kind === 'block')
     throw invalidArgument(0, 'paging requires a block range, not a blockHash')
@@ -82,8 +82,7 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
   const end = Math.min(numberAt(context, last), head.head.number)
   const highest = last.kind === 'number' ? last.number : Number.POSITIVE_INFINITY
   if (lowest > highest) throw failed('invalidParams', 'invalid block range params')
-  const { filterBlocksMax, logRangeLimit } = context.settings
-  const blocksMax = Math.min(LOG_BLOCKS_MAX, filterBlocksMax || Infinity, (logRangeLimit || Infinity) + 1)
+  const blocksMax = pageBlocksMax(context)
   // A store has the hash of its first block, but not its logs.
   const unread = Math.max(lowest, after ? after.block.number + Number(after.logIndex === AFTER_ALL_LOGS) : 0)
   if (unread < snapshot.chainFrom && after?.isRemoved !== true) {
@@ -124,7 +123,13 @@ function cursor(value: unknown, index: number): Cursor {
   return cursorParam(string(value, index), index)
 }
 
-function numberAt(context: RpcContext, selector: NumberSelector): number {
+/** Returns the most blocks that one page may cover. */
+export function pageBlocksMax({ settings: { filterBlocksMax, logRangeLimit } }: RpcContext): number {
+  return Math.min(PAGE_LENGTH_MAX, filterBlocksMax || Infinity, (logRangeLimit || Infinity) + 1)
+}
+
+/** Resolves an end of a page's range. A number may be above the head. */
+export function numberAt(context: RpcContext, selector: NumberSelector): number {
   if (selector.kind === 'number') return selector.number
   if (selector.tag === 'pending') throw failed('invalidParams', 'pending logs are not supported')
   return selector.tag === 'earliest' ? 0 : (findNumber(context, selector) as number)

@@ -86,6 +86,21 @@ export function cursorParam(text: string, index: number): Cursor {
 }
 
 /**
+ * Decodes parameter `index` as a cursor of state changes, which always follows a whole block.
+ *
+ * @throws RpcFailure if it is not such a cursor
+ */
+export function stateCursorParam(text: string, index: number): Cursor {
+  const cursor = cursorParam(text, index)
+  if (cursorText(cursorAt(cursor.to)) !== text)
+    throw invalidArgument(
+      index,
+      'not a cursor of state changes: pass one from their subscription or their pages',
+    )
+  return cursor
+}
+
+/**
  * Creates the error for a cursor that can no longer be resumed. It includes the finalized block, because logs
  * up to that block never change and the caller can restart there.
  */

@@ -24,8 +24,10 @@ import {
   cursorText,
   NO_EVENT,
   oldestBlockOf,
+  stateCursorParam,
   unknownCursor,
 } from '#rpc/subscriptions/resume/cursor.ts'
+import type { StateConsumer } from '#rpc/subscriptions/state-changes/stream.ts'
 import { subscriptionLimits } from '#rpc/subscriptions/limits.ts'
 import type { ForwardLists } from '#rpc/pass-through/table.ts'
 import type { ClientSubscriptions, PendingEvents } from '#rpc/subscriptions/pending-events.ts'
@@ -65,7 +67,7 @@ interface SubscriptionResult {
 }
 
 /** Also accepts pending transactions, which have no cursor. */
-type SocketConsumer = Consumer & { notify(result: Uint8Array): Backpressure }
+type SocketConsumer = Consumer & StateConsumer & { notify(result: Uint8Array): Backpressure }
 
 export interface SocketSubscriptionsDeps {
   readonly settings: () => Pick<RpcSettings, 'logQueryLimit'>
@@ -143,7 +145,8 @@ export class SocketSubscriptions {
     const request = decodeSubscribe(method, params, this.#deps.settings().logQueryLimit)
     const denial = this.#deps.denialOf?.({ method, params }, forwardLists ?? {})
     if (denial !== undefined) throw new RpcFailure(denial)
-    const resumeAfter = typeof cursor === 'string' ? cursorParam(cursor, 1) : undefined
+    const readCursor = request.kind === 'stateChanges' ? stateCursorParam : cursorParam
+    const resumeAfter = typeof cursor === 'string' ? readCursor(cursor, 1) : undefined
     if (request.kind === 'newPendingTransactions' && pending === undefined)
       throw failed(
         'methodNotFound',
@@ -155,12 +158,13 @@ export class SocketSubscriptions {
     const id = this.#admit(callBytes)
     if (request.kind === 'traceChain') return this.#traceChain(id, request, callBytes)
     const consumer = this.#createConsumer(id, { wantsCursors: cursor !== undefined })
-    const stop = resumeAfter !== undefined ? () => events.close(id) : this.#start(id, request, consumer)
+    const source = request.kind === 'stateChanges' ? events.stateChanges : events
+    const stop = resumeAfter !== undefined ? () => source.close(id) : this.#start(id, request, consumer)
     this.#open.set(id, () => {
       stop()
       gate.ended(callBytes)
     })
-    if (resumeAfter !== undefined) await this.#resume(id, request as ChainSubscription, consumer, resumeAfter)
+    if (resumeAfter !== undefined) await this.#resume(id, request as ResumableRequest, consumer, resumeAfter)
     // Wait, so that the caller is notified of the next transaction that it sends.
     if (request.kind === 'newPendingTransactions') await pending?.whenActive()
     return { result: JSON.stringify(id), newId: id }
@@ -222,7 +226,14 @@ export class SocketSubscriptions {
       mayBeHeld &&= this.#held.has(id)
       return mayBeHeld ? this.#held.add(id, notification) : send(notification)
     }
-    return { notify, onLost, owner: this.#open, client: gate.client, wantsCursors }
+    // As in jsonrpsee, an error takes the place of the result. The connection's other subscriptions go on.
+    const onError = (error: RpcError): void => {
+      const notification = [startOf('eth_subscription', id), `,"error":${JSON.stringify(error)}}}`]
+      void (this.#held.has(id) ? this.#held.add(id, notification) : send(notification))
+      this.#open.get(id)?.()
+      this.#open.delete(id)
+    }
+    return { notify, onError, onLost, owner: this.#open, client: gate.client, wantsCursors }
   }
 
   async #traceChain(id: string, request: TraceChainRequest, callBytes: number): Promise<SubscriptionResult> {
@@ -263,11 +274,26 @@ export class SocketSubscriptions {
       )
     if (request.kind === 'newPendingTransactions')
       return (pending as PendingEvents).open(request.full ? 'full' : 'hash', consumer)
+    if (request.kind === 'stateChanges') {
+      events.stateChanges.open(id, request.filter, consumer)
+      return () => events.stateChanges.close(id)
+    }
     events.open(id, filterOf(request), consumer)
     return () => events.close(id)
   }
 
-  async #resume(id: string, request: ChainSubscription, consumer: Consumer, cursor: Cursor): Promise<void> {
+  async #resume(
+    id: string,
+    request: ResumableRequest,
+    consumer: SocketConsumer,
+    cursor: Cursor,
+  ): Promise<void> {
+    if (request.kind === 'stateChanges') {
+      const error = await this.#deps.events.stateChanges.resume(id, request.filter, consumer, cursor)
+      if (error === undefined) return
+      this.#end(id)
+      throw new RpcFailure(error)
+    }
     const outcome = await this.#deps.events.resume(id, filterOf(request), consumer, cursor)
     if (outcome === 'resumed') return
     this.#end(id)
@@ -323,7 +349,7 @@ function startOf(method: string, id: string): string {
   return `{"jsonrpc":"2.0","method":"${method}","params":{"subscription":"${id}"`
 }
 
-function filterOf(request: ChainSubscription): SubscriptionFilter {
+function filterOf(request: Exclude<ResumableRequest, { kind: 'stateChanges' }>): SubscriptionFilter {
   switch (request.kind) {
     case 'newHeads':
       return { kind: 'headers' }
@@ -334,7 +360,7 @@ function filterOf(request: ChainSubscription): SubscriptionFilter {
   }
 }
 
-type ChainSubscription = Exclude<SubscriptionRequest, { kind: 'syncing' | 'newPendingTransactions' }>
+type ResumableRequest = Exclude<SubscriptionRequest, { kind: 'syncing' | 'newPendingTransactions' }>
 
 /** Generates a subscription or filter id as geth does: 128 random bits in hex, without leading zeros. */
 export function randomId(random: Random): string {

@@ -1,0 +1,109 @@
+/**
+ * Checker for subscriptions to state changes. A subscriber that writes each event's values over its copy must have the
+ * state of the block that the event names (P1), get an event for every block (P5), and get none before its block is
+ * served (P3). It resumes from its cursor at whichever gateway runs, and sometimes stays away for a while.
+ */
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import type { Gateway } from '#gateway/gateway.ts'
+import { fromUtf8 } from '#lib/bytes.ts'
+import type { StateFilter } from '#rpc/decode/state-filter.ts'
+import { CODE, type RpcError } from '#rpc/errors.ts'
+import type { Cursor } from '#rpc/subscriptions/resume/cursor.ts'
+import type { StateChange } from '#rpc/subscriptions/state-changes/change.ts'
+import { StateMirror } from '#rpc/subscriptions/testing/state-mirror.ts'
+import type { Checker, CheckerDeps } from '#sim/checker/checker.ts'
+import type { BuiltBlock } from '#sim/client/block-builder.ts'
+import { describe } from '#sim/client/consensus.ts'
+import { isOnChain } from '#sim/expected/decisions.ts'
+
+/** The subscriber disconnects after this many events, and returns after this many samples. */
+const EVENTS_PER_CONNECTION = 23
+const AWAY_SAMPLES = 3
+
+export function createStateSubscriptionChecker(
+  { world, consensus, cluster }: CheckerDeps,
+  { filter, mayLoseBranches }: { readonly filter: StateFilter; readonly mayLoseBranches: boolean },
+): Checker {
+  const id = `state changes of ${JSON.stringify(filter)}`
+  /** The consumer's copy and its place. Undefined before the first event. */
+  let mirror: { readonly copy: StateMirror; readonly block: BuiltBlock; readonly cursor: Cursor } | undefined
+  let current: Gateway | undefined
+  let [connections, events, awaySamples] = [0, 0, 0]
+  const headOf = (gateway: Gateway | undefined) => consensus.block(gateway?.status().head?.hash ?? '')
+
+  const receive = (gateway: Gateway, change: StateChange, cursor: Cursor): void => {
+    const block = consensus.block(change.hash as BlockHash)
+    if (block === undefined) return world.violate('P1', 'a state change names a block that was never built')
+    const served = headOf(gateway)
+    if (served !== undefined && block !== served && isOnChain(block, served) && !change.reorg)
+      world.violate('P3', `the state changes of ${describe(block)} arrived before it was served`)
+    if (mirror !== undefined) {
+      const follows = change.reorg
+        ? mirror.block !== block && isOnChain(mirror.block, block)
+        : block.parent === mirror.block
+      if (!follows)
+        world.violate('P5', `the state changes of ${describe(block)} followed ${describe(mirror.block)}`)
+    }
+    mirror = { copy: mirror?.copy ?? new StateMirror(filter), block, cursor }
+    const wrong = mirror.copy.apply(change, block.state)
+    if (wrong !== undefined)
+      world.violate(
+        'P1',
+        `after the event of ${describe(block)}, a subscriber has the wrong value of ${wrong}`,
+      )
+    if (++events % EVENTS_PER_CONNECTION > 0) return
+    gateway.sockets.events.stateChanges.close(id)
+    ;[current, awaySamples] = [undefined, AWAY_SAMPLES]
+  }
+  const onError = ({ code, message, data }: RpcError): void => {
+    current = undefined
+    if (code === CODE.limit) return
+    // Only a cursor may fail, and only if the replicas have pruned or lost what follows it.
+    const { oldestBlock } = (data ?? {}) as { readonly oldestBlock?: string }
+    const block = mirror?.block as BuiltBlock
+    const isRemoved = !isOnChain(consensus.canonical().head, block)
+    if (
+      oldestBlock === undefined ||
+      !(Number(oldestBlock) > block.number + 1 || (isRemoved && mayLoseBranches))
+    )
+      world.violate('P5', `the state changes after ${describe(block)} failed: ${message}`)
+    mirror = undefined
+  }
+  const missing = (): string | undefined => {
+    const head = headOf(current ?? cluster.runningGateway(0))
+    return head && mirror?.block !== head
+      ? `a subscriber never got the state changes of ${describe(head)}`
+      : undefined
+  }
+  return {
+    onSample() {
+      const running = cluster.gateways.flatMap((_, i) => cluster.runningGateway(i) ?? [])
+      if (running.includes(current as Gateway) || awaySamples-- > 0) return
+      const gateway = (current = running[connections++ % running.length])
+      if (gateway === undefined) return
+      const connection = connections
+      const whileCurrent =
+        <Args extends unknown[]>(run: (...args: Args) => void) =>
+        (...args: Args): undefined =>
+          void (connection === connections && current === gateway && run(...args))
+      const consumer = {
+        notify: whileCurrent((bytes: Uint8Array, at: Cursor) =>
+          receive(gateway, JSON.parse(fromUtf8(bytes)), at),
+        ),
+        onError: whileCurrent(onError),
+        onLost: whileCurrent(() => (current = undefined)),
+      }
+      const { stateChanges } = gateway.sockets.events
+      if (mirror === undefined) stateChanges.open(id, filter, consumer)
+      else
+        void stateChanges
+          .resume(id, filter, consumer, mirror.cursor)
+          .then((error) => error && consumer.onError(error))
+    },
+    pendingWork: missing,
+    onEnd() {
+      const violation = missing()
+      if (violation !== undefined) world.violate('P5', violation)
+    },
+  }
+}

@@ -1,0 +1,192 @@
+/**
+ * drover_getStateChanges: returns the state changes of any block range in pages (docs/develop/state-changes.md).
+ *
+ * A cursor names the block whose state the caller has. If a reorg has removed that block, the page begins with one
+ * event that returns to the common ancestor. It then has one event for each canonical block.
+ *
+ * Invariant: a caller that writes each event's values over its copy has the state of the block that the event names.
+ */
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { toHex } from '#lib/bytes.ts'
+import type { Steps } from '#lib/steps.ts'
+import { invalidArgument } from '#rpc/decode/geth-hex.ts'
+import { hexUint, LATEST, optional, readParams, required, string } from '#rpc/decode/params.ts'
+import { checkStateFilter, stateQuery } from '#rpc/decode/state-filter.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
+import { CODE, failed } from '#rpc/errors.ts'
+import { retryFailure } from '#rpc/retry-reasons.ts'
+import { type Cursor, cursorAt, cursorText, stateCursorParam } from '#rpc/subscriptions/resume/cursor.ts'
+import {
+  matcherOf,
+  narrow,
+  type StateChange,
+  type StateDelta,
+  type StateMatcher,
+  type StatePage,
+} from '#rpc/subscriptions/state-changes/change.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+import {
+  ForwardRequired,
+  headerAt,
+  requireTrustedState,
+  type RpcContext,
+} from '#replica/rpc/view/rpc-context.ts'
+import { branchTo } from '#replica/rpc/view/side-chain.ts'
+import { offloadLargeBlock } from './block.ts'
+import { type ChangedAccount, type ChangedKey, selectKeys, valuesAt } from './block-delta.ts'
+import { INLINE_BLOCKS_MAX, numberAt, PAGE_LENGTH_MAX, pageBlocksMax } from './paged-logs.ts'
+
+const EVENT_KEYS_MAX = replicaRpcLimits.deltaKeysMax.value
+const PAGE_KEYS_MAX = replicaRpcLimits.statePageKeysMax.value
+/** Keys that one page compares with its filter. At this limit it ends early. */
+const SCANNED_KEYS_MAX = 500_000
+const SHAPE = [
+  required(stateQuery),
+  optional<Cursor | undefined>((value, index) => stateCursorParam(string(value, index), index), undefined),
+  optional(hexUint, PAGE_LENGTH_MAX),
+] as const
+
+/**
+ * Handles drover_getStateChanges.
+ *
+ * @throws RpcFailure; ForwardRequired if another replica may have what this one lacks
+ */
+export function* stateChanges(params: unknown, context: RpcContext): Steps<StatePage> {
+  const [{ filter, from = LATEST, to = LATEST }, cursor, limit] = readParams(params, ...SHAPE)
+  if (limit < 1 || limit > PAGE_LENGTH_MAX)
+    throw invalidArgument(2, `limit must be between 1 and ${PAGE_LENGTH_MAX} events`)
+  checkStateFilter(filter, context.settings.logQueryLimit)
+  const { snapshot, head } = context
+  const first = cursor === undefined ? numberAt(context, from) : cursor.block.number + 1
+  if (
+    cursor === undefined &&
+    first > Math.min(head.head.number + 1, to.kind === 'number' ? to.number : Infinity)
+  )
+    throw invalidArgument(
+      0,
+      `fromBlock is after toBlock, or after block ${head.head.number + 1}, which is the next`,
+    )
+  requireTrustedState(snapshot)
+  if (first < oldestStored(context)) throw unavailable(first, context)
+  const end = Math.min(numberAt(context, to), head.head.number)
+  if (head.head.number - first >= INLINE_BLOCKS_MAX) context.offloadNow?.()
+
+  const matcher = matcherOf(filter)
+  const changes: StateChange[] = []
+  const isReorged = cursor !== undefined && hashAt(context, first - 1) !== cursor.block.hash
+  if (isReorged) changes.push(yield* reorgEvent(cursor, matcher, context))
+  let at = Number(changes[0]?.number ?? first - 1)
+  const last = Math.min(end, at + Math.min(limit - changes.length, pageBlocksMax(context)))
+  for (let [listed, scanned] = [0, 0]; at < last && scanned < SCANNED_KEYS_MAX; at++) {
+    const number = at + 1
+    if (!isExact(snapshot, number)) {
+      if (changes.length > 0) break
+      throw unavailable(number, context)
+    }
+    offloadLargeBlock(context, number)
+    const stored = snapshot.changedBy(number)
+    const changed = yield* selectKeys(stored, matcher.hashed, context)
+    scanned += stored.keys.length
+    listed += changed.keys.length
+    if (listed > PAGE_KEYS_MAX && changes.length > 0) break
+    checkSize(changed.keys.length, `block ${number}`)
+    changes.push(narrow(eventAt(number, yield* valuesAt(number, changed, context), context), matcher))
+  }
+  const reached = { number: at, hash: hashAt(context, at) as BlockHash }
+  return { changes, cursor: cursorText(cursorAt({ position: head.position, head: reached })), more: at < end }
+}
+
+/** Builds the event that takes a caller from a removed block back to its newest canonical ancestor. */
+function* reorgEvent({ block, to }: Cursor, matcher: StateMatcher, context: RpcContext): Steps<StateChange> {
+  const { head } = context
+  // Positions of different feeds cannot be compared, but no gateway is ahead on another branch below the finalized block.
+  if (to.position > head.position && block.number > head.finalized.number) throw retryFailure('cursor_ahead')
+  // The block has been served, even if the head is now below it.
+  const branch = branchTo(block.hash, block, context)
+  if (branch?.head.number !== block.number) throw unknownBlock(block, context)
+  const { snapshot } = branch
+  const keys = new Map<string, ChangedKey>()
+  const invalidated = new Map<string, ChangedAccount>()
+  let number = block.number
+  for (; snapshot.hashAt(number) !== hashAt(context, number); number--) {
+    if (number < oldestStored(context) || !isExact(snapshot, number)) throw unavailable(number, context)
+    const changed = yield* selectKeys(snapshot.changedBy(number), matcher.hashed, context)
+    for (const key of changed.keys) addKey(keys, toHex(key.tagged), key)
+    for (const account of changed.cleared) addKey(invalidated, account.account, account)
+    checkSize(keys.size, `the reorg of block ${block.number}`)
+  }
+  if (snapshot.header(number) === undefined) throw unavailable(number, context)
+  const restored = [...keys.values()].filter(
+    ({ account, slot }) => slot === undefined || !invalidated.has(account),
+  )
+  const changed = { keys: restored, cleared: [...invalidated.values()] }
+  const { clearedStorage, hashedClearedStorage, ...values } = yield* valuesAt(number, changed, {
+    ...context,
+    snapshot,
+  })
+  const delta = {
+    ...values,
+    invalidatedStorage: clearedStorage,
+    hashedInvalidatedStorage: hashedClearedStorage,
+  }
+  return narrow({ ...eventAt(number, delta, context), reorg: true }, matcher)
+}
+
+/** A key is plain if any of the removed blocks had its preimage. */
+function addKey<Key extends ChangedAccount>(keys: Map<string, Key>, name: string, key: Key): void {
+  if (keys.get(name)?.address === undefined) keys.set(name, key)
+}
+
+function eventAt(number: number, delta: StateDelta, context: RpcContext): StateChange {
+  const { hash, parentHash } = headerAt(context, number)
+  return { number: quantityText(number), hash, parentHash, reorg: false, ...delta }
+}
+
+/** Returns the hash of a served block. A store that began at a snapshot knows its first one only as a parent. */
+function hashAt({ snapshot, head }: RpcContext, number: number): BlockHash | undefined {
+  if (number >= head.head.number) return number === head.head.number ? head.head.hash : undefined
+  return snapshot.hashAt(number) ?? snapshot.header(number + 1)?.parentHash
+}
+
+/** The frames that heal a gap carry the changes of other blocks. */
+function isExact(snapshot: Snapshot, number: number): boolean {
+  return !snapshot.isInGap(number) && !snapshot.isInGap(number - 1)
+}
+
+/** Returns the oldest block whose changes are stored, which may be the next one. */
+function oldestStored({ snapshot }: RpcContext): number {
+  return Math.max(snapshot.historyFrom + 1, snapshot.chainFrom)
+}
+
+function checkSize(keys: number, subject: string): void {
+  if (keys > EVENT_KEYS_MAX)
+    throw failed(
+      'server',
+      `${subject} changed more than ${EVENT_KEYS_MAX} keys that match the filter: name fewer addresses or slots`,
+    )
+}
+
+function unknownBlock(block: BlockRef, context: RpcContext): Error {
+  if (block.number > context.head.head.number) return retryFailure('cursor_ahead')
+  const problem = `the cursor's block ${block.number} is not on this chain, nor among the blocks that a reorg has removed`
+  return restart('unknown_block', problem, nextExact(0, context))
+}
+
+function unavailable(number: number, context: RpcContext): Error {
+  const problem = `the state changes of block ${number} are not available`
+  return restart('old_state', problem, nextExact(number, context))
+}
+
+function nextExact(from: number, context: RpcContext): number {
+  let number = Math.max(from, oldestStored(context))
+  for (; number <= context.head.head.number && !isExact(context.snapshot, number); number++) context.pace()
+  return number
+}
+
+/** The gateway first tries the other replicas. */
+function restart(reason: 'old_state' | 'unknown_block', problem: string, oldest: number): Error {
+  const message = `${problem}, and the oldest available block is ${oldest}: start again without a cursor, and read the current values`
+  const error = { code: CODE.server, message, data: { oldestBlock: quantityText(oldest) } }
+  return new ForwardRequired({ reason, error })
+}
