@@ -1,6 +1,7 @@
 /**
- * `node tools/screenshots.ts URL DIR [NAME:WIDTH:light|dark …]`: takes screenshots of a running dashboard.
- * Review them after changing the dashboard, because no test checks its appearance.
+ * `node tools/screenshots.ts URL DIR [NAME:WIDTH:light|dark[:top] …]`: takes screenshots of a running dashboard.
+ * With `top`, a picture ends below the block timeline. Review them after changing the dashboard, because no test checks
+ * its appearance. Those in docs/images are `cluster:1280:light overview:1280:light:top`, a minute after `npm start`.
  */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -18,7 +19,7 @@ mkdirSync(folder, { recursive: true })
 const browser = await startBrowser()
 try {
   for (const view of wanted.length > 0 ? wanted : ALL) {
-    const [name, width, scheme] = view.split(':')
+    const [name, width, scheme, part] = view.split(':')
     const page = await browser.open(url, {
       width: Number(width),
       motion: 'reduce',
@@ -27,6 +28,10 @@ try {
     await waitFor('the page to render', RENDER_TIMEOUT_MS, async () =>
       (await page.evaluate(`document.querySelector('#verdict h1') !== null`)) ? true : undefined,
     )
+    if (part === 'top')
+      await page.evaluate(
+        `for (const below of document.querySelectorAll('#timeline-panel ~ *')) below.style.display = 'none'`,
+      )
     await sleep(SETTLE_MS)
     const file = join(folder, `${name}.png`)
     writeFileSync(file, await page.screenshot())

@@ -19,11 +19,11 @@ const LEVELS = {
 /** The panel is hidden for one gateway on one host, where the timeline shows it all. @param {ClusterStatus} status */
 export function renderCluster({ gateways, feed, control, roundTrips, summary }) {
   byId('cluster-panel').hidden = gateways.length < 2 && control === null && roundTrips.length === 0
-  const header = '<tr><th>Gateway</th><th>Callers get</th><th>Ready</th><th>Head</th><th>req/s</th></tr>'
+  const header = '<tr><th>Gateway</th><th>Status</th><th>Ready</th><th>Head</th><th>req/s</th></tr>'
   const leader = control?.leader == null || control.members.length === 1 ? '' : `, leader ${control.leader}`
   const facts = [
     fact(
-      'Feed',
+      'Feed of blocks',
       feed === null ? [] : [`${feed.kind === 'kafka' ? 'Kafka' : 'embedded'}, ${reachable(feed.members)}`],
     ),
     fact(
@@ -39,7 +39,7 @@ export function renderCluster({ gateways, feed, control, roundTrips, summary }) 
         .map(({ from, to, ms }) => `${from} to ${to}: ${formatDuration(ms)}`),
     ),
     summary.length === 0
-      ? fact('Unreachable', ['nothing'])
+      ? fact('Connections', ['all up'])
       : fact('Unreachable', summary, `${statusIcon('warning')} `),
   ]
   setHtml(
@@ -50,7 +50,7 @@ export function renderCluster({ gateways, feed, control, roundTrips, summary }) 
 
 /** @param {Gateway} gateway */
 function gatewayRow({ id, isCoordinator, service, reason, isReady, head, requestsPerSecond }) {
-  const name = `${statusIcon(LEVELS[service])}${escapeHtml(id)}${isCoordinator ? ' <small>coordinator</small>' : ''}`
+  const name = `${statusIcon(LEVELS[service])}${escapeHtml(id)}${isCoordinator ? ' <small>coordinates the head</small>' : ''}`
   const ready = isReady === null ? '–' : isReady ? 'yes' : 'no'
   return `<tr><td>${name}</td><td title="${escapeHtml(reason ?? '')}">${escapeHtml(service)}</td><td>${ready}</td><td>${formatCount(head)}</td><td>${formatCount(requestsPerSecond)}</td></tr>`
 }

@@ -2,20 +2,22 @@
 import { byId, escapeHtml, setHtml } from './dom.js'
 import { pluralize } from './format.js'
 
-/** @import { DevCapabilities } from '../src/dashboard/contract.ts' */
+/** @import { ClusterStatus } from '../src/dashboard/contract.ts' */
 
 /** How long the copy button shows its confirmation. */
 const COPIED_MS = 1_500
 
-/** Renders the controls, or hides them outside a dev cluster. @param {DevCapabilities | null} dev */
-export function renderDevControls(dev) {
+/** Renders the controls, or hides them outside a dev cluster. @param {ClusterStatus} status */
+export function renderDevControls({ dev, members }) {
   byId('faults').hidden = dev === null
   byId('example').hidden = dev === null
   if (dev === null) return
   const { stoppable, stopped, replaceBlocks, request } = dev
   const buttons = stoppable.map((id) => {
     const isStopped = stopped.includes(id)
-    const [verb, name] = id === 'client' ? ['Stop', 'the node'] : ['Kill', escapeHtml(id)]
+    const role = members.find((member) => member.id === id)?.role
+    const label = role === undefined || role === id ? id : `${role} ${id}`
+    const [verb, name] = id === 'client' ? ['Stop', 'the node'] : ['Kill', escapeHtml(label)]
     return `<button type="button" data-command="${isStopped ? 'start' : 'stop'}" data-id="${escapeHtml(id)}">${isStopped ? 'Start' : verb} ${name}</button>`
   })
   if (replaceBlocks > 0)

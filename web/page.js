@@ -41,7 +41,7 @@ const disconnectedVerdict = () => ({
 
 function render() {
   if (status === undefined) return
-  const { members, traffic, events, dev } = status
+  const { members, traffic, events } = status
   const verdict = isDisconnected() ? disconnectedVerdict() : status.verdict
   document.title = `${TITLE_PREFIXES[verdict.level]}Drover: ${verdict.title}`
   setHtml('chain', chainText(status))
@@ -54,7 +54,7 @@ function render() {
   renderTraffic(traffic)
   renderResources(members)
   renderEvents(events)
-  renderDevControls(dev)
+  renderDevControls(status)
   tick()
 }
 

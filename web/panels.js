@@ -45,12 +45,12 @@ export function renderResources(members) {
     if (usages.length === 0) return []
     const note = usages.length > 1 ? ` <small>avg of ${usages.length}</small>` : ''
     const cores = mean(usages, (usage) => usage.cores)
-    const cpu = cores === null ? UNKNOWN : `${Math.round(cores * 100)} %`
+    const cpu = cores === null ? UNKNOWN : cores.toFixed(2)
     const memory = formatBytes(mean(usages, (usage) => usage.memoryBytes))
     const disk = formatBytes(mean(usages, (usage) => usage.diskBytes))
     return [`<tr><td>${label}${note}</td><td>${cpu}</td><td>${memory}</td><td>${disk}</td></tr>`]
   })
-  const header = '<tr><th>Role</th><th title="100 % is one core">CPU</th><th>Memory</th><th>Disk</th></tr>'
+  const header = '<tr><th>Role</th><th>CPU cores</th><th>Memory</th><th>Disk</th></tr>'
   setHtml(
     'resources',
     rows.length === 0 ? '<p class="muted">No metrics yet.</p>' : `<table>${header}${rows.join('')}</table>`,

@@ -22,17 +22,13 @@ export function renderVerdict({ level, title, effect, since, advice }) {
  * @param {ClusterStatus} status
  */
 export function renderReads({ reads, selfCheck }) {
-  const differing =
-    selfCheck?.differences.flatMap(({ name, others = [] }) => [name, ...others]).join(', ') || 'none'
-  const checked = selfCheck?.checked
-    ? `<p class="muted">${pluralize(selfCheck.checked, 'answer')} checked against the node. Differences: ${escapeHtml(differing)}.</p>`
-    : ''
+  const checked = checksText(reads, selfCheck)
   const title = '<h2>Reads served without the node <span>last 60 s</span></h2>'
   if (reads === null || reads.withoutNode === null) {
     const why = reads === null ? 'no data from the gateway' : 'no reads yet'
     return setHtml(
       'reads',
-      `<div>${title}<p class="headline">${UNKNOWN} <small>${why}</small></p>${checked}</div>`,
+      `<div>${title}<p class="headline">${UNKNOWN} <small>${why}</small></p></div><div>${checked}</div>`,
     )
   }
   const headline = `<p class="headline">${formatShare(reads.withoutNode)} <small>of ${pluralize(reads.total, 'read')}</small></p>`
@@ -42,27 +38,38 @@ export function renderReads({ reads, selfCheck }) {
     return `<rect class="${escapeHtml(source)}" x="${left - share}" width="${share}" height="1"/>`
   })
   const bar = `<svg viewBox="0 0 1 1" preserveAspectRatio="none" aria-hidden="true">${segments.join('')}</svg>`
-  const legend = SOURCES.map((name) => {
+  const legend = SOURCES.flatMap((name) => {
     const share = reads.sources.find(({ source }) => source === name)?.share ?? 0
-    return `<li class="${name}">${name} ${formatShare(share)}</li>`
+    return share > 0 || name === 'node' ? `<li class="${name}">${name} ${formatShare(share)}</li>` : []
   })
   const rows = reads.forwarded.map(
     ({ method, reason, share }) =>
       `<tr><td>${escapeHtml(method)}</td><td class="reason">${escapeHtml(reason)}</td><td>${formatShare(share)}</td></tr>`,
   )
   const header = '<tr><th>Top forwarded methods</th><th class="reason">Reason</th><th>Share</th></tr>'
-  const forwarded =
-    rows.length === 0
-      ? '<p class="muted">No read needed the node.</p>'
-      : `<table>${header}${rows.join('')}</table>`
-  const compared =
-    reads.compared > 0
-      ? `<p class="muted">${formatShare(reads.compared)} were served by a replica and also compared with the dev node, which can change state without a block. Other nodes do not receive these reads.</p>`
-      : ''
+  const forwarded = rows.length === 0 ? '' : `<table>${header}${rows.join('')}</table>`
   setHtml(
     'reads',
-    `<div>${title}${headline}${bar}<ul>${legend.join('')}</ul>${checked}</div><div>${forwarded}${compared}</div>`,
+    `<div>${title}${headline}${bar}<ul>${legend.join('')}</ul></div><div>${forwarded}${checked}</div>`,
   )
+}
+
+/**
+ * Describes the answers that were compared with the node's: the self-check's requests, and the reads that a dev node
+ * has confirmed.
+ * @param {ClusterStatus['reads']} reads
+ * @param {ClusterStatus['selfCheck']} selfCheck
+ */
+function checksText(reads, selfCheck) {
+  const counts = [
+    reads?.compared && pluralize(Math.round(reads.compared * reads.total), 'read'),
+    selfCheck?.checked && pluralize(selfCheck.checked, 'test request'),
+  ].filter(Boolean)
+  if (counts.length === 0) return ''
+  const differing = selfCheck?.differences.flatMap(({ name, others = [] }) => [name, ...others]) ?? []
+  const result =
+    differing.length === 0 ? 'No differences' : `Differences: ${escapeHtml(differing.join(', '))}`
+  return `<h2>Answers checked against the node</h2><p class="checks">${result} <small>in ${counts.join(' and ')}</small></p>`
 }
 
 /** Renders the head, block propagation, request rate and latency. @param {ClusterStatus} status */
@@ -78,12 +85,14 @@ const p50 = (ms) => (ms == null ? UNKNOWN : `<small>p50</small> ${formatDuration
 
 /** @param {ClusterStatus} status */
 function headStat({ served: head }) {
-  if (head === null) return stat('Head', UNKNOWN, 'no blocks yet')
+  if (head === null) return stat('Latest block', UNKNOWN, 'no blocks yet')
   const { rollbacks } = head
-  const rollbackText =
-    rollbacks === null ? '' : `${rollbacks > 0 ? pluralize(rollbacks, 'rollback') : 'no rollbacks'} · `
-  const finality = head.finalized ? `finalized ${formatCount(head.finalized)}` : 'none finalized'
-  return stat('Head', formatCount(head.number), `${rollbackText}${finality}`)
+  const details = [
+    rollbacks === 0 && 'has not moved backwards',
+    rollbacks && `lowered by ${pluralize(rollbacks, 'reorg')}`,
+    head.finalized && `finalized ${formatCount(head.finalized)}`,
+  ]
+  return stat('Latest block', formatCount(head.number), details.filter(Boolean).join(' · '))
 }
 
 /** Summarises the time from the node to the served head. @param {ClusterStatus} status */
@@ -94,20 +103,18 @@ function propagationStat({ blocks }) {
     )
     .sort((a, b) => a - b)
   const detail =
-    delaysMs.length === 0
-      ? 'no blocks yet'
-      : `max ${formatDuration(delaysMs.at(-1))} over ${pluralize(delaysMs.length, 'block')}`
-  return stat('Block propagation', p50(delaysMs[delaysMs.length >> 1]), detail)
+    delaysMs.length === 0 ? 'no blocks yet' : `from node to gateway · max ${formatDuration(delaysMs.at(-1))}`
+  return stat('Block delay', p50(delaysMs[delaysMs.length >> 1]), detail)
 }
 
 /** @param {ClusterStatus} status */
 function trafficStats({ traffic }) {
   if (traffic.failed === null)
-    return ['Requests', 'Latency'].map((label) => stat(label, UNKNOWN, 'no gateway responds'))
+    return ['Requests', 'Request latency'].map((label) => stat(label, UNKNOWN, 'no gateway responds'))
   const { failed, perSecond, p50Ms, p99Ms } = traffic
   const failures = `${formatCount(failed)} failed in the last minute`
   return [
     stat('Requests', `${formatCount(perSecond.at(-1))} <small>req/s</small>`, failures),
-    stat('Latency', p50(p50Ms), p99Ms === null ? '' : `p99 ${formatDuration(p99Ms)}`),
+    stat('Request latency', p50(p50Ms), p99Ms === null ? '' : `p99 ${formatDuration(p99Ms)}`),
   ]
 }

@@ -75,8 +75,12 @@ test('the dashboard shows the timeline of each block, and the effects of its but
     await waitForExpression(page, `document.querySelectorAll('#columns .column .dot').length >= 4`)
 
     await waitForText(page, '#members', /m1masterm2master.*gateways2 of 2/)
-    await waitForText(page, '#reads', /100 % of [\d,]+ reads.*replica [1-9].*node 0 %/)
-    assert.match(await waitForText(page, '#resources', /gateway avg of 2/), /^RoleCPUMemoryDiskmaster/)
+    await waitForText(
+      page,
+      '#reads',
+      /100 % of [\d,]+ reads.*replica [1-9].*node 0 %.*No differences in [\d,]+ reads/,
+    )
+    assert.match(await waitForText(page, '#resources', /gateway avg of 2/), /^RoleCPU coresMemoryDiskmaster/)
     await waitForText(page, '#chain', /^chain 31337 · anvil [\d.]+ · .* old$/)
     assert.equal(await waitForText(page, '#release', /\d/), ownRelease())
     const links = (await page.evaluate('[...document.links].map(({ href }) => href)')) as string[]
@@ -95,14 +99,14 @@ test('the dashboard shows the timeline of each block, and the effects of its but
     await waitForExpression(page, `Number(${headText}) > ${stoppedAt + 2}`)
     await waitForText(page, '#verdict h1', /^Healthy$/)
 
-    const coordinator = (await waitForText(page, '#cluster td:has(small)', /^g\d coordinator$/)).slice(0, 2)
+    const coordinator = (await waitForText(page, '#cluster td:has(small)', /^g\d coordinates/)).slice(0, 2)
     const survivor = urlOf(coordinator === 'g1' ? 'g2' : 'g1')
-    await click(page, 'Kill r2')
+    await click(page, 'Kill replica r2')
     await waitForText(page, '#verdict h1', /^Replica r2 is down$/)
-    await click(page, `Kill ${coordinator}`)
+    await click(page, `Kill gateway ${coordinator}`)
     await waitForText(page, '#verdict h1', new RegExp(`^Gateway ${coordinator} is down$`))
     await assertReadsGoOn(page, survivor)
-    for (const id of ['r2', coordinator]) await click(page, `Start ${id}`)
+    for (const name of ['replica r2', `gateway ${coordinator}`]) await click(page, `Start ${name}`)
     await waitForText(page, '#verdict h1', /^Healthy$/)
 
     await click(page, 'Reorg 3 blocks')
@@ -114,11 +118,11 @@ test('the dashboard shows the timeline of each block, and the effects of its but
       /Reorg replaced 3 blocks\. The served head (stayed at|advanced to) block [\d,]+\./,
     )
 
-    for (const id of ['g1', 'g2']) await click(page, `Kill ${id}`)
+    for (const id of ['g1', 'g2']) await click(page, `Kill gateway ${id}`)
     const dimmed = `getComputedStyle(document.querySelector('#stats')).opacity`
     const title = `document.querySelector('#verdict h1').textContent`
     await waitForExpression(page, `${title} === 'All gateways are down' && ${dimmed} < 1`)
-    for (const id of ['g1', 'g2']) await click(page, `Start ${id}`)
+    for (const id of ['g1', 'g2']) await click(page, `Start gateway ${id}`)
     await waitForExpression(page, `${title} === 'Healthy' && ${dimmed} === '1'`)
 
     await click(page, 'Stop the node') // a suspended anvil must exit too
