@@ -5,6 +5,7 @@ import { compileCacheDir } from '#io/node/disk/private-temp-dir.ts'
 import { checkClientNames } from './client-names.ts'
 import { checkCrateHashes } from './crate-hashes.ts'
 import { checkDocstrings } from './docstrings.ts'
+import { checkFigures } from './figures.ts'
 import { checkFolderCycles } from './folder-cycles.ts'
 import { brokenLinks } from './links.ts'
 import { checkRuleSetBoundaries } from './rule-set-boundaries.ts'
@@ -63,6 +64,7 @@ const verdicts = await Promise.all([
   runInProcess('crate hashes', async () => checkCrateHashes()),
   runInProcess('docs drift', async () => (await import('./docs.ts')).checkGeneratedDocs()),
   runInProcess('links', async () => [...brokenLinks(), ...unlistedPages()]),
+  runInProcess('figures, README length', async () => checkFigures()),
   runInProcess('folder cycles', async () => checkFolderCycles()),
   runInProcess('rule sets', async () => checkRuleSetBoundaries()),
   runInProcess('client names', async () => checkClientNames()),
