@@ -1,11 +1,13 @@
 /**
  * Prepares the pages of the documentation site. They are the Markdown in docs/, plus a page for each file or folder
- * outside it that one of them links to, so the site needs no repository URL. docs/README.md defines the sidebar.
+ * outside it that one of them links to, so the site needs no repository URL. The README is the front page, and
+ * docs/README.md defines the sidebar.
  */
 import { existsSync, globSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { basename, dirname, join, relative } from 'node:path'
 import { LINK } from './links.ts'
 
+const FRONT_PAGE = 'README.md'
 const INDEX = 'docs/README.md'
 const IMAGE = /\.(png|svg)$/
 
@@ -39,7 +41,7 @@ export function unlistedPages(): readonly string[] {
 export function collectPages(): ReadonlyMap<string, string | Uint8Array> {
   const pages = new Map<string, string | Uint8Array>()
   // Iterating over a set also visits the files that are added meanwhile.
-  const files = new Set(globSync('docs/**/*.md'))
+  const files = new Set([FRONT_PAGE, ...globSync('docs/**/*.md')])
   for (const file of files) {
     const path = sitePath(file)
     if (!file.endsWith('.md')) {
@@ -60,6 +62,8 @@ export function collectPages(): ReadonlyMap<string, string | Uint8Array> {
 
 /** Maps a path from the repository's root to that of its page or image in the site. */
 export function sitePath(file: string): string {
+  if (file === FRONT_PAGE) return 'index.md'
+  if (file === INDEX) return 'contents.md'
   // The generator skips names that start with a dot.
   const path = file.startsWith('docs/') ? relative('docs', file) : `source/${file}`.replaceAll('/.', '/_')
   if (basename(path) === 'README.md') return join(dirname(path), 'index.md')

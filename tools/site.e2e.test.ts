@@ -21,6 +21,7 @@ test('the documentation site has working links, diagrams and search', needs('chr
   t.after(() => rmSync(out, { recursive: true }))
   execFileSync(process.execPath, ['tools/site.ts', '--base', BASE, '--out', out], { cwd: ROOT })
   assertLinksResolve(out)
+  assert.match(readFileSync(join(out, 'index.html'), 'utf8'), /Read replicas[^]*<img src="[^"]*overview/)
 
   const server = createServer(({ url = '' }, response) => {
     const file = join(out, url.slice(BASE.length))

@@ -31,6 +31,7 @@ export default defineConfig({
   // The search index is one large chunk, which is loaded only on the first search.
   vite: { build: { chunkSizeWarningLimit: 2_000 } },
   themeConfig: {
+    nav: [{ text: 'All pages', link: '/contents' }],
     sidebar,
     outline: [2, 3],
     search: {
