@@ -33,7 +33,7 @@ async function openCutOff(handler = respond) {
 /** Builds the parameters of a method, with `selector` in each place that names a block or a transaction. */
 function paramsOf(method: keyof typeof METHODS, selector: unknown): unknown[] {
   return signatureOf(METHODS[method]).params.map(({ type }) => {
-    if (type === 'filter' || type === 'traceFilter') return { fromBlock: '0x1', toBlock: selector }
+    if (/filter$/i.test(type)) return { fromBlock: '0x1', toBlock: selector }
     return type === 'block' || type === 'number' || type === 'hash' ? selector : ADDRESS
   })
 }
@@ -44,7 +44,7 @@ test('a gateway without a lease serves each method for a finalized block, and fo
     (method) =>
       METHODS[method].where === 'replica' &&
       signatureOf(METHODS[method]).params.some(({ type }) =>
-        /^(block|number|hash|(traceF|f)ilter)$/.test(type),
+        /^(block|number|hash|(traceF|stateF|f)ilter)$/.test(type),
       ),
   )
   const servedFor = async (selector: unknown): Promise<string[]> => {

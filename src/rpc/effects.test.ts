@@ -78,7 +78,6 @@ test('no method costs less than one that it can replace, unless the operator nam
   }
   const costs = parseCosts(['eth_newFilter=1', 'eth_getLogs=3'])
   assert.deepEqual([costs.get('eth_newFilter'), costs.get('drover_getLogs')], [1, 3])
-  const usual = parseCosts([])
   assert.equal(usual.get('drover_getStateChanges'), usual.get('drover_getLogs'))
   assert.equal(usual.get('eth_subscribe:stateChanges'), usual.get('eth_subscribe:logs'))
 })

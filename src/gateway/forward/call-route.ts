@@ -261,7 +261,7 @@ export class CallRoute {
     const served = this.#conclude(await this.#run(others, forwarder.searchMs({ search })))
     const hasAsked = this.#attempts.some(({ source }) => source.tier !== 'replica')
     if (!isForwarded(served)) return served
-    if (hasAsked || !isOptional) this.forwardedFor = reason
+    if (hasAsked || (mayForward && !isOptional)) this.forwardedFor = reason
     // For these reasons a replica passes on a transaction that it has found, but cannot encode.
     const isFound = this.lack?.reason === 'client_only' || this.lack?.reason === 'no_rules'
     const { preconfirmations } = this.#context

@@ -253,6 +253,36 @@ test('an old state that is named by hash is read from the only replica that cove
   }
 })
 
+test('state changes come from the replica that has the history or the removed branch, or name the oldest block of any', async () => {
+  const historyFroms = [30, 10, 20]
+  await using stage = await openHarness({
+    replicas: historyFroms.map((historyFrom) => ({ ...cannot, historyFrom })),
+    masters: [() => ({ result: 'master' })],
+  })
+  for (const [i, replica] of stage.replicas.entries())
+    replica.respond = async (body, { head }) => {
+      const [{ id, params }, oldest] = [JSON.parse(fromUtf8(body)), historyFroms[i] as number]
+      const isRemoved = params[1] === 'removed'
+      const error = { code: -32000, message: 'not available', data: { oldest } }
+      const [reason, otherwise] = [
+        isRemoved ? 'unknown_block' : 'old_state',
+        errorText(`${id}`, error),
+      ] as const
+      const item: ResponseItem = (isRemoved ? i === 0 : Number(params[1]) >= oldest)
+        ? { kind: 'responded', json: JSON.stringify({ jsonrpc: '2.0', id, result: oldest }) }
+        : { kind: 'forward', reason, blocks: [], otherwise }
+      return { batch: false, items: [item], block: head.head }
+    }
+  for (let i = 0; i < 12; i++) {
+    const page = (cursor: string) =>
+      stage.post(rpc('drover_getStateChanges', [{ slots: [`0x${i}`] }, cursor]))
+    assert.equal((await page('15')).json.result, 10)
+    assert.equal((await page('removed')).json.result, 30)
+    const { json, headers } = await page('5')
+    assert.deepEqual([json.error.data, headers['x-drover-forwarded']], [{ oldest: 10 }, undefined])
+  }
+})
+
 test('proofs move from the master to a replica once it reports that its trie is built, and back if it loses it', async () => {
   let permille = 500
   const prover: StubHandler = () => (permille === 1_000 ? { result: 'proof' } : undefined)

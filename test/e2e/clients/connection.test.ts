@@ -35,6 +35,11 @@ async function rig(t: TestContext, options?: ConnectionOptions) {
       params,
       respond: () => send({ id, result: '0xa' }),
       reject: (code: number) => send({ id, error: { code, message: 'no' } }),
+      end: () =>
+        send({
+          method: 'eth_subscription',
+          params: { subscription: '0xa', error: { code: -32000, message: 'no' } },
+        }),
       notify: (result: string) =>
         send({
           method: 'eth_subscription',
@@ -51,6 +56,7 @@ async function rig(t: TestContext, options?: ConnectionOptions) {
     connection,
     next,
     allReceived,
+    listener,
     subscribe: () => connection.subscribe(['logs', { topics: [] }], listener),
   }
 }
@@ -71,6 +77,24 @@ test('a cursor is retried at a busy gateway; a rejected cursor is reported as a 
   assert.equal(anew.params[1].cursor, true)
   anew.respond()
   anew.notify('two')
+  assert.deepEqual(await allReceived(), ['one', 'GapError', 'two'])
+})
+
+test('state changes start after a given cursor, and start over with a gap if the gateway ends them', async (t) => {
+  const { connection, listener, next, allReceived } = await rig(t)
+  connection.subscribe(['stateChanges', { cursor: 'of a page' }], listener)
+  const first = await next()
+  assert.deepEqual(first.params, ['stateChanges', { cursor: 'of a page' }])
+  first.respond()
+  first.notify('one')
+  first.end()
+  const anew = await next()
+  assert.deepEqual(anew.params, ['stateChanges', { cursor: true }])
+  anew.respond()
+  anew.socket.close()
+  const again = await next()
+  again.respond()
+  again.notify('two')
   assert.deepEqual(await allReceived(), ['one', 'GapError', 'two'])
 })
 

@@ -33,6 +33,7 @@ const HOLDERS = [1, 2, 3, 4, 5].map((n): Hex => `0x${`${n}a`.repeat(20)}`)
 const WATCHED = HOLDERS.slice(0, 2) as [Hex, Hex]
 /** Without these, a master compares tries over snap/1, which yields hashed keys. */
 const PLAIN_SOURCES = /^(debug_executionWitness|debug_trace|eth_getProof)/
+const FOLLOWING = ['--follow-node', 'auto']
 const socketOf = (url: string): string => url.replace('http', 'ws')
 
 /** A chain with a token. A reorg may lead to a shorter branch. */
@@ -110,7 +111,7 @@ test('state changes agree with geth', needs('geth'), async (t) => {
   })
   t.after(() => cluster.stop())
   await cluster.gateway.process.stop()
-  await using group = await startGatewayGroup([cluster], { gateways: [[], []] })
+  await using group = await startGatewayGroup([cluster], { gateways: [FOLLOWING, FOLLOWING] })
   const [url, other] = group.urls as [string, string]
   const served = (at = url) =>
     waitFor(`block ${blocks.length} at ${at}`, WAIT_MS, async () => {
@@ -138,6 +139,8 @@ test('state changes agree with geth', needs('geth'), async (t) => {
   await t.test("a mirror of under 100 lines has geth's storage root after every event", async () => {
     assert.ok(readFileSync(MIRROR, 'utf8').split('\n').length < 100)
     await mirrored()
+    const { error } = await rpcCall(url, 'drover_getStateChanges', [{ fromBlock: '0x0' }])
+    assert.partialDeepStrictEqual(error, { code: -32000, data: { oldestBlock: '0x1' } })
     const prng = createPrng(SEED)
     const without = async (
       processes: readonly DroverProcess[],
@@ -184,6 +187,7 @@ test('state changes agree with geth', needs('geth'), async (t) => {
     // The replicas never get the first of these blocks.
     for (const change of [grow, () => reorg(1, 2)]) await change().then(() => served())
     assert.equal(lines.length, before)
+    assert.equal((await rpcCall(url, 'drover_getStateChanges', [{}])).error?.code, -32005)
     await cluster.feed.start()
     await mirrored()
   })
@@ -194,12 +198,14 @@ test('state changes agree with geth', needs('geth'), async (t) => {
       const client = createPublicClient({ transport: webSocket(socketOf(at), { reconnect: false }) })
       const changes: StateChange[] = []
       const parameters = { address: token, slots: ['0x2'], onError: assert.fail } as const
-      await client
+      const unwatch = await client
         .extend(stateChangeActions)
         .watchStateChanges({ ...parameters, onChange: (one) => changes.push(one) })
       await waitFor('the first event', WAIT_MS, () => changes[0])
       await grow()
       const { number, storage } = await waitFor('the second event', WAIT_MS, () => changes[1])
+      unwatch()
+      await client.getChainId() // its response follows that of the unsubscription
       ;(await client.transport.getRpcClient()).close()
       const supply = await chain.geth.rpc('eth_getStorageAt', token, '0x2', 'latest')
       assert.deepEqual(

@@ -883,6 +883,22 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'reorgs',
   },
   {
+    name: "state changes: a reorg's event has the values of the removed head",
+    file: 'src/replica/rpc/methods/state-changes.ts',
+    find: 'yield* valuesAt(number, changed, {',
+    replace: 'yield* valuesAt(block.number, changed, {',
+    caughtBy: ['P1'],
+    scenario: 'reorgs',
+  },
+  {
+    name: 'state changes: a cursor in a removed block gets no reorg event',
+    file: 'src/replica/rpc/methods/state-changes.ts',
+    find: 'if (isReorged)',
+    replace: 'if (isReorged && false)',
+    caughtBy: ['P5'],
+    scenario: 'reorgs',
+  },
+  {
     name: 'local proving: the state root is not compared',
     file: 'src/master/execute/local-prover.ts',
     find: 'if (difference !== undefined) return { difference }',

@@ -824,7 +824,11 @@ test('drover_getBlockDelta serves blocks within the state history, including reo
     storage: { [alice]: { [zero]: `0x${'07'.repeat(32)}` } },
   })
   assert.deepEqual((result(empty) as { accounts: object }).accounts, {})
-  assert.match(error(first).message, /changes of block 0 are not available.* blocks 1 to 2/)
+  assert.ok(
+    first?.kind === 'forward' && first.reason === 'old_state',
+    'another replica may have more history',
+  )
+  assert.match(first.otherwise, /changes of block 0 are not available.* blocks 1 to 2/)
   assert.equal(result(none), null)
 })
 

@@ -49,6 +49,7 @@ function replica(
         snapshot: {
           ...snapshot,
           stateAt: (number) => (stateReads(), snapshot.stateAt(number)),
+          changedBy: (number) => (stateReads(), snapshot.changedBy(number)),
           valueAt: (number, key) => (stateReads(), snapshot.valueAt(number, key)),
         },
         head: { position: 5, head, safe: head, finalized: refOf(chain.genesis.header) },
