@@ -62,6 +62,8 @@ let applied = Promise.resolve()
 await client.watchStateChanges({
   ...filter,
   cursor,
-  onChange: (change) => (applied = applied.then(() => apply(change)).catch(fail)),
+  onChange(change) {
+    applied = applied.then(() => apply(change)).catch(fail)
+  },
   onError: fail,
 })

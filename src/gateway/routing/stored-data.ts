@@ -34,13 +34,24 @@ export function mayHaveMore(
   if (hasTrait(method, 'needsTrie') && other.keepsTrie !== own.keepsTrie) return other.keepsTrie
   // A fee history ends at the block that it selects.
   const block = method === 'eth_feeHistory' ? undefined : need.blocks[0]?.number
+  // Without the skew, each poll for a receipt could visit every replica whose status is a block old.
+  const chainSkew = prunedBelow !== undefined && hasTrait(method, 'lookup') ? PRUNING_SKEW_BLOCKS : 0
+  return reachesFurther(other, own, { part, block, chainSkew })
+}
+
+type Coverage = ReturnType<typeof coverageOf>
+
+/** Returns true if `other` has blocks or state that `own` lacks, at `block` if that is known. */
+function reachesFurther(
+  other: Coverage,
+  own: Coverage,
+  { part, block, chainSkew }: { part: NeededPart; block: number | undefined; chainSkew: number },
+): boolean {
   const reaches = (from: 'chainFrom' | 'historyFrom', skew: number): boolean =>
     block === undefined
       ? other[from] + skew < own[from]
       : other[from] < own[from] && other[from] <= block && block <= own[from]
-  // Without the skew, each poll for a receipt could visit every replica whose status is a block old.
-  const skew = prunedBelow !== undefined && hasTrait(method, 'lookup') ? PRUNING_SKEW_BLOCKS : 0
-  if (part !== 'state' && reaches('chainFrom', skew)) return true
+  if (part !== 'state' && reaches('chainFrom', chainSkew)) return true
   const hasMoreKeys = other.isWhole && !own.isWhole && other.historyFrom <= (block ?? Infinity)
   return covers(part, 'state') && (reaches('historyFrom', PRUNING_SKEW_BLOCKS) || hasMoreKeys)
 }

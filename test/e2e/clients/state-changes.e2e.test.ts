@@ -133,8 +133,8 @@ test('state changes agree with geth', needs('geth'), async (t) => {
     assert.equal(mirror.exitCode, null)
     for (const line of lines) assert.deepEqual(line, { ...line, ...(truth.get(line.hash) ?? assert.fail()) })
   }
-  const pages = async (filter: object): Promise<object[]> =>
-    ((await result(url, 'drover_getStateChanges', [filter])) as { changes: object[] }).changes
+  const pages = async (filter: object): Promise<{ hash: string }[]> =>
+    ((await result(url, 'drover_getStateChanges', [filter])) as { changes: { hash: string }[] }).changes
 
   await t.test("a mirror of under 100 lines has geth's storage root after every event", async () => {
     assert.ok(readFileSync(MIRROR, 'utf8').split('\n').length < 100)
@@ -144,7 +144,7 @@ test('state changes agree with geth', needs('geth'), async (t) => {
     const prng = createPrng(SEED)
     const without = async (
       processes: readonly DroverProcess[],
-      change: () => Promise<void>,
+      change: () => Promise<unknown>,
     ): Promise<void> => {
       for (const process of processes) await process.kill('SIGKILL')
       await change()

@@ -105,7 +105,8 @@ export class StateStream {
       deliver: (subscriber, result, at) => {
         if (!('code' in at)) return subscriber.notify(result, at)
         this.close(subscriber.id)
-        return void subscriber.onError(at)
+        subscriber.onError(at)
+        return undefined
       },
       onOverflow: (subscriber) => this.#lose(subscriber, 'slow'),
     })

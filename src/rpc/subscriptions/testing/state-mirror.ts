@@ -11,6 +11,7 @@ interface State {
   readonly slots: ReadonlyMap<string, ReadonlyMap<string, Uint8Array>>
 }
 
+/** A copy of the keys that a filter selects. */
 export class StateMirror {
   readonly #filter: StateFilter
   #copy: Map<string, string> | undefined
