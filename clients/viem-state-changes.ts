@@ -84,15 +84,28 @@ export function stateChangeActions({ request, transport }: Client): StateChangeA
     },
     async watchStateChanges({ cursor = true, address, slots, onChange, onError }) {
       if (transport.type !== 'webSocket') throw new TypeError('watchStateChanges needs a WebSocket transport')
-      const { unsubscribe } = await transport['subscribe']({
+      let isEnded = false
+      const end = (error: Error): void => {
+        if (isEnded) return
+        isEnded = error.name !== 'GapError'
+        onError(error)
+      }
+      const subscribed = transport['subscribe']({
         params: ['stateChanges', { address, slots, cursor }],
         onData({ result, cursor, error }: { result: RpcChange; cursor: string; error?: { message: string } }) {
-          if (error === undefined) onChange(formatChange(result), cursor)
-          else onError(new Error(error.message, { cause: error }))
+          // After a disconnect, viem's own transport repeats the call, which would skip or repeat events.
+          if (isEnded) unwatch()
+          else if (error === undefined) onChange(formatChange(result), cursor)
+          else end(new Error(error.message, { cause: error }))
         },
-        onError,
+        onError: end,
       })
-      return () => void unsubscribe()
+      const unwatch = (): void => {
+        isEnded = true
+        subscribed.then(({ unsubscribe }: { unsubscribe(): unknown }) => unsubscribe()).catch(() => {})
+      }
+      await subscribed
+      return unwatch
     },
   }
 }

@@ -6,8 +6,10 @@ import assert from 'node:assert/strict'
 import { on, once } from 'node:events'
 import type { AddressInfo } from 'node:net'
 import test, { type TestContext } from 'node:test'
+import { createClient, webSocket } from 'viem'
 import { type WebSocket, WebSocketServer } from 'ws'
 import { Connection, type ConnectionOptions } from '#clients/connection.ts'
+import { stateChangeActions } from '#clients/viem-state-changes.ts'
 
 async function rig(t: TestContext, options?: ConnectionOptions) {
   const server = new WebSocketServer({ host: '127.0.0.1', port: 0 })
@@ -40,7 +42,7 @@ async function rig(t: TestContext, options?: ConnectionOptions) {
           method: 'eth_subscription',
           params: { subscription: '0xa', error: { code: -32000, message: 'no' } },
         }),
-      notify: (result: string) =>
+      notify: (result: unknown) =>
         send({
           method: 'eth_subscription',
           params: { subscription: '0xa', result, cursor: `behind ${result}` },
@@ -53,6 +55,7 @@ async function rig(t: TestContext, options?: ConnectionOptions) {
     return received
   }
   return {
+    url,
     connection,
     next,
     allReceived,
@@ -96,6 +99,28 @@ test('state changes start after a given cursor, and start over with a gap if the
   again.respond()
   again.notify('two')
   assert.deepEqual(await allReceived(), ['one', 'GapError', 'two'])
+})
+
+test("watchStateChanges ends at a disconnect of viem's own transport, which would start over at the head", async (t) => {
+  const { url, next } = await rig(t)
+  const client = createClient({ transport: webSocket(url, { reconnect: { delay: 1 }, keepAlive: false }) })
+  const received: unknown[] = []
+  const { promise: ended, resolve } = Promise.withResolvers<unknown>()
+  void stateChangeActions(client).watchStateChanges({
+    onChange: ({ number }) => received.push(number) > 2 && resolve('continued'),
+    onError: ({ name }) => received.push(name),
+  })
+  const first = await next()
+  first.respond()
+  first.notify({ number: '0x1', accounts: {} })
+  first.socket.close()
+  let again = await next()
+  while (again.method !== 'eth_subscribe') again = await next()
+  again.respond()
+  again.notify({ number: '0x9', accounts: {} })
+  const method = await Promise.race([ended, next().then(({ method }) => method)])
+  ;(await client.transport.getRpcClient()).close()
+  assert.deepEqual([received, method], [[1n, 'SocketClosedError'], 'eth_unsubscribe'])
 })
 
 test('a disconnect before the first cursor is reported as a gap', async (t) => {
