@@ -95,7 +95,7 @@ export const rpcLimits = {
   callerSubscriptionsBytesMax: {
     value: 16 * 1024 * 1024,
     unit: 'bytes',
-    what: "size of one caller's subscriptions: their request texts plus 512 bytes each",
+    what: "size of one caller's subscriptions: their request texts, with slots at full length, plus 512 bytes each",
     over: 'a further one is rejected with -32005',
   },
   subscriptionsBytesMax: {

@@ -121,7 +121,7 @@ function noRules(): never {
 export const NO_RULES = { ...createChainBuilder().genesis.config, rulesAt: noRules, simulatedRules: noRules }
 
 /** Serves a store as a replica, by default one that has no rules for any block. */
-export function handlerOn(store: Store, config: ChainConfig = NO_RULES) {
+export function handlerOn(store: Store, config: ChainConfig = NO_RULES, clock = createVirtualClock()) {
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   sharedStatus.setReady()
   const { handle } = createRpcHandler(
@@ -136,7 +136,7 @@ export function handlerOn(store: Store, config: ChainConfig = NO_RULES) {
       store,
       sharedStatus,
       config,
-      clock: createVirtualClock(),
+      clock,
       log: silent,
       meter: createMeterRegistry(),
       onceChanged: () => () => {},

@@ -3,6 +3,7 @@
  * replicas' own blocks, so a node serves them only while no replica can, or in a retry if they may have missed one.
  */
 import type { ReplicaResponse } from '#gateway/routing/replica-sources.ts'
+import { BLOCK_READS } from '#gateway/routing/requirements.ts'
 import type { Routed, RouteOptions } from '#gateway/routing/router.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Link } from '#link/client.ts'
@@ -90,11 +91,12 @@ export class InternalReader {
      * the busiest replica, which the balancer would never pick.
      */
     const servedBy = new WeakMap<Uint8Array, readonly Link[]>()
-    return async (body, signal, client) => {
+    return async (body, signal, client, part) => {
       const avoided = servedBy.get(body)
       const caller = { signal, client, isShared }
+      const [needs, untilMs] = [part ? { ...BLOCK_READS, part } : BLOCK_READS, clock.nowMs() + timeMaxMs]
       const { from, response } =
-        (await this.read(body, { minBlock: 0, untilMs: clock.nowMs() + timeMaxMs, caller, avoided })) ?? {}
+        (await this.read(body, { minBlock: 0, untilMs, caller, needs, avoided })) ?? {}
       // Once all holders have responded, start over.
       if (from !== undefined)
         servedBy.set(body, avoided?.includes(from) === false ? [...avoided, from] : [from])

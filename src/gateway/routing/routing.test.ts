@@ -7,6 +7,7 @@ import { block, headAt } from '#gateway/testing/stub-replica.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import { errorText } from '#rpc/errors.ts'
+import { type Cursor, cursorAt, cursorText, parseCursor } from '#rpc/subscriptions/resume/cursor.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import { partReadBy } from '#rpc/need.ts'
 
@@ -282,6 +283,35 @@ test('state changes come from the replica that has the history or the removed br
     assert.deepEqual([json.error.data, headers['x-drover-forwarded']], [{ oldest: 10 }, undefined])
   }
 })
+
+for (const [name, kinds] of [
+  ['without a read from the index replica', ['index', 'state']],
+  ['while the only index replica is down', ['down', 'state']],
+  ['beside replicas of a release without the method', ['earlier', 'earlier', 'current']],
+] as const)
+  test(`a subscription to state changes follows the head ${name}`, async () => {
+    const parts = { index: 'index', down: 'index', state: 'state' } as const
+    const replicas = kinds.map((kind) => ({
+      ...(kind !== 'earlier' && kind !== 'current' && { holds: parts[kind] }),
+      respond: ((method, [, cursor]) => {
+        if (kind === 'index') got.push('a read from the index replica')
+        if (method === 'eth_getHeaderByHash')
+          return { result: { number: '0x69', parentHash: block(104).hash } }
+        if (kind === 'earlier') return { error: { code: -32601, message: 'the method does not exist' } }
+        const next = headAt((parseCursor(cursor as string) as Cursor).block.number - 99)
+        return { result: { changes: [next.head], cursor: cursorText(cursorAt(next)), more: false } }
+      }) satisfies StubHandler,
+    }))
+    const got: unknown[] = []
+    await using stage = await openHarness({ replicas })
+    if (kinds[0] === 'down') await stage.replicas[0]?.port.close()
+    const push = (what: unknown) => void got.push(what)
+    const notify = (_: Uint8Array, at: Cursor) => push(at.block.number)
+    stage.gateway.sockets.events.stateChanges.open('id', {}, { notify, onError: push, onLost: push })
+    for (let i = 0; i < 5; i++) await stage.grow(1_000)
+    await stage.clock.advance(1_000)
+    assert.deepEqual(got, [105, 106, 107, 108, 109, 110])
+  })
 
 test('proofs move from the master to a replica once it reports that its trie is built, and back if it loses it', async () => {
   let permille = 500

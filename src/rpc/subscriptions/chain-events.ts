@@ -173,7 +173,9 @@ class EventSystem implements ChainEvents {
     this.#missedBlocks = shareReads(this.#blocks, deps.clock)
     this.#paths = createHeadPaths(this.#blocks)
     const onCountChange = (): void => this.#countSubscriptions()
-    this.stateChanges = new StateStream({ ...deps, blocks: this.#blocks, onCountChange }, scope)
+    const request: BodyRequester = (body, signal, client) => deps.request(body, signal, client, 'state')
+    const blocks = createBlockReader(request, deps.clock, scope.signal)
+    this.stateChanges = new StateStream({ ...deps, request, blocks, onCountChange }, scope)
     this.#broadcast = new Broadcast<Entry | undefined, Cursor>(deps.clock, {
       queueOf: (entry) => entry?.queue,
       deliver: (entry, result, at) => entry?.notify(result, at),

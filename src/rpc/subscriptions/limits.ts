@@ -29,7 +29,7 @@ export const subscriptionLimits = {
   stateBacklogBytesMax: {
     value: 8 * 1024 * 1024,
     unit: 'bytes',
-    what: 'events of state changes that wait for one WebSocket',
+    what: 'events of state changes that wait for one WebSocket, for at most a minute',
     over: 'its subscriptions to them pause, and continue without a gap once it has read these',
   },
   replayBlocksMax: {

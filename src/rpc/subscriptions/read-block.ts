@@ -28,11 +28,14 @@ const [BEFORE = '', AFTER = ''] = resultText('1', '|').split('|')
 /**
  * Executes a JSON-RPC body at the served head or later. Resolves with undefined if no member is available. If
  * the same `body` object is sent again, members that have not yet served it are preferred.
+ *
+ * @param part what the member must store, if that is not blocks and receipts
  */
 export type BodyRequester = (
   body: Uint8Array,
   signal: AbortSignal,
   client?: CallerKey,
+  part?: 'state',
 ) => Promise<RpcResponse | undefined>
 
 export interface BlockReader {

@@ -16,6 +16,7 @@ import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { StateFilter } from '#rpc/decode/state-filter.ts'
 import { errorText, type RpcError } from '#rpc/errors.ts'
 import { createGate } from '#rpc/gate.ts'
+import { rpcLimits } from '#rpc/limits.ts'
 import type { RpcResponse } from '#rpc/response.ts'
 import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 import { createChainEvents } from '#rpc/subscriptions/chain-events.ts'
@@ -74,7 +75,7 @@ interface Notification {
 }
 
 /** A replica whose every account starts with a balance and one slot, and a WebSocket server that reads from it. */
-function rig({ isPartial = false } = {}) {
+function rig({ isPartial = false, blockReadMs = 0 } = {}) {
   const builder = createChainBuilder({
     accounts: ADDRESSES.map((address) => ({ address, after: account(1) })),
     slots: ADDRESSES.map((address) => ({ address, key: word(1), value: word(1) })),
@@ -85,7 +86,12 @@ function rig({ isPartial = false } = {}) {
     builder.identity,
     isPartial ? { header: genesis.header, hashesBelow: new Uint8Array() } : genesis,
   )
-  const handle = handlerOn(store)
+  const clock = createVirtualClock()
+  const snapshot = () => {
+    const taken = store.snapshot()
+    return { ...taken, changedBy: (n: number) => (clock.pause(blockReadMs), taken.changedBy(n)) }
+  }
+  const handle = handlerOn({ ...store, snapshot }, undefined, clock)
   const chain: Frame[] = []
   const deltas = new Map<string, readonly Frame['delta'][]>([[genesis.header.hash, []]])
   const stateAt = (hash: string): MapState => {
@@ -103,7 +109,7 @@ function rig({ isPartial = false } = {}) {
     return { ...(keys === 'plain' ? frame : withoutPreimages(frame)), ...before }
   }
 
-  const [scope, clock, meter] = [openScope('test'), createVirtualClock(), createMeterRegistry()]
+  const [scope, meter] = [openScope('test'), createMeterRegistry()]
   const reads: string[] = []
   let failure: RpcError | undefined
   const request = async (body: Uint8Array): Promise<RpcResponse> => {
@@ -388,7 +394,10 @@ test('a bad filter or cursor gets an error that says what to do', async () => {
     (await subscribe({ fromBlock: '0x1' })).error?.message ?? '',
     /pass the cursor of a drover_getStateChanges/,
   )
-  assert.match((await replica.call({ fromBlock: '0x3' })).error.message, /after block 2, which is the next/)
+  assert.match(
+    (await replica.call({ fromBlock: '0x3' })).error.message,
+    /fromBlock is after toBlock.*at most 2/,
+  )
   assert.match((await replica.call({}, null, '0x0')).error.message, /limit must be between/)
 })
 
@@ -408,6 +417,37 @@ test('pages end at toBlock, at their limit and at their size', async () => {
     const { changes, more } = await replica.page({ fromBlock: '0x1', ...filter }, null, limit)
     assert.deepEqual([changes.length, more], expected)
   }
+})
+
+test('a page of a slow store ends before its deadline', async () => {
+  await using replica = rig({ blockReadMs: 400 })
+  for (let value = 1; value <= 160; value++) replica.add(writes(1, value))
+  const [{ result, error }] = await Promise.all([
+    replica.call({ fromBlock: '0x1' }),
+    replica.clock.advance(100_000),
+  ])
+  assert.deepEqual([error, result?.more], [undefined, true])
+})
+
+test('a first page cannot start above the finalized block at which it ends', async () => {
+  await using replica = rig()
+  for (let i = 0; i < 4; i++) replica.add({})
+  const finalized = refOf(headerOf(replica.chain[1] as Frame))
+  replica.store.commit((writer) => writer.setFinality({ safe: finalized, finalized, verified: finalized }))
+  assert.deepEqual((await replica.page({ fromBlock: '0x3', toBlock: 'finalized' })).changes, [])
+  const { error } = await replica.call({ toBlock: 'finalized' })
+  assert.match(error?.message, /fromBlock is after toBlock.*at most 3/)
+})
+
+test("a filter counts towards its caller's limit with the full length of its keys", async () => {
+  await using replica = rig()
+  await replica.serve()
+  const { send, messages } = replica.connect()
+  const slots = Array.from({ length: 1_000 }, (_, i) => `0x${i.toString(16)}`)
+  const fitting = Math.floor(rpcLimits.callerSubscriptionsBytesMax.value / (66 * slots.length))
+  for (let i = 0; i <= fitting; i++) send({ slots })
+  await replica.clock.advance(0)
+  assert.match(messages.find(({ error }) => error)?.error?.message ?? '', /their filters are too large/)
 })
 
 test('a block with too many keys ends only the subscriptions that select them', async () => {

@@ -59,19 +59,17 @@ export function* stateChanges(params: unknown, context: RpcContext): Steps<State
   checkStateFilter(filter, context.settings.logQueryLimit)
   const { snapshot, head } = context
   const first = cursor === undefined ? numberAt(context, from) : cursor.block.number + 1
-  if (
-    cursor === undefined &&
-    first > Math.min(head.head.number + 1, to.kind === 'number' ? to.number : Infinity)
-  )
-    throw invalidArgument(
-      0,
-      `fromBlock is after toBlock, or after block ${head.head.number + 1}, which is the next`,
-    )
+  const end = Math.min(numberAt(context, to), head.head.number)
+  // The page's cursor names the block before `first` if it has no event, and a tag must include that block.
+  const firstMax = Math.min(end + 1, to.kind === 'number' ? to.number : Infinity)
+  if (cursor === undefined && first > firstMax)
+    throw invalidArgument(0, `fromBlock is after toBlock or the head: it may be at most ${firstMax}`)
   requireTrustedState(snapshot)
   if (first < oldestStored(context)) throw unavailable(first, context)
-  const end = Math.min(numberAt(context, to), head.head.number)
   if (head.head.number - first >= INLINE_BLOCKS_MAX) context.offloadNow?.()
 
+  // A page that timed out would do so again, and its caller could never get past it.
+  const endsMs = context.nowMs() + context.options.callTimeMaxMs / 4
   const matcher = matcherOf(filter)
   const changes: StateChange[] = []
   const isReorged = cursor !== undefined && hashAt(context, first - 1) !== cursor.block.hash
@@ -80,6 +78,7 @@ export function* stateChanges(params: unknown, context: RpcContext): Steps<State
   const last = Math.min(end, at + Math.min(limit - changes.length, pageBlocksMax(context)))
   for (let [listed, scanned] = [0, 0]; at < last && scanned < SCANNED_KEYS_MAX; at++) {
     const number = at + 1
+    if (changes.length > 0 && context.nowMs() >= endsMs) break
     if (!isExact(snapshot, number)) {
       if (changes.length > 0) break
       throw unavailable(number, context)

@@ -62,7 +62,10 @@ export function createWebSocketHandler(
     if (responded === undefined) return { error: { code: CODE.internal, message: 'internal error' } }
     return { jsons: responseTexts(responded), free: responded.free }
   }
-  const events = createChainEvents({ request, clock, log, metrics }, scope)
+  const events = createChainEvents(
+    { request: (body, signal, client) => request(body, signal, client), clock, log, metrics },
+    scope,
+  )
   return {
     deps: { handle: response, settings: rpcHandler.settings, events, gate, clock, random, log, metrics },
     onHeadChange(store, moves) {

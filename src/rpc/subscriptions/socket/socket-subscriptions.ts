@@ -137,7 +137,7 @@ export class SocketSubscriptions {
 
   async #subscribe({ method, params: given, requestText }: Call): Promise<SubscriptionResult> {
     const { pending, clientSubscriptions, forwardLists, canStart, gate, events } = this.#deps
-    const callBytes = requestText.length // retaining the text itself would keep its whole message in memory
+    let callBytes = requestText.length // retaining the text itself would keep its whole message in memory
     const [name]: unknown[] = method === 'eth_subscribe' && Array.isArray(given) ? given : []
     if (typeof name === 'string' && clientSubscriptions?.has(name, forwardLists))
       return this.#relay(clientSubscriptions, given as readonly unknown[], callBytes)
@@ -155,6 +155,9 @@ export class SocketSubscriptions {
     const needsHead = request.kind !== 'newPendingTransactions' && request.kind !== 'syncing'
     if (canStart !== undefined && needsHead && !(await canStart())) throw retryFailure('no_read_lease')
     this.#checkLimits(request, resumeAfter)
+    // A slot may be written in three characters, but is retained with 32 bytes.
+    if (request.kind === 'stateChanges')
+      callBytes = Math.max(callBytes, JSON.stringify(request.filter).length)
     const id = this.#admit(callBytes)
     if (request.kind === 'traceChain') return this.#traceChain(id, request, callBytes)
     const consumer = this.#createConsumer(id, { wantsCursors: cursor !== undefined })

@@ -10,7 +10,7 @@
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { isNodeHead } from '#chain/block/decided-head.ts'
 import type { Clock } from '#io/clock.ts'
-import { utf8 } from '#lib/bytes.ts'
+import { equalBytes, toHex, utf8 } from '#lib/bytes.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { Scope } from '#lib/scope.ts'
 import { Semaphore } from '#lib/semaphore.ts'
@@ -24,12 +24,19 @@ import type { ServedPosition } from '#rpc/subscriptions/machine/served-move.ts'
 import type { EventMetrics } from '#rpc/subscriptions/metrics.ts'
 import { type BlockReader, type BodyRequester, responseOf } from '#rpc/subscriptions/read-block.ts'
 import { type Cursor, cursorAt, cursorText, parseCursor } from '#rpc/subscriptions/resume/cursor.ts'
+import { transientKeccak256 } from '#wasm/keccak.ts'
 import { matcherOf, narrow, type StateChange, type StateMatcher, type StatePage } from './change.ts'
 
 const BACKLOG_BYTES_MAX = subscriptionLimits.stateBacklogBytesMax.value
+/** A connection pauses well before the broadcast would close it. */
+const BACKLOG_MS_MAX = subscriptionLimits.notificationLagMaxMs.value / 2
+/** Each filter's events are encoded in one step, however little they contain. */
+const PAGE_EVENTS_MAX = quantityText(256)
 const RETRY_MS = 200
 /** Time after which the delivery of a page yields to the event loop. */
 const SLICE_MS = 5
+/** Time after which a caller that has got a page goes on without those that have more filters. */
+const HOLD_MS = 100
 
 export interface StateConsumer {
   /** Receives one event as JSON. The bytes are shared among all consumers with the same filter. */
@@ -55,7 +62,7 @@ export interface StateStreamDeps {
 interface Subscriber extends StateConsumer {
   readonly id: string
   readonly filter: StateFilter
-  /** The JSON of `filter`. */
+  /** The hash of `filter`. Its JSON would be a slow key, because V8 hashes a long string by its length alone. */
   readonly filterKey: string
   /** Undefined once the subscriber is closed. */
   queue: OwnerQueue<Subscriber, Cursor | RpcError> | undefined
@@ -73,15 +80,16 @@ interface Place {
   /** They have kept up with the head. Others wait for a permit to read. */
   readonly isLive?: boolean
   /** They read with this filter, because an unfiltered page has failed. */
-  readonly filterKey?: string
-  readonly failingSinceMs?: number
+  readonly filterKey?: string | undefined
+  /** Present while their read keeps failing. A retry with the same `body` object prefers another replica. */
+  failure?: { readonly sinceMs: number; readonly body: Uint8Array | undefined } | undefined
 }
 
 interface Batch extends Place {
   readonly key: string
   readonly subscribers: Set<Subscriber>
-  /** Present once its read has been started. It ends the wait for a permit. */
-  started?: AbortController
+  /** Each of its callers waits for a permit, and the first to get one reads for all. Empty until it is started. */
+  readonly waits: Map<CallerKey, AbortController>
 }
 
 /** Serves state changes to subscribers until `scope` closes. */
@@ -119,7 +127,7 @@ export class StateStream {
 
   served(head: ServedPosition): void {
     this.#head = isNodeHead(head) ? undefined : head
-    for (const batch of this.#batches.values()) this.#start(batch)
+    for (const batch of this.#batches.values()) this.#start(batch, batch.subscribers)
   }
 
   /** Registers a consumer. Its first event is an empty one for the served head. */
@@ -141,7 +149,7 @@ export class StateStream {
   ): Promise<RpcError | undefined> {
     const subscriber = this.#register(id, filter, consumer)
     this.#join([subscriber], { cursor })
-    if (subscriber.batch?.started === undefined) return undefined
+    if (this.#head === undefined) return undefined
     const { promise, resolve } = Promise.withResolvers<RpcError | undefined>()
     const patience = this.#deps.clock.after(RESUME_RESPONSE_MS, () => subscriber.onResumed?.())
     subscriber.onResumed = (error) => {
@@ -161,14 +169,13 @@ export class StateStream {
     subscriber.queue = undefined
     subscriber.onResumed?.()
     const { batch } = subscriber
-    if (batch === undefined || (batch.subscribers.delete(subscriber) && batch.subscribers.size > 0)) return
-    this.#batches.delete(batch.key)
-    batch.started?.abort('its subscribers are closed')
+    if (batch?.subscribers.delete(subscriber) && batch.subscribers.size === 0) this.#remove(batch)
   }
 
   #register(id: string, filter: StateFilter, consumer: StateConsumer): Subscriber {
     const queue = this.#broadcast.queueOf(consumer.owner ?? consumer)
-    const subscriber = { ...consumer, id, filter, filterKey: JSON.stringify(filter), queue }
+    const filterKey = toHex(transientKeccak256(utf8(JSON.stringify(filter))))
+    const subscriber = { ...consumer, id, filter, filterKey, queue }
     this.#subscribers.set(id, subscriber)
     this.#deps.onCountChange()
     return subscriber
@@ -180,48 +187,63 @@ export class StateStream {
     if (open.length === 0) return
     // A caller's cursor may pair a real hash with a wrong number, so all of it counts.
     const key = `${place.cursor && cursorText(place.cursor)} ${place.isLive === true} ${place.filterKey}`
-    const batch = this.#batches.get(key) ?? { ...place, key, subscribers: new Set() }
+    const batch = this.#batches.get(key) ?? { ...place, key, subscribers: new Set(), waits: new Map() }
     this.#batches.set(key, batch)
     for (const subscriber of open) {
       batch.subscribers.add(subscriber)
       subscriber.batch = batch
     }
-    if (when === 'now') this.#start(batch)
+    if (when === 'now') this.#start(batch, open)
   }
 
-  #start(batch: Batch): void {
-    const { cursor, subscribers, isLive } = batch
-    if (batch.started || this.#head === undefined) return
-    if (isLive && cursor?.block.hash === this.#head.head.hash) return
-    const { signal } = (batch.started = new AbortController())
-    const caller = isLive ? undefined : subscribers.values().next().value?.client
-    this.#scope.spawn('read state changes', async () => {
-      // Subscribers that arrive during this wait share the read.
-      if (!isLive && (await this.#permits.acquire({ caller, signal })) !== 'acquired') return
-      if (!signal.aborted) await this.#advance(batch, caller)
-      if (!isLive) this.#permits.release(caller)
-    })
+  /** Queues the read of a batch on behalf of these subscribers. */
+  #start(batch: Batch, subscribers: Iterable<Subscriber>): void {
+    const { cursor, isLive, waits } = batch
+    if (this.#head === undefined) return
+    if (isLive && cursor?.block.hash === this.#head.head.hash) return (batch.failure = undefined)
+    for (const caller of isLive ? [undefined] : Array.from(subscribers, ({ client }) => client)) {
+      if (waits.has(caller)) continue
+      const wait = new AbortController()
+      waits.set(caller, wait)
+      this.#scope.spawn('read state changes', async () => {
+        // Subscribers that arrive during this wait share the read.
+        if (!isLive && (await this.#permits.acquire({ caller, signal: wait.signal })) !== 'acquired') return
+        try {
+          if (!wait.signal.aborted) await this.#advance(batch, caller)
+        } finally {
+          if (!isLive) this.#permits.release(caller)
+        }
+      })
+    }
+  }
+
+  #remove(batch: Batch): void {
+    this.#batches.delete(batch.key)
+    for (const subscriber of batch.subscribers) subscriber.batch = undefined
+    for (const wait of batch.waits.values()) wait.abort('the batch no longer waits')
   }
 
   async #advance(batch: Batch, caller: CallerKey): Promise<void> {
-    this.#batches.delete(batch.key)
+    this.#remove(batch)
     const subscribers = [...batch.subscribers]
-    for (const subscriber of subscribers) subscriber.batch = undefined
-    const { cursor, isLive = false } = batch
+    const { cursor, isLive = false, failure } = batch
     const head = this.#head
     if (head === undefined) return this.#join(subscribers, { cursor, isLive })
     const groups = [...Map.groupBy(subscribers, ({ filterKey }) => filterKey).values()]
     const filter = groups.length === 1 ? subscribers[0]?.filter : undefined
-    const page = await (cursor ? this.#readPage(cursor, filter ?? {}, caller) : this.#readFirstEvent(head))
-    if ('code' in page) return this.#onFailure(batch, groups, page)
+    const body = cursor && pageRequest(filter ?? {}, cursor, failure?.body)
+    const page = await (body ? this.#readPage(body, caller) : this.#readFirstEvent(head))
+    if ('code' in page) return this.#onFailure(batch, { groups, body }, page)
     for (const subscriber of subscribers) subscriber.onResumed?.()
     const { to } = parseCursor(page.cursor) as Cursor
-    const served = await this.#deliver(page.changes, { groups, from: cursor, position: to.position })
     // This process has served the block, so its position need not be checked, and would only keep batches apart.
     const next = { cursor: cursorAt({ position: 0, head: to.head }), isLive: !page.more }
-    const { ready = [], waiting = [] } = Object.groupBy(served, stateOf)
-    this.#join(ready, next, page.more || this.#head !== head ? 'now' : 'at the next head')
-    this.#joinWhenDrained(waiting, next.cursor)
+    for await (const served of this.#deliver(page.changes, { groups, from: cursor, position: to.position }))
+      this.#join(
+        this.#readyAmong(served, next.cursor),
+        next,
+        page.more || this.#head !== head ? 'now' : 'at the next head',
+      )
   }
 
   async #readFirstEvent({ position, head }: ServedPosition): Promise<StatePage | RpcError> {
@@ -236,63 +258,73 @@ export class StateStream {
     return { changes: [first], cursor: cursorText(cursorAt({ position, head })), more: false }
   }
 
-  async #readPage(cursor: Cursor, filter: StateFilter, caller: CallerKey): Promise<StatePage | RpcError> {
-    const call = {
-      jsonrpc: '2.0',
-      id: 1,
-      method: 'drover_getStateChanges',
-      params: [filter, cursorText(cursor)],
-    }
-    const text = await responseOf(
-      await this.#deps.request(utf8(JSON.stringify(call)), this.#scope.signal, caller),
-    )
+  async #readPage(body: Uint8Array, caller: CallerKey): Promise<StatePage | RpcError> {
+    const text = await responseOf(await this.#deps.request(body, this.#scope.signal, caller))
     const { result, error } = JSON.parse(text ?? '{}') as { result?: StatePage; error?: RpcError }
     return result ?? error ?? retryError('no_replica')
   }
 
   /**
-   * Queues the events for each group of subscribers with the same filter, and returns those that got them. The others
-   * have too much unread, and will read the page again.
+   * Queues the events for each group of subscribers with the same filter, and yields those that got them. The callers
+   * with the fewest filters come first, and do not wait long for the others.
    */
-  async #deliver(
+  async *#deliver(
     changes: readonly StateChange[],
     { groups, from, position }: { groups: Subscriber[][]; from: Cursor | undefined; position: number },
-  ): Promise<Subscriber[]> {
+  ): AsyncGenerator<Subscriber[]> {
     const { clock, metrics } = this.#deps
     const cursors = changes.map((change) => cursorAt({ position, head: refOf(change) }))
+    let [sliceEndsMs, holdEndsMs] = [clock.nowMs() + SLICE_MS, clock.nowMs() + HOLD_MS]
     const served: Subscriber[][] = []
-    let sliceEndsMs = clock.nowMs() + SLICE_MS
-    for (const group of groups) {
-      const { ready = [], waiting = [] } = Object.groupBy(group, stateOf)
-      this.#joinWhenDrained(waiting, from)
-      const [first] = ready
-      if (first === undefined) continue
-      const matcher = (first.matcher ??= matcherOf(first.filter))
-      const events = changes.map((change, i) => ({
-        result: utf8(JSON.stringify(narrow(change, matcher))),
-        at: cursors[i] as Cursor,
-      }))
-      metrics.notifications.add(ready.length * events.length)
-      this.#broadcast.publish(ready, events)
-      served.push(ready)
-      if (clock.nowMs() < sliceEndsMs) continue
-      await clock.sleep(0, this.#scope.signal)
-      sliceEndsMs = clock.nowMs() + SLICE_MS
+    for (const tier of byFiltersOfCaller(groups)) {
+      const inTier: Subscriber[][] = []
+      for (const group of tier) {
+        if (clock.nowMs() >= sliceEndsMs) {
+          if (clock.nowMs() >= holdEndsMs && served.length > 0) {
+            yield served.splice(0).flat()
+            holdEndsMs = clock.nowMs() + HOLD_MS
+          }
+          await clock.sleep(0, this.#scope.signal)
+          sliceEndsMs = clock.nowMs() + SLICE_MS
+        }
+        const ready = this.#readyAmong(group, from)
+        const [first] = ready
+        if (first === undefined) continue
+        const matcher = (first.matcher ??= matcherOf(first.filter))
+        const events = changes.map((change, i) => ({
+          result: utf8(JSON.stringify(narrow(change, matcher))),
+          at: cursors[i] as Cursor,
+        }))
+        metrics.notifications.add(ready.length * events.length)
+        this.#broadcast.publish(ready, events)
+        inTier.push(ready)
+      }
+      served.push(inTier.flat())
     }
-    return served.flat()
+    yield served.flat()
   }
 
-  #joinWhenDrained(subscribers: readonly Subscriber[], cursor: Cursor | undefined): void {
-    for (const [queue, sharing] of Map.groupBy(subscribers, ({ queue }) => queue))
-      if (queue !== undefined) this.#broadcast.whenDrained(queue, () => this.#join(sharing, { cursor }))
+  /** Returns the subscribers that can take more events. The others read on from `cursor` once their connection has drained. */
+  #readyAmong(subscribers: readonly Subscriber[], cursor: Cursor | undefined): Subscriber[] {
+    const nowMs = this.#deps.clock.nowMs()
+    return [...Map.groupBy(subscribers, ({ queue }) => queue)].flatMap(([queue, sharing]) => {
+      if (queue === undefined) return []
+      const lagMs = nowMs - (queue.first?.batch.publishedMs ?? nowMs)
+      if (queue.bytes <= BACKLOG_BYTES_MAX && lagMs <= BACKLOG_MS_MAX) return sharing
+      this.#broadcast.whenDrained(queue, () => this.#join(sharing, { cursor }))
+      return []
+    })
   }
 
-  #onFailure(batch: Batch, groups: readonly Subscriber[][], error: RpcError): void {
-    const { cursor, isLive = false, filterKey, failingSinceMs } = batch
+  #onFailure(
+    { cursor, isLive = false, filterKey, failure }: Batch,
+    { groups, body }: { groups: readonly Subscriber[][]; body: Uint8Array | undefined },
+    error: RpcError,
+  ): void {
     const subscribers = groups.flat()
     const isFinal = error.code === CODE.server
-    // An error about the cursor names the oldest block. Any other may be due to keys that only some filters select.
-    if (isFinal && error.data === undefined && groups.length > 1) {
+    // An error about the cursor names the oldest block. These others may be due to keys that only some filters select.
+    if ((isFinal ? error.data === undefined : error.code === CODE.timeout) && groups.length > 1) {
       for (const group of groups) this.#join(group, { cursor, filterKey: (group[0] as Subscriber).filterKey })
       return
     }
@@ -300,17 +332,12 @@ export class StateStream {
     for (const { onResumed } of subscribers) onResumed?.(isFinal ? error : retryError('cursor_ahead'))
     if (isFinal) return this.#broadcast.publish(subscribers, [{ result: new Uint8Array(0), at: error }])
     const { clock } = this.#deps
-    const retry = {
-      cursor,
-      isLive,
-      ...(filterKey && { filterKey }),
-      failingSinceMs: failingSinceMs ?? clock.nowMs(),
-    }
-    if (clock.nowMs() - retry.failingSinceMs >= BLOCK_READ_TIMEOUT_MS)
+    const { sinceMs = clock.nowMs() } = failure ?? {}
+    if (clock.nowMs() - sinceMs >= BLOCK_READ_TIMEOUT_MS)
       return subscribers.forEach((subscriber) => this.#lose(subscriber, 'unreadable'))
     this.#scope.spawn('retry a read of state changes', async (signal) => {
       await clock.sleep(RETRY_MS, signal)
-      this.#join(subscribers, this.#head ? retry : { cursor, isLive })
+      this.#join(subscribers, { cursor, isLive, filterKey, failure: this.#head && { sinceMs, body } })
     })
   }
 
@@ -321,9 +348,23 @@ export class StateStream {
   }
 }
 
-/** A subscriber waits while its connection has too much unread. */
-function stateOf({ queue }: Subscriber): 'ready' | 'waiting' | 'closed' {
-  return queue === undefined ? 'closed' : queue.bytes > BACKLOG_BYTES_MAX ? 'waiting' : 'ready'
+/** Encodes the call for a page. Returns `previous` if that is the same call. */
+function pageRequest(filter: StateFilter, cursor: Cursor, previous: Uint8Array | undefined): Uint8Array {
+  const params = [filter, cursorText(cursor), PAGE_EVENTS_MAX]
+  const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'drover_getStateChanges', params }))
+  return previous !== undefined && equalBytes(previous, body) ? previous : body
+}
+
+/** Sorts groups into tiers by how many groups their caller has, fewest first. A shared group counts for its lightest caller. */
+function byFiltersOfCaller(groups: readonly Subscriber[][]): Subscriber[][][] {
+  const counts = new Map<CallerKey, number>()
+  for (const group of groups)
+    for (const caller of new Set(group.map(({ client }) => client)))
+      counts.set(caller, (counts.get(caller) ?? 0) + 1)
+  const tiers = Map.groupBy(groups, (group) =>
+    group.reduce((least, { client }) => Math.min(least, counts.get(client) as number), Infinity),
+  )
+  return [...tiers].sort(([a], [b]) => a - b).map(([, tier]) => tier)
 }
 
 function refOf({ number, hash }: StateChange): BlockRef {
