@@ -129,7 +129,7 @@ export function pageBlocksMax({ settings: { filterBlocksMax, logRangeLimit } }: 
 }
 
 /** Resolves an end of a page's range. A number may be above the head. */
-export function numberAt(context: RpcContext, selector: NumberSelector): number {
+function numberAt(context: RpcContext, selector: NumberSelector): number {
   if (selector.kind === 'number') return selector.number
   if (selector.tag === 'pending') throw failed('invalidParams', 'pending logs are not supported')
   return selector.tag === 'earliest' ? 0 : (findNumber(context, selector) as number)

@@ -363,6 +363,16 @@ test('an expired cursor and a gap get an error that names the oldest available b
   assert.match(JSON.stringify(socket.received.at(-1)), /subscription not found/)
 })
 
+test('a store that has only just started at a block resumes there, and names the next block as its oldest', async () => {
+  await using replica = rig({ isPartial: true })
+  const { result, error } = await replica.call(
+    {},
+    cursorText(cursorAt({ position: 0, head: replica.head() })),
+  )
+  assert.deepEqual([error, result?.changes], [undefined, []])
+  assert.deepEqual((await replica.call({})).error.data, { oldestBlock: '0x1' })
+})
+
 test('a bad filter or cursor gets an error that says what to do', async () => {
   await using replica = rig()
   replica.add({})

@@ -10,7 +10,15 @@ import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { toHex } from '#lib/bytes.ts'
 import type { Steps } from '#lib/steps.ts'
 import { invalidArgument } from '#rpc/decode/geth-hex.ts'
-import { hexUint, LATEST, optional, readParams, required, string } from '#rpc/decode/params.ts'
+import {
+  hexUint,
+  LATEST,
+  type NumberSelector,
+  optional,
+  readParams,
+  required,
+  string,
+} from '#rpc/decode/params.ts'
 import { checkStateFilter, stateQuery } from '#rpc/decode/state-filter.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { CODE, failed } from '#rpc/errors.ts'
@@ -31,11 +39,12 @@ import {
   headerAt,
   requireTrustedState,
   type RpcContext,
+  tagNumber,
 } from '#replica/rpc/view/rpc-context.ts'
 import { branchTo } from '#replica/rpc/view/side-chain.ts'
 import { offloadLargeBlock } from './block.ts'
 import { type ChangedAccount, type ChangedKey, selectKeys, valuesAt } from './block-delta.ts'
-import { INLINE_BLOCKS_MAX, numberAt, PAGE_LENGTH_MAX, pageBlocksMax } from './paged-logs.ts'
+import { INLINE_BLOCKS_MAX, PAGE_LENGTH_MAX, pageBlocksMax } from './paged-logs.ts'
 
 const EVENT_KEYS_MAX = replicaRpcLimits.deltaKeysMax.value
 const PAGE_KEYS_MAX = replicaRpcLimits.statePageKeysMax.value
@@ -94,6 +103,12 @@ export function* stateChanges(params: unknown, context: RpcContext): Steps<State
   }
   const reached = { number: at, hash: hashAt(context, at) as BlockHash }
   return { changes, cursor: cursorText(cursorAt({ position: head.position, head: reached })), more: at < end }
+}
+
+/** The block need not be stored: a store that starts at a snapshot or after a gap has only its head's state. */
+function numberAt(context: RpcContext, selector: NumberSelector): number {
+  if (selector.kind === 'number') return selector.number
+  return selector.tag === 'earliest' ? 0 : tagNumber(context, selector.tag)
 }
 
 /** Builds the event that takes a caller from a removed block back to its newest canonical ancestor. */

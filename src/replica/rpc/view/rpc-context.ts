@@ -334,7 +334,12 @@ function withinHead(context: RpcContext, number: number): number | undefined {
   return undefined
 }
 
-function tagNumber({ head, snapshot }: RpcContext, tag: Tag): number {
+/**
+ * Resolves a tag, whether or not its block is stored.
+ *
+ * @throws RpcFailure, ForwardRequired
+ */
+export function tagNumber({ head, snapshot }: RpcContext, tag: Tag): number {
   switch (tag) {
     case 'latest':
       return head.head.number
