@@ -9,7 +9,7 @@ COPY tools/binaries tools/binaries
 RUN npm install
 COPY . .
 RUN node tools/release/bundle.ts && npm prune --omit=dev \
- && rm -rf src tools node_modules/.bin && mkdir /data
+ && rm -rf .git src tools node_modules/.bin && mkdir /data
 
 FROM ${BASE}
 COPY --from=build /build /opt/drover

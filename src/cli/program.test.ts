@@ -7,7 +7,7 @@ import { helpOrVersion, requireCommand } from './program.ts'
 import { loadCommands, readSources } from './command.ts'
 import { configOption, machineOption, readsDefaultFile, REMOVED_FLAGS } from '#options/flags.ts'
 import { environmentName, parseOptions, resolveOptions } from '#options/parse.ts'
-import { ownRelease } from '#runtime/release.ts'
+import { describeCommit, ownBuild } from '#runtime/release.ts'
 import { readDocument } from '#cluster-file/document.ts'
 import { defaultsOf } from '#lib/testing/option-defaults.ts'
 
@@ -107,9 +107,9 @@ test('help texts begin with a capital, and mention only flags that exist', () =>
     for (const flag of text.match(/--[a-z][\w-]*/g) ?? []) assert.ok(known.has(flag), text)
 })
 
-test('version, --version and -V print the release', async () => {
+test('version, --version and -V print the release and its commit', async () => {
   for (const line of ['version', '--version', '-V'])
-    assert.equal(await output(line), `drover ${ownRelease()}\n`)
+    assert.equal(await output(line), `drover ${ownBuild(describeCommit)}\n`)
 })
 
 test('--help after -- belongs to the other program', async () => {

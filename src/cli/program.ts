@@ -5,7 +5,7 @@ import { Fault } from '#lib/fault.ts'
 import { type CommandEntry, findCommand, type Registry } from './command.ts'
 import { createParser, withFaults } from '#options/flags.ts'
 import { helpLayout, renderHelp, wrap } from './help.ts'
-import { ownRelease } from '#runtime/release.ts'
+import { describeCommit, ownBuild } from '#runtime/release.ts'
 
 /** The commands that `drover --help` describes. It lists the others only by name. */
 const SECTIONS = {
@@ -50,7 +50,7 @@ export async function helpOrVersion(
   argv: readonly string[],
   registry: Registry,
 ): Promise<string | undefined> {
-  if (['version', '--version', '-V'].includes(argv[0] ?? '')) return `drover ${ownRelease()}\n`
+  if (['version', '--version', '-V'].includes(argv[0] ?? '')) return `drover ${ownBuild(describeCommit)}\n`
   // Whatever follows `--` belongs to another program.
   const own = argv.includes('--') ? argv.slice(0, argv.indexOf('--')) : argv
   const all = own.includes('--help-all')
@@ -108,7 +108,7 @@ export function createProgram(registry: Registry): Program {
     if (second !== undefined)
       top.usage('<command> [options]').helpCommand(false).command(second).description(summary)
   }
-  addTopLevel('version', 'Print the version (also -V and --version)')
+  addTopLevel('version', 'Print the version and the commit (also -V and --version)')
   return program
 }
 

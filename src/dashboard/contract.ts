@@ -58,6 +58,8 @@ export interface Network {
   } | null
   /** Between pairs of hosts, longest first. At most 1,000. */
   readonly roundTrips: readonly { readonly from: string; readonly to: string; readonly ms: number }[]
+  /** The members that sent a report, by their version and commit. There are several during an upgrade. */
+  readonly releases: readonly { readonly release: string; readonly ids: readonly string[] }[]
 }
 
 export interface Endpoint {

@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { createCertificates } from '#cluster-file/certificates.ts'
 import { parseClusterFile } from '#cluster-file/cluster-file.ts'
-import { ownRelease } from '#runtime/release.ts'
+import { ownBuild } from '#runtime/release.ts'
 import type { KafkaCheck } from '#feed/kafka/check.ts'
 import type { Finding } from '#master/profile/findings.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
@@ -127,7 +127,7 @@ test('doctor reports a mistake in the file, and a node that is down, as JSON wit
 })
 
 test('judgeGreeting reports another process, release, clock or file, but not a slow handshake', () => {
-  const about = { release: ownRelease(), wallMs: 10_000 }
+  const about = { release: ownBuild(), wallMs: 10_000 }
   const judge = (changes: Partial<Greeting>): string => {
     const greeting = { name: 'r', about, betweenMs: [9_990, 10_010], roundTripMs: 1, ...changes } as const
     return linesOf([judgeGreeting({ address: 'b:1', id: 'r', name: 'r' }, greeting, { file: { path } })])

@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { ClusterFile, Machine } from '#cluster-file/cluster-file.ts'
 import { isLoopback, splitAddress } from '#cluster-file/topology.ts'
 import { type About, digestOfFile, parseAbout } from '#runtime/about.ts'
-import { ownRelease } from '#runtime/release.ts'
+import { ownBuild } from '#runtime/release.ts'
 import { PORTS } from '#io/net/ports.ts'
 import type { Transport } from '#io/net/transport.ts'
 import { createClock } from '#io/node/clock/clock.ts'
@@ -136,8 +136,9 @@ export function judgeGreeting(
   const isClockOff = wallMs < beforeMs - CLOCK_OFFSET_MS_MAX || wallMs > afterMs + CLOCK_OFFSET_MS_MAX
   const problems = [
     isClockOff && { text: 'the clocks differ', remedy: 'run NTP on both machines' },
-    release !== ownRelease() && {
-      text: `this is release ${ownRelease()}`,
+    // Sources do not know whether they have been changed.
+    release.replace('.dirty', '') !== ownBuild().replace('.dirty', '') && {
+      text: `this is release ${ownBuild()}`,
       remedy: 'finish the upgrade (docs/operations/upgrade.md)',
     },
     fileDigest !== undefined &&

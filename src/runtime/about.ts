@@ -4,7 +4,7 @@ import * as v from 'valibot'
 import { tryReadText } from '#io/node/memory/cgroup.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
-import { ownRelease } from './release.ts'
+import { ownBuild } from './release.ts'
 
 const aboutShape = v.object({
   release: v.pipe(v.string(), v.regex(/^[\w.+-]{1,64}$/)),
@@ -17,7 +17,7 @@ export type About = v.InferOutput<typeof aboutShape>
 
 /** Returns the function that encodes this process's description. `path` is that of its cluster file. */
 export function describeSelf(path: string | undefined): () => Uint8Array {
-  const release = ownRelease() // now, because an upgrade replaces the package under a running process
+  const release = ownBuild() // now, because an upgrade replaces the package under a running process
   return () =>
     utf8(
       JSON.stringify({ release, wallMs: Date.now(), fileDigest: path && digestOfFile(path) } satisfies About),

@@ -3,7 +3,7 @@ import { directoryBytes, ownUsage } from '#io/node/process/usage.ts'
 import type { Clock } from '#io/clock.ts'
 import { waitForTick } from '#io/ticks.ts'
 import type { Meter } from '#io/meter.ts'
-import { ownRelease } from './release.ts'
+import { ownBuild } from './release.ts'
 import { BACKGROUND_JOBS } from '#io/logger.ts'
 import { keepsFailing } from './failing-jobs.ts'
 
@@ -25,9 +25,9 @@ export async function measureProcess(
   const failing = meter.gauge('drover_job_failing', 'Background jobs: 1 while the job keeps failing.', {
     task: BACKGROUND_JOBS,
   })
-  const release = ownRelease()
+  const release = ownBuild()
   meter
-    .gauge('drover_build_info', 'Drover version: always 1, with the version as a label.', {
+    .gauge('drover_build_info', 'Drover version: always 1, with the version and commit as a label.', {
       version: [release],
     })
     .set(1, { version: release })

@@ -9,6 +9,7 @@ import { collectAfterLoading } from '#io/node/memory/memory.ts'
 import type { Scope } from '#lib/scope.ts'
 import { raiseSignal } from './exit.ts'
 import { reportFatal } from './fatal.ts'
+import { ownBuild } from './release.ts'
 
 /** Timeout for a graceful shutdown, after which the process is killed. */
 const STOP_MS = 8_000
@@ -46,6 +47,7 @@ export async function runService(
     readonly report?: 'atOnce' | 'afterStop'
   } = {},
 ): Promise<void> {
+  log.info('starting Drover', { release: ownBuild() })
   const stop = Promise.withResolvers<string>()
   let firstSignalMs: number | undefined
   const onSignal = (signal: NodeJS.Signals): void => {

@@ -3,7 +3,7 @@ import { Fault } from '#lib/fault.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import type { OtlpTracerDeps } from '#telemetry/node/otlp-tracer.ts'
 import type { Tracer } from '#telemetry/tracing/tracer.ts'
-import { ownRelease } from './release.ts'
+import { ownBuild } from './release.ts'
 
 export const traceOptions = {
   otlpEndpoint: {
@@ -33,7 +33,7 @@ export async function tracerFor(
 ): Promise<Tracer | undefined> {
   if (!isTracingEnabled(otlpEndpoint, process.env)) return undefined
   const { startOtlpTracer } = await import('#telemetry/node/otlp-tracer.ts')
-  const resource = { 'service.name': service, 'service.instance.id': id, 'service.version': ownRelease() }
+  const resource = { 'service.name': service, 'service.instance.id': id, 'service.version': ownBuild() }
   return startOtlpTracer({ url: otlpEndpoint, sampleRatio: readSampleRatio(process.env), resource }, deps)
 }
 

@@ -2,6 +2,7 @@
 import { resolve } from 'node:path'
 import type { ClusterContext } from '#cluster-file/machine.ts'
 import { describeSelf } from '#runtime/about.ts'
+import { ownBuild } from '#runtime/release.ts'
 import type { Runtime } from '#runtime/runtime.ts'
 import type { ProcessPort } from '#runtime/port.ts'
 import { collectReports } from '#dashboard/reports/collect.ts'
@@ -71,7 +72,9 @@ export async function serveReports(
       peers: describePeers(rows.map(identifyIn(members)), clock.wallMs()),
     }
   }
+  const release = ownBuild()
   const fullReport = (): MemberReport => ({
+    release,
     counters: countersOf([...standardSnapshot(), ...meter.snapshotAll()]),
     wallMs: clock.wallMs(),
     failingJobs: failingJobsIn(meter.snapshotAll()),

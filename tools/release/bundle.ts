@@ -10,6 +10,7 @@ import { hash } from 'node:crypto'
 import { existsSync, globSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, join, relative } from 'node:path'
 import { build, type BuildOptions, type Plugin } from 'esbuild'
+import { COMMIT_FILE, describeCommit } from '#runtime/release.ts'
 import { withConstants } from './constants.ts'
 
 export const ROOT = join(import.meta.dirname, '..', '..')
@@ -41,7 +42,7 @@ const VARIABLE = /^(export )?(let|var) /m
 const OWN_URL = /(['`])[\w./-]*\/([\w${}-]+)\.ts\1,\s*import\.meta\.url|import\.meta\.url/g
 
 /**
- * Builds the bundle unless it is up to date, and returns the path of its main file.
+ * Builds the bundle unless it is up to date, records the commit, and returns the path of its main file.
  *
  * @param root the root directory of this project or of a copy
  */
@@ -50,12 +51,20 @@ export async function bundle(root = ROOT): Promise<string> {
   const [main, digestFile] = [join(dist, 'main.js'), join(dist, DIGEST_FILE)]
   const inputs = readInputs(root)
   const digest = `${hash('sha256', [...inputs].flat().join('\0'))}\n`
-  if (existsSync(digestFile) && readFileSync(digestFile, 'utf8') === digest) return main
-  mkdirSync(dist, { recursive: true })
-  rmSync(digestFile, { force: true })
-  await rebuild(root, dist, inputs)
-  replaceFile(digestFile, digest)
+  if (!hasText(digestFile, digest)) {
+    mkdirSync(dist, { recursive: true })
+    rmSync(digestFile, { force: true })
+    await rebuild(root, dist, inputs)
+    replaceFile(digestFile, digest)
+  }
+  // It is not an input, so that a new commit with the same sources needs no new build.
+  const commit = describeCommit(root) ?? ''
+  if (!hasText(join(dist, COMMIT_FILE), commit)) replaceFile(join(dist, COMMIT_FILE), commit)
   return main
+}
+
+function hasText(path: string, text: string): boolean {
+  return existsSync(path) && readFileSync(path, 'utf8') === text
 }
 
 /** Returns the text of each input, by its path from the root. */

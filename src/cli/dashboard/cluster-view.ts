@@ -54,8 +54,8 @@ function gatewayRow({
   ]
 }
 
-/** Renders one line each for the feed, the control store and the round trips, if they are known. */
-export function renderServices({ feed, control, roundTrips }: Network): readonly string[] {
+/** Renders one line each for the feed, the control store, the round trips and the releases, if they are known. */
+export function renderServices({ feed, control, roundTrips, releases }: Network): readonly string[] {
   const reachable = (members: readonly Endpoint[]): string => {
     const lost = members.flatMap(({ id, isReachable }) => (isReachable ? [] : id))
     return `${members.length - lost.length} of ${members.length} reachable${lost.length > 0 ? ` (not ${listNames(lost)})` : ''}`
@@ -77,6 +77,9 @@ export function renderServices({ feed, control, roundTrips }: Network): readonly
     ...(trips.length === 0
       ? []
       : [`round trip ${trips.join(', ')}${shorter > 0 ? `, and ${shorter} shorter` : ''}`]),
+    ...releases.map(
+      ({ release, ids }) => `release    ${release}${releases.length > 1 ? ` on ${listNames(ids)}` : ''}`,
+    ),
   ]
 }
 

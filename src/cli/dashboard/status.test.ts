@@ -7,6 +7,7 @@ import type { GatewayStatus, ReplicaSummary } from '#gateway/status/status.ts'
 import { gatewayStatus } from '#gateway/testing/gateway-status.ts'
 import { fetchMasterPositions, type MasterPosition } from '#service/feed/master-positions.ts'
 import { statusFrom } from '#dashboard/testing/cut-cluster.ts'
+import { statusFromReports } from '#dashboard/model/view-model.ts'
 import { statusOfGateway } from '#dashboard/testing/reports.ts'
 import { renderMasters, renderStatus } from './status.ts'
 
@@ -212,4 +213,19 @@ test('renderStatus is bounded for a hundred members, and lists those that are no
   )
   assert.ok(text.split('\n').length < 55, text)
   assert.match(text, /^g48 +unknown .*^and 40 more, all of them well.*^r49 +down /ms)
+})
+
+test('renderStatus names the release, and the members of each if there are several', () => {
+  const render = (...releases: (string | undefined)[]): string => {
+    const reports = releases.map((release, i) => {
+      const own = { name: `r${i + 1}`, role: 'replica', address: `10.0.0.${i + 1}:8556` } as const
+      return { ...own, release, conditions: [], peers: [], members: [] }
+    })
+    return renderStatus(statusFromReports({ reports, unheard: [] }, 0))
+  }
+  assert.match(render('0.2.0+a', '0.2.0+a'), /^release +0\.2\.0\+a$/m)
+  assert.match(
+    render('0.2.0+a', '0.2.0+b', '0.2.0+a', undefined),
+    /^release +0\.2\.0\+a on r1 and r3\nrelease +0\.2\.0\+b on r2\nrelease +unknown on r4$/m,
+  )
 })

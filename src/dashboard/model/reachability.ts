@@ -99,6 +99,7 @@ export function assessReachability(observations: Observations): Reachability {
     feed: feedOf(peers),
     control: controlOf(peers),
     roundTrips: roundTripsOf(peers),
+    releases: releasesOf(peers),
   }
 }
 
@@ -357,4 +358,10 @@ function roundTripsOf(peers: readonly Peer[]): Network['roundTrips'] {
 /** Orders names the same way on every machine. */
 export function compare(a: string, b: string): number {
   return a < b ? -1 : Number(a > b)
+}
+
+function releasesOf(peers: readonly Peer[]): Network['releases'] {
+  const reporting = peers.filter(({ report }) => report !== undefined)
+  const groups = Map.groupBy(reporting, ({ report }) => report?.release ?? 'unknown')
+  return [...groups].map(([release, members]) => ({ release, ids: members.map(({ id }) => id) }))
 }

@@ -114,7 +114,7 @@ export class ViewModel {
       selfCheck: report?.selfCheck,
     }
     const network = summarizeNetwork(reachability)
-    const { lostHosts, feed, control, roundTrips, unreachable } = reachability
+    const { lostHosts, feed, control, roundTrips, releases, unreachable } = reachability
     const isNew = reports.some(({ isFeedNew }) => isFeedNew)
     const status = {
       at,
@@ -125,6 +125,7 @@ export class ViewModel {
       feed,
       control,
       roundTrips,
+      releases,
       ...input,
       reads: report === undefined ? null : readsOf(report),
       independence: last === undefined ? null : independenceOf(last),

@@ -37,6 +37,8 @@ export interface MemberReport extends Omit<MemberAddress, 'role'> {
   readonly role: ReportingRole | 'dashboard'
   /** Other addresses at which the collector has reached it. */
   readonly aliases?: readonly string[] | undefined
+  /** Its version and commit, such as `0.2.0+2c01dcf47`. */
+  readonly release?: string | undefined
   /** Codes of its active conditions (telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
   /** Its background jobs that keep failing. A replica also reports the scheduled jobs of its machine. */
@@ -157,6 +159,7 @@ const memberReport: Schema<MemberReport> = v.object({
   ...addressFields,
   role: v.picklist([...REPORTING_ROLES, 'dashboard']),
   aliases: v.optional(list(text)),
+  release: v.optional(text),
   conditions: list(text),
   failingJobs: v.optional(list(text)),
   notReadyReason: v.optional(text),

@@ -11,7 +11,7 @@ import { delimiter, dirname, join } from 'node:path'
 import test from 'node:test'
 import { promisify } from 'node:util'
 import { DEV_ACCOUNTS } from '#dev/genesis.ts'
-import { ownRelease } from '#runtime/release.ts'
+import { describeCommit, ownBuild, ownRelease } from '#runtime/release.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { anvilPath, GETH, needs } from '#test/support/prerequisites.ts'
@@ -64,7 +64,7 @@ test('the installed package runs a cluster and its dashboard in an empty directo
     assert.ok(!existsSync(join(dir, 'node_modules', absent)), absent)
   for (const { name } of bundledPrebuilds())
     assert.ok(existsSync(join(dir, 'node_modules', 'drover', 'node_modules', name, 'package.json')), name)
-  assert.equal(await run(dir, 'npx', ...DROVER, '--version'), `drover ${ownRelease()}\n`)
+  assert.equal(await run(dir, 'npx', ...DROVER, '--version'), `drover ${ownBuild(describeCommit)}\n`)
 
   await t.test('drover dev runs its own chain', needs('anvil'), async () => {
     await using dev = await startDev(dir, '--datadir=own', '--masters=1', '--gateways=1')
