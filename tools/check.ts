@@ -58,7 +58,7 @@ const verdicts = await Promise.all([
   run('dashboard types', 'tsc', ['-p', 'web/tsconfig.json']),
   run('purity', 'tsc', ['-p', 'tsconfig.pure.json', '--singleThreaded', '--incremental']),
   run('dead code', 'knip', []),
-  run('proto drift', process.execPath, ['tools/proto.ts', '--check']),
+  run('proto drift, buf breaking', process.execPath, ['tools/proto.ts', '--check']),
   runInProcess('deploy drift', async () => (await import('./deploy.ts')).checkDeploy()),
   runInProcess('crate hashes', async () => checkCrateHashes()),
   runInProcess('docs drift', async () => (await import('./docs.ts')).checkGeneratedDocs()),

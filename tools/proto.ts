@@ -1,6 +1,7 @@
 /**
  * `npm run build:proto`: generates src/feed/codec/gen/ from proto/ with buf and protoc-gen-es, offline. With
- * --check it changes nothing, and fails if the committed files are stale.
+ * --check it changes nothing, and fails if the committed files are stale, or if `buf breaking` finds a change that
+ * breaks readers of the last release. --release saves the current schema as that of the last release.
  */
 import { spawnSync } from 'node:child_process'
 import { globSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
@@ -8,6 +9,23 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 
 const OUT = 'src/feed/codec/gen'
+/** A compiled schema rather than a git revision, so that the check works in a shallow clone or a tarball. */
+const RELEASED = 'test/formats/released-schema.binpb'
+
+/** Runs buf on proto/, which prints its own errors, and returns true if it succeeds. */
+function buf(command: string, ...args: readonly string[]): boolean {
+  const { status, error } = spawnSync('buf', [command, 'proto', ...args], { stdio: 'inherit' })
+  if (error !== undefined) throw error
+  return status === 0
+}
+
+function isCompatible(): boolean {
+  if (buf('breaking', '--against', RELEASED)) return true
+  console.error(
+    'proto/ must stay compatible with the last release: see "Change a stored or wire format" in CONTRIBUTING.md',
+  )
+  return false
+}
 
 function generate(out: string): void {
   const template = {
@@ -20,10 +38,7 @@ function generate(out: string): void {
       },
     ],
   }
-  const { status, stderr } = spawnSync('buf', ['generate', 'proto', '--template', JSON.stringify(template)], {
-    encoding: 'utf8',
-  })
-  if (status !== 0) throw new Error(`buf generate failed: ${stderr}`)
+  if (!buf('generate', '--template', JSON.stringify(template))) throw new Error('buf generate failed')
 }
 
 function contents(dir: string): Map<string, string> {
@@ -42,8 +57,10 @@ if (process.argv.includes('--check')) {
       (file) => want.get(file) !== have.get(file),
     )
     for (const file of stale) console.error(`${join(OUT, file)} is stale: run npm run build:proto`)
-    process.exitCode = stale.length === 0 ? 0 : 1
+    process.exitCode = isCompatible() && stale.length === 0 ? 0 : 1
   } finally {
     rmSync(fresh, { recursive: true, force: true })
   }
-} else generate(OUT)
+} else if (process.argv.includes('--release'))
+  process.exitCode = isCompatible() && buf('build', '--exclude-source-info', '--output', RELEASED) ? 0 : 1
+else generate(OUT)

@@ -2,7 +2,7 @@
  * Backward compatibility of the store's schema. `testdata/store-N.txt` holds the rows of a small store, as
  * written by the release that introduced schema N. Each must still open, serve reads and accept new blocks,
  * so a release that changes a layout has to migrate the store in place. Run with `UPDATE=1` once, in the
- * release that introduces a schema, to write its file.
+ * release that introduces a schema, to write its file. An existing file is never replaced.
  */
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
@@ -76,7 +76,7 @@ function load(text: string): KeyValue {
   return kv
 }
 
-if (process.env['UPDATE'] === '1') {
+if (process.env['UPDATE'] === '1' && !existsSync(new URL(NEWEST, FOLDER))) {
   const dump = dumpRows(writeStore())
   const lines = TABLES.flatMap((table) => dump[table].map((row) => `${table} ${row}`))
   writeFileSync(new URL(NEWEST, FOLDER), `${lines.join('\n')}\n`)

@@ -8,10 +8,10 @@
  */
 import { Fault } from '#lib/fault.ts'
 import { orAborted } from '#lib/abort.ts'
-import { checksum } from '#io/node/checksum/crc32c.ts'
 import type { LogBounds, LogRecord, LogSegment, TrimmableLog } from '#io/record-log/record-log.ts'
 import type { KafkaSecurity } from './address.ts'
 import type { BrokerDeps } from './broker.ts'
+import { verifyChecksum, withChecksum } from './checksum-header.ts'
 import { openKafkaClient } from './client.ts'
 import { BATCH_BYTES_MAX } from './limits.ts'
 import type { Channel, KafkaPartition, KafkaRecord } from './partition.ts'
@@ -23,8 +23,6 @@ import { equalBytes } from '#lib/bytes.ts'
 const FETCH_BYTES_MAX = 8 << 20
 /** How long a broker holds a fetch open while there are no new records. */
 const FETCH_WAIT_MS = 1_000
-const CHECKSUM_BYTES = 4
-const CHECKSUM = Buffer.from('crc32c')
 /** For reads of existing records: the broker responds immediately. */
 const NO_WAIT_MS = 0
 
@@ -59,9 +57,7 @@ class KafkaLog implements TrimmableLog {
     const positions: number[] = []
     for (const batch of batchesOf(records, BATCH_BYTES_MAX)) {
       if (!this.#partition.isConnected('appends')) await this.#checkNewestRead('appends')
-      const first = await this.#partition.append(
-        batch.map((value) => ({ value, headers: new Map([[CHECKSUM, encodeChecksum(value)]]) })),
-      )
+      const first = await this.#partition.append(batch.map(withChecksum))
       for (let i = 0; i < batch.length; i++) positions.push(first + i)
     }
     return positions
@@ -197,24 +193,4 @@ export function outOfRangeFault(from: number, { first, next }: LogBounds): Fault
     `a broker that is behind the leader does not have position ${from} yet`,
     detail,
   )
-}
-
-function encodeChecksum(value: Uint8Array): Buffer {
-  const out = Buffer.alloc(CHECKSUM_BYTES)
-  out.writeUInt32BE(checksum(value))
-  return out
-}
-
-/** Verifies a record's checksum. @throws Fault feed/damaged */
-function verifyChecksum({ position, value, headers }: KafkaRecord): LogRecord {
-  const found = headers.find(([name]) => name?.equals(CHECKSUM))?.[1]
-  if (found === undefined || found === null || found.length !== CHECKSUM_BYTES)
-    throw new Fault('feed/damaged', `the record at position ${position} was not written by a master`, {
-      position,
-    })
-  if (found.readUInt32BE() !== checksum(value))
-    throw new Fault('feed/damaged', `the record at position ${position} does not match its checksum`, {
-      position,
-    })
-  return { position, bytes: value }
 }

@@ -1,0 +1,131 @@
+/** Samples of a snapshot repository. A directory and a bucket hold the same objects under the same names. */
+import assert from 'node:assert/strict'
+import { readFileSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { refOf } from '#chain/block/frame.ts'
+import { ACCOUNT_BYTES } from '#chain/state-view.ts'
+import { checksum } from '#io/node/checksum/crc32c.ts'
+import { sha256 } from '#io/node/checksum/sha256.ts'
+import { KEYS, viewOf } from '#replica/state-sync/testing/changing-chain.ts'
+import { backUpClient, restoreClient } from '#service/snapshot/client-files.ts'
+import { lastTestRestore, TEST_RESTORE_KEY, type TestRestore } from '#service/snapshot/test-restore.ts'
+import { chunksOf, framesOf, putSegment } from '#snapshot/repository/history.ts'
+import { lockRepository } from '#snapshot/repository/lock.ts'
+import { Repository } from '#snapshot/repository/repository.ts'
+import { verifySnapshot } from '#snapshot/repository/verify.ts'
+import { restoreStore } from '#snapshot/restore/restore.ts'
+import { openDirectoryStorage } from '#snapshot/storage/directory.ts'
+import { openStore } from '#store/open-store.ts'
+import { inSnapshot } from '#store/store.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import { liveStore, step } from '#test/e2e/snapshot/live-store.ts'
+import { asJson } from './connections.ts'
+import { diskDeps } from './files.ts'
+import { assertSame, blockOf, bytesOf, constantOf, files, type Format, type Sample } from './sample.ts'
+
+const OBJECTS = 'snapshot chunks, manifests and history; node backups'
+const repositoryIn = (dir: string) =>
+  new Repository([openDirectoryStorage(dir)], { sha256, checksum, chunkBytesMax: 20_000 })
+
+/** Two snapshots with tries, of which the second adds a layer to the first. */
+const state: Sample = {
+  name: 'state',
+  rows: [OBJECTS],
+  async write() {
+    const { take, all } = await liveStore(1)
+    for (const _ of [1, 2]) await take({}, 'trie')
+    return Object.fromEntries([...all].map(([name, { content }]) => [name, content]))
+  },
+  async check(parts) {
+    const { repository, objects, blocks, grow } = await liveStore(1)
+    for (let i = 0; i < 4; i++) await grow()
+    for (const [name, bytes] of Object.entries(parts)) await objects.put(name, bytes)
+    const { found, faults } = await repository.list('manifests')
+    assertSame([found.map(({ layers }) => layers.length).sort((a, b) => a - b), faults], [[1, 2], []])
+    for (const manifest of found) {
+      const [kv, block] = [memoryKeyValue(), blocks[manifest.block.number] ?? assert.fail()]
+      await verifySnapshot(manifest, { repository, compress: stored, step })
+      await restoreStore(
+        manifest,
+        { trie: true },
+        { kv, repository, base: repository, compress: stored, step },
+      )
+      const store = openStore(kv, { compress: stored })
+      assert.equal(store.trieStatus().kind, 'verified')
+      inSnapshot(store, (view) => {
+        assertSame(view.heads.head, refOf(block.header))
+        assertSame(valuesIn(view.stateAt(block.header.number)), valuesIn(viewOf(block)))
+      })
+    }
+  },
+}
+
+function valuesIn(view: ReturnType<typeof viewOf>): string[] {
+  const out = new Uint8Array(ACCOUNT_BYTES)
+  return KEYS.flatMap(({ address, slots }) => [
+    `${view.account(address, out.fill(0))} ${out}`,
+    ...slots.map((slot) => `${view.slot(address, slot, out)} ${out}`),
+  ])
+}
+
+const history = files('history', {
+  async write(dir) {
+    async function* blocks() {
+      yield [{ key: Uint8Array.of(0, 0, 1, 2), value: bytesOf(3) }]
+    }
+    const repository = repositoryIn(dir)
+    const segment = await putSegment(await repository.writeRun(blocks(), 'none'), blockOf(258), repository)
+    await diskDeps(dir).disk.replace('entry-of-the-manifest', asJson(segment))
+  },
+  async check(dir) {
+    const segment = JSON.parse(readFileSync(join(dir, 'entry-of-the-manifest'), 'utf8'))
+    const [chunk = assert.fail()] = await chunksOf(segment, repositoryIn(dir))
+    assertSame([segment.first, await framesOf(chunk, repositoryIn(dir))], [258, [[258, bytesOf(3)]]])
+  },
+})
+
+const backup = files('nodeBackup', {
+  rows: ["a node's restored files, and their marker"],
+  isReproducible: false, // it has the times of the files
+  async write(dir) {
+    const [repository, node] = [repositoryIn(dir), join(dir, 'node')]
+    await diskDeps(node).disk.replace('data', bytesOf(1))
+    await repository.publish('clients', {
+      name: 'geth',
+      takenAtMs: 2,
+      files: await backUpClient(node, { repository, step }),
+    })
+    rmSync(node, { recursive: true })
+  },
+  async check(dir) {
+    const [repository, node] = [repositoryIn(dir), join(dir, 'node')]
+    const find = async () => (await repository.list('clients')).found
+    await restoreClient(node, { find, start: step }, { repository, step })
+    assertSame(readFileSync(join(node, 'data')), bytesOf(1))
+  },
+})
+
+const lock = files('lock', {
+  rows: ['snapshot locks; the owner of local chunks'],
+  async write(dir) {
+    const objects = openDirectoryStorage(dir)
+    await using _ = await lockRepository({ ...objects, remove: step }, 'prune', diskDeps(dir)) // so the file stays
+  },
+  check: (dir) =>
+    assert.rejects(lockRepository(openDirectoryStorage(dir), 'write', diskDeps(dir)), {
+      code: 'snapshot/busy',
+    }),
+})
+
+const TRIAL: TestRestore = { id: 'a', atMs: 1, restoreMs: 2 }
+const testRestore = files('testRestore', {
+  write: (dir) => openDirectoryStorage(dir).put(TEST_RESTORE_KEY, asJson(TRIAL)),
+  check: async (dir) => assertSame(await lastTestRestore(repositoryIn(dir)), TRIAL),
+})
+
+export const SNAPSHOT: Format = {
+  name: 'snapshot',
+  version: constantOf('store/chunks/manifest.ts', 'SCHEMA'),
+  samples: [state, history, backup, lock, testRestore],
+}
