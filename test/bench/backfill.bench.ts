@@ -31,6 +31,7 @@ import { arrivalMs, subscribe } from './workload/heads.ts'
 import { startCpuMeter, untilIdle } from './workload/meter.ts'
 import { ratioOf, takeTurns } from './workload/rounds.ts'
 import { createRunDir } from './workload/run-dir.ts'
+import { INCOMPATIBLE } from './workload/other-checkout.ts'
 import { bundleCheckout } from './workload/serving.ts'
 
 const PLANS = {
@@ -107,7 +108,7 @@ class Cluster implements AsyncDisposable {
   async start(id: string, args: readonly string[]): Promise<Member> {
     const port = await freePort()
     const process = new DroverProcess(...args, String(port))
-    if (this.#project !== undefined) process.from(this.#project)
+    if (this.#project !== undefined) process.from(this.#project).killOn(INCOMPATIBLE)
     const member = { id, url: `http://127.0.0.1:${port}`, process }
     this.#members.push(member)
     await process.start(WAIT_MS)

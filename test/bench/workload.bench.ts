@@ -17,6 +17,7 @@ import { Deployment } from './workload/deployment.ts'
 import { measureHeads } from './workload/heads.ts'
 import { isExecuting, LOADS } from './workload/requests.ts'
 import { createRunDir } from './workload/run-dir.ts'
+import { incompatibleFormats } from './workload/other-checkout.ts'
 import { bundleCheckout, measureServing, PAIRS } from './workload/serving.ts'
 
 const PARTS = ['heads', ...LOADS, 'latency']
@@ -40,6 +41,9 @@ export const bench: Bench = {
     const missing =
       process.platform === 'linux' ? needs('geth').skip : 'it reads CPU times from the /proc of Linux'
     if (missing !== undefined) exitWithError('bench workload', missing)
+    const conflicts = flags['beside'] === undefined ? [] : await incompatibleFormats(resolve(flags['beside']))
+    if (conflicts.length > 0)
+      exitWithError('--beside', `its replica cannot join a cluster of this checkout: ${conflicts.join('; ')}`)
 
     // Its calls would count as geth's CPU time, and as forwarded.
     process.env['DROVER_SKIP_SELF_CHECK'] = '*'

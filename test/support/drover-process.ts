@@ -30,6 +30,7 @@ export class DroverProcess {
   #project = PROJECT
   #env = process.env
   #more: readonly string[] = []
+  #fatal: RegExp | undefined
 
   constructor(...args: readonly string[]) {
     this.args = args
@@ -51,6 +52,12 @@ export class DroverProcess {
   /** Adds arguments from the next start on, in place of those of an earlier call. */
   withArgs(...more: readonly string[]): this {
     this.#more = more
+    return this
+  }
+
+  /** Kills the process as soon as it logs this, so that whoever waits for it fails at once, and shows the log. */
+  killOn(line: RegExp): this {
+    this.#fatal = line
     return this
   }
 
@@ -80,6 +87,7 @@ export class DroverProcess {
     this.#child = child
     const keep = (bytes: Buffer): void => {
       this.#log = (this.#log + bytes.toString()).slice(-LOG_BYTES_MAX)
+      if (this.#fatal?.test(bytes.toString())) child.kill('SIGKILL')
     }
     child.stdout?.on('data', keep)
     child.stderr?.on('data', keep)

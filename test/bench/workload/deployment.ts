@@ -14,7 +14,7 @@ import { untilLinked } from '#test/support/wait-for-links.ts'
 import { type Bed, startNode } from './bed.ts'
 import { checkFrames } from './compare.ts'
 import { FrameReader } from './frame-reader.ts'
-import { environmentFor, stateSyncFlag } from './other-checkout.ts'
+import { environmentFor, INCOMPATIBLE, stateSyncFlag } from './other-checkout.ts'
 
 /** How a master proves a block: with a witness from its node, on its own store, or without rules by a walk. */
 export type Path = 'witness' | 'local' | 'walk'
@@ -248,7 +248,7 @@ export class Deployment {
   /** @param args the command line, which ends with the flag that takes the HTTP port */
   async #start(id: string, args: readonly string[], project = this.#project): Promise<Member> {
     const port = await freePort()
-    const process = new DroverProcess(...args, String(port), '--log-format', 'text')
+    const process = new DroverProcess(...args, String(port), '--log-format', 'text').killOn(INCOMPATIBLE)
     const member = {
       id,
       url: `http://127.0.0.1:${port}`,

@@ -1,6 +1,23 @@
 /** Adapts a command to another checkout, whose options may differ. Its CLI reference lists them. */
-import { readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import * as ownVersions from '#net/versions.ts'
+
+/** What a process logs about a peer or a feed of a release that it cannot work with. It would retry forever. */
+export const INCOMPATIBLE =
+  /upgrade the older one|of a compatible release|malformed link message|a record has schema/
+
+/** Lists the formats of which the checkout and this one have no version in common. */
+export async function incompatibleFormats(project: string): Promise<string[]> {
+  const file = join(project, 'src', 'net', 'versions.ts')
+  const others: Record<string, ownVersions.Versions> = existsSync(file) ? await import(file) : {}
+  return Object.entries(ownVersions).flatMap(([name, own]) => {
+    const other = others[name]
+    if (typeof own !== 'object' || other === undefined || (own.from <= other.to && other.from <= own.to))
+      return []
+    return `${name} is ${ownVersions.rangeText(other)} there and ${ownVersions.rangeText(own)} here`
+  })
+}
 
 /** Returns this process's environment without the variables that the checkout would reject. */
 export function environmentFor(project: string): NodeJS.ProcessEnv {
