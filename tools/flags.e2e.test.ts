@@ -47,6 +47,6 @@ test('--help lists the flags of a tool', () => {
   const { status, stdout } = run('chaos', 'upgrade', '--help')
   assert.deepEqual(
     [status, stdout],
-    [0, 'usage: npm run test:chaos upgrade -- [--quick] [--json] [--from …] [--clients …]\n'],
+    [0, 'usage: npm run test:chaos upgrade -- [--quick] [--json] [--from …] [--stack …] [--clients …]\n'],
   )
 })

@@ -1,63 +1,255 @@
 /**
- * Chaos scenario: a rolling upgrade from an earlier release to this one, process by process, on the same data
- * directories. Callers send requests throughout, and the consistency checker verifies the responses. Only the
- * restart of the gateway may fail a request.
+ * Chaos scenario: a rolling upgrade from the baseline commit to this one, and a rollback, process by process and on
+ * the same data directories. Callers send requests throughout, and the consistency checker verifies the responses.
+ *
+ * A request may fail only at a gateway that is restarting. No process may discard what the other build wrote, and an
+ * API key and a filter must outlast every step. In each direction, a new replica also starts from a snapshot of the
+ * other build, and another one copies its state from it.
  */
-import { join, resolve } from 'node:path'
-import { waitForNewBlocks } from '#test/e2e/cluster/assertions.ts'
-import { CHANGING_ACCOUNT, openGethRig } from '#test/e2e/cluster/geth-rig.ts'
-import type { startCluster } from '#test/support/cluster.ts'
-import { needs } from '#test/support/prerequisites.ts'
-import { integerFlag } from '#tools/flags.ts'
+import assert from 'node:assert/strict'
+import { globSync, mkdtempSync, rmSync, statSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { messageOf } from '#lib/fault.ts'
 import { Clients } from '#test/consistency/clients.ts'
+import { waitForNewBlocks } from '#test/e2e/cluster/assertions.ts'
+import { type AttachedRig, startAttachedRig } from '#test/e2e/geth/attached/rig.ts'
+import { Wallet } from '#test/e2e/geth/wallet.ts'
+import { untilLogged } from '#test/e2e/snapshot/commands.ts'
+import { result } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/prerequisites.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { untilLinked } from '#test/support/wait-for-links.ts'
+import { exitWithError, integerFlag } from '#tools/flags.ts'
 import { ROOT } from '#tools/release/bundle.ts'
-import type { ChaosScenario, ChaosOptions } from './chaos.ts'
+import type { ChaosOptions, ChaosScenario } from './chaos.ts'
+import { BASELINE, buildCommit, whyMissing } from './upgrade/baseline.ts'
+import {
+  type Access,
+  GATEWAYS,
+  type Member,
+  MixedCluster,
+  type Stack,
+  STACKS,
+  startFrom,
+} from './upgrade/cluster.ts'
+
+/** Each role runs against both builds of every other one. The rollback has the same order, and so the opposite pairs. */
+const ORDER = ['r1', 'm1', 'g1', 'c1', 'feed', 'c2', 'm2', 'r2', 'g2', 'c3']
+const WAIT_MS = 60_000
+/** Log lines of a process that could not read a file or a message. */
+const UNREADABLE = /^.*(damaged|malformed|corrupt|cannot decode|ignoring|skipping invalid|older one).*$/gm
 
 export const scenario: ChaosScenario = {
   name: 'upgrade',
-  summary: 'a rolling upgrade under load, from the release in the clone --from to this one',
-  flags: ['from', 'clients'],
+  summary: 'a rolling upgrade from the baseline commit and a rollback to it, under load',
+  flags: ['from', 'stack', 'clients'],
   checkFlags: parseFlags,
-  missing: ({ from }) => (from === undefined ? 'it needs --from DIR' : needs('geth').skip),
+  missing: ({ from = BASELINE, stack }) =>
+    whyMissing(from) ?? (stack === 'embedded' ? needs('geth') : needs('geth', 'kafka', 'etcd')).skip,
   async run({ flags, log }) {
-    const from = flags['from'] as string
-    const earlier = (await import(join(resolve(from), 'test/support/cluster.ts'))) as {
-      startCluster: typeof startCluster
+    const { from, stacks, clients } = parseFlags({ flags })
+    const dir = mkdtempSync(join(tmpdir(), 'drover-upgrade-'))
+    using _ = { [Symbol.dispose]: () => rmSync(dir, { recursive: true, force: true }) }
+    log(`building ${from}`)
+    const baseline = buildCommit(from, join(dir, 'baseline'))
+    const [violations, counts] = [[] as string[], {} as Record<string, number>]
+    for (const stack of stacks) {
+      const own = {
+        dir: join(dir, stack),
+        baseline,
+        clients,
+        log: (line: string) => log(`${stack}: ${line}`),
+      }
+      const outcome = await runTrial(stack, own)
+      violations.push(...outcome.violations.map((one) => `${stack}: ${one}`))
+      counts[stack] = outcome.answers
     }
-    await using ends = new AsyncDisposableStack()
-    const rig = await openGethRig({ blockTimeMs: 1_000, masters: 2, replicas: 2 }, ends, earlier.startCluster)
-    const { feed, gateway, masters, replicas } = rig.cluster
-    await waitForNewBlocks(gateway.url, 2)
-    const clients = new Clients({
-      urls: [gateway.url],
-      reference: rig.reference.http,
-      account: CHANGING_ACCOUNT,
-      clients: parseFlags({ flags }).clients,
-    })
-    const failures: string[] = []
-    // In this order, each role runs against both releases of the other roles.
-    const order = [replicas[0]?.process, masters[0], gateway.process, feed, masters[1], replicas[1]?.process]
-    for (const one of order.filter((each) => each !== undefined)) {
-      const before = clients.checker.counts.failed
-      await one.stop()
-      await one.from(ROOT).start()
-      await waitForNewBlocks(gateway.url, 5)
-      const failed = clients.checker.counts.failed - before
-      log(`${one.args[0]} upgraded: ${failed} requests failed`)
-      if (failed > 0 && one !== gateway.process) failures.push(`${one.args[0]}: ${clients.failure}`)
-    }
-    const { counts, violations } = await clients.stop()
-    if (counts.answers === 0) failures.push('no request succeeded')
-    return {
-      verdict: `${counts.answers} responses`,
-      violations: [...violations, ...failures],
-      counts: { ...counts },
-    }
+    const verdict = stacks.map((stack) => `${counts[stack]} responses on the ${stack} stack`).join(', ')
+    return { verdict, violations, counts }
   },
 }
 
+interface TrialOptions extends Pick<ChaosOptions, 'log'> {
+  readonly dir: string
+  /** The directory of the earlier build. */
+  readonly baseline: string
+  readonly clients: number
+}
+
+async function runTrial(stack: Stack, { dir, baseline, clients, log }: TrialOptions) {
+  await using ends = new AsyncDisposableStack()
+  const world = { accounts: 200, slots: 500, seed: 'upgrade' }
+  const rig = await startAttachedRig({ ...world, history: 4, finalityLag: 3, blockTimeMs: 2_000 })
+  ends.defer(rig.stop)
+  rig.network.begin()
+  const cluster = new MixedCluster(dir, ends)
+  const access = await cluster.start(stack, baseline, rig.socket)
+  const trial = new Trial(cluster, access, { rig, log })
+  await trial.untilSettled()
+  await untilLogged(cluster.member('r1').process, 'state trie complete')
+  log('the baseline is serving')
+  const callers = new Clients({
+    urls: access.urls,
+    isSticky: true,
+    reference: rig.twin,
+    account: new Wallet('payer').address, // it sends the traffic of every block
+    clients,
+    pauseMs: 20,
+    record: (entry) => entry.kind === 'failed' && trial.onFailed(entry.client, entry.reason),
+  })
+  try {
+    await trial.installFilter()
+    await trial.roll('upgraded', { from: baseline, to: ROOT })
+    await trial.roll('rolled back', { from: ROOT, to: baseline })
+  } catch (error) {
+    const logs = cluster.members.map(({ id, process }) => `--- ${id}\n${process.log.slice(-1_500)}`)
+    trial.violations.push(`${messageOf(error)}\n${logs.join('\n')}`)
+  }
+  const { counts, violations } = await callers.stop()
+  const unreadable = cluster.members.flatMap(({ process }) => process.log.match(UNREADABLE) ?? [])
+  if (counts.answers === 0) trial.violations.push('no request succeeded')
+  return { answers: counts.answers, violations: [...violations, ...trial.violations, ...unreadable] }
+}
+
+class Trial {
+  readonly violations: string[] = []
+  readonly #access: Access
+  readonly #cluster: MixedCluster
+  readonly #rig: AttachedRig
+  readonly #log: ChaosOptions['log']
+  /** The member whose restart is the latest step, and whether it is not serving yet. */
+  #step = { id: 'none', isDown: false }
+  #filter: { readonly id: unknown; last?: unknown } | undefined
+
+  constructor(
+    cluster: MixedCluster,
+    access: Access,
+    { rig, log }: { rig: AttachedRig; log: ChaosOptions['log'] },
+  ) {
+    this.#cluster = cluster
+    this.#rig = rig
+    this.#log = log
+    this.#access = access
+  }
+
+  onFailed(client: number, reason: string | undefined): void {
+    const [gateway, { id, isDown }] = [GATEWAYS[client % GATEWAYS.length], this.#step]
+    if (gateway !== id || !isDown)
+      this.violations.push(`a request to ${gateway} failed at the restart of ${id}: ${reason}`)
+  }
+
+  async untilSettled(): Promise<void> {
+    await Promise.all(GATEWAYS.map((id) => untilLinked(this.#cluster.member(id).url)))
+    await Promise.all(this.#access.urls.map((url) => waitForNewBlocks(url, 2)))
+  }
+
+  async installFilter(): Promise<void> {
+    this.#filter = { id: await result(this.#keyedUrl(0), 'eth_newBlockFilter') }
+  }
+
+  /** Replaces each process of one build with the other. */
+  async roll(verb: string, { from, to }: { readonly from: string; readonly to: string }): Promise<void> {
+    const cluster = this.#cluster
+    const snapshots = `--snapshots=${mkdtempSync(join(cluster.dir, 'snapshots-'))}`
+    await cluster.run(
+      from,
+      'snapshot',
+      'create',
+      `--datadir=${join(cluster.dir, 'r1')}`,
+      snapshots,
+      '--duty-cycle=100',
+    )
+    for (const source of [snapshots, `--state-from=${cluster.linkOf('r1')}`])
+      await this.#checkNewReplica(to, source).catch((error) =>
+        this.violations.push(`${source}: ${messageOf(error)}`),
+      )
+    const members = ORDER.flatMap((id) => cluster.members.find((one) => one.id === id) ?? [])
+    for (const [i, member] of members.entries()) {
+      await this.#replace(member, to)
+      await this.#pollFilter(this.#keyedUrl(i))
+      this.#log(`${verb} ${member.id}`)
+    }
+    const version = (await cluster.run(to, '--version')).replace('drover ', '').trim()
+    for (const { id, url } of members) {
+      const metrics = await (await fetch(`${url}/metrics`)).text()
+      if (!metrics.includes(`drover_build_info{version="${version}"`))
+        this.violations.push(`${id} does not report ${version}`)
+    }
+    await this.#assertMatchesNode(cluster.member('r1'), cluster.member('r2'))
+    await waitFor('the status', WAIT_MS, () =>
+      cluster.run(from, 'status', `--gateway=${cluster.member('g1').url}`),
+    )
+  }
+
+  #keyedUrl(turn: number): string {
+    const { urls, key } = this.#access
+    return `${urls[turn % urls.length]}/${key}`
+  }
+
+  async #replace(member: Member, build: string): Promise<void> {
+    const stores = () =>
+      globSync(join(this.#cluster.dir, member.id, '**', 'data.mdb')).map((file) => {
+        const { ino, birthtimeMs } = statSync(file)
+        return `${file} ${ino} ${birthtimeMs}`
+      })
+    const before = stores()
+    this.#step = { id: member.id, isDown: true }
+    await member.process.stop()
+    await startFrom(build, member)
+    await this.untilSettled()
+    this.#step.isDown = false
+    const after = stores()
+    assert.deepEqual(
+      before.filter((store) => !after.includes(store)),
+      [],
+      `${member.id} must keep its stores`,
+    )
+  }
+
+  /** The filter must report each block once and in order, at either gateway. */
+  async #pollFilter(url: string): Promise<void> {
+    const filter = this.#filter ?? assert.fail('the filter must be installed')
+    const hashes = (await result(url, 'eth_getFilterChanges', [filter.id])) as `0x${string}`[]
+    assert.ok(hashes.length > 0, 'the filter must report new blocks')
+    for (const hash of hashes) {
+      const parent = this.#rig.network.blocks.get(hash)?.parentHash
+      assert.equal(parent, filter.last ?? parent, 'the filter must report consecutive blocks')
+      filter.last = hash
+    }
+  }
+
+  /** The root of its trie verifies all the state that the replica has received. */
+  async #checkNewReplica(build: string, source: string): Promise<void> {
+    const replica = await this.#cluster.addLoneReplica(build, source)
+    await untilLogged(replica.process, 'state trie complete')
+    await this.#assertMatchesNode(replica)
+    await replica.process.stop()
+    this.#log(`a replica of the other build started with ${source.replace(/=.*/, '')}`)
+  }
+
+  async #assertMatchesNode(...replicas: readonly Member[]): Promise<void> {
+    const { world, twin } = this.#rig
+    for (const { id, url } of replicas) {
+      await waitForNewBlocks(url, 1)
+      const at = await result(url, 'eth_blockNumber')
+      for (const [method, ...params] of [
+        ['eth_getBalance', world.holder(7), at],
+        ['eth_getStorageAt', world.storageContract(0), world.storageSlot(3), at],
+        ['eth_getBlockByNumber', at, true],
+        ['eth_getBlockReceipts', at],
+      ] as const)
+        assert.deepEqual(
+          await result(url, method, params),
+          await result(twin, method, params),
+          `${method} at ${id}`,
+        )
+    }
+  }
+}
+
 function parseFlags({ flags }: Pick<ChaosOptions, 'flags'>) {
-  return {
-    clients: integerFlag(flags, 'clients', 16),
-  } as const
+  const stacks = STACKS.filter((stack) => (flags['stack'] ?? stack) === stack)
+  if (stacks.length === 0) exitWithError('--stack', `expected ${STACKS.join(' or ')}, got ${flags['stack']}`)
+  return { from: flags['from'] ?? BASELINE, stacks, clients: integerFlag(flags, 'clients', 8) }
 }

@@ -19,10 +19,7 @@ const CHAOS_MINUTES: Readonly<Record<string, number>> = {
 /** Lists all suites, in the order of their first run. Each test file of the long tier is one, named by its path. */
 export function allSuites(): Suite[] {
   const costs = readCosts()
-  // `upgrade` needs a clone of the previous release.
-  const scenarios = readdirSync('test/chaos')
-    .flatMap((file) => /^(.*)\.chaos\.ts$/.exec(file)?.[1] ?? [])
-    .filter((name) => name !== 'upgrade')
+  const scenarios = readdirSync('test/chaos').flatMap((file) => /^(.*)\.chaos\.ts$/.exec(file)?.[1] ?? [])
   return [
     ...filesOf('long').map((file) =>
       suite(

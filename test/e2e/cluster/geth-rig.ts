@@ -10,12 +10,8 @@ import type { RigOptions } from './rig.ts'
 /** An account that receives a withdrawal in every block. */
 export const CHANGING_ACCOUNT = '0x00000000000000000000000000000000000051c4'
 
-/**
- * Starts geth and the cluster.
- *
- * @param start the `startCluster` of another release, which has the options of its own processes
- */
-export async function openGethRig(options: RigOptions, ends: AsyncDisposableStack, start = startCluster) {
+/** Starts geth and the cluster. */
+export async function openGethRig(options: RigOptions, ends: AsyncDisposableStack) {
   const network = await Network.start({
     clients: 0, // the chain has no reorgs, so the cluster can follow the builder
     blockTimeMs: options.blockTimeMs,
@@ -24,6 +20,6 @@ export async function openGethRig(options: RigOptions, ends: AsyncDisposableStac
   ends.defer(() => network.stop())
   network.begin()
   const chain = { client: network.builder.webSocket, genesisFile: network.net.genesisFile }
-  const cluster = ends.adopt(await start({ ...options, ...chain }), (it) => it.stop())
+  const cluster = ends.adopt(await startCluster({ ...options, ...chain }), (it) => it.stop())
   return { cluster, chain, reference: network.builder }
 }
