@@ -5,6 +5,7 @@ import { compileCacheDir } from '#io/node/disk/private-temp-dir.ts'
 import { checkClientNames } from './client-names.ts'
 import { checkCrateHashes } from './crate-hashes.ts'
 import { checkDocstrings } from './docstrings.ts'
+import { checkFigures } from './figures.ts'
 import { checkFolderCycles } from './folder-cycles.ts'
 import { brokenLinks } from './links.ts'
 import { checkRuleSetBoundaries } from './rule-set-boundaries.ts'
@@ -53,7 +54,17 @@ const linted = run('types, lint, import direction, cycles', 'oxlint', ['--type-a
 const cache = compileCacheDir()
 if (cache !== undefined) enableCompileCache(cache)
 const verdicts = await Promise.all([
-  run('format', 'biome', ['format', 'clients', 'sim', 'src', 'test', 'tools', 'web', 'oxlint.config.ts']),
+  run('format', 'biome', [
+    'format',
+    'clients',
+    'examples',
+    'sim',
+    'src',
+    'test',
+    'tools',
+    'web',
+    'oxlint.config.ts',
+  ]),
   linted,
   run('dashboard types', 'tsc', ['-p', 'web/tsconfig.json']),
   run('purity', 'tsc', ['-p', 'tsconfig.pure.json', '--singleThreaded', '--incremental']),
@@ -63,6 +74,7 @@ const verdicts = await Promise.all([
   runInProcess('crate hashes', async () => checkCrateHashes()),
   runInProcess('docs drift', async () => (await import('./docs.ts')).checkGeneratedDocs()),
   runInProcess('links', async () => [...brokenLinks(), ...unlistedPages()]),
+  runInProcess('figures, README length', async () => checkFigures()),
   runInProcess('folder cycles', async () => checkFolderCycles()),
   runInProcess('rule sets', async () => checkRuleSetBoundaries()),
   runInProcess('client names', async () => checkClientNames()),

@@ -5,6 +5,7 @@
  */
 import { covers, type NeededPart } from '#chain/part.ts'
 import type { Link } from '#link/client.ts'
+import type { ForwardReason } from '#rpc/forward-reasons.ts'
 import type { Need } from '#rpc/need.ts'
 import { hasTrait } from '#rpc/method-table.ts'
 import { feedOf } from './links.ts'
@@ -12,32 +13,45 @@ import { feedOf } from './links.ts'
 /** Replicas with the same history window prune at slightly different times. */
 const PRUNING_SKEW_BLOCKS = 8
 
-/** A replica that has passed a call on, and its `ForwardItem.prunedBelow`. */
+/** A replica that has passed a call on, with what its `ForwardItem` says. */
 interface Lacking {
   readonly from: Link
+  readonly reason?: ForwardReason
   readonly prunedBelow?: number
 }
 
 /** Returns true if a replica of the part that a call reads may have what the replica `lacking` does not. */
 export function mayHaveMore(
   link: Link,
-  { from: lacking, prunedBelow }: Lacking,
+  { from: lacking, reason, prunedBelow }: Lacking,
   { method, part, need }: { readonly method: string; readonly part: NeededPart; readonly need: Need },
 ): boolean {
   const [other, own] = [coverageOf(link), coverageOf(lacking, prunedBelow)]
   if (link.group === lacking.group || feedOf(link.member) !== feedOf(lacking.member)) return false
   if (!covers(own.holds, part)) return true
+  if (hasTrait(method, 'revertsReorgs')) return reason !== 'old_state' || other.historyFrom < own.historyFrom
   if (need.isPending || (need.blocks.length === 0 && part === 'headers')) return false
   if (hasTrait(method, 'needsTrie') && other.keepsTrie !== own.keepsTrie) return other.keepsTrie
   // A fee history ends at the block that it selects.
   const block = method === 'eth_feeHistory' ? undefined : need.blocks[0]?.number
+  // Without the skew, each poll for a receipt could visit every replica whose status is a block old.
+  const chainSkew = prunedBelow !== undefined && hasTrait(method, 'lookup') ? PRUNING_SKEW_BLOCKS : 0
+  return reachesFurther(other, own, { part, block, chainSkew })
+}
+
+type Coverage = ReturnType<typeof coverageOf>
+
+/** Returns true if `other` has blocks or state that `own` lacks, at `block` if that is known. */
+function reachesFurther(
+  other: Coverage,
+  own: Coverage,
+  { part, block, chainSkew }: { part: NeededPart; block: number | undefined; chainSkew: number },
+): boolean {
   const reaches = (from: 'chainFrom' | 'historyFrom', skew: number): boolean =>
     block === undefined
       ? other[from] + skew < own[from]
       : other[from] < own[from] && other[from] <= block && block <= own[from]
-  // Without the skew, each poll for a receipt could visit every replica whose status is a block old.
-  const skew = prunedBelow !== undefined && hasTrait(method, 'lookup') ? PRUNING_SKEW_BLOCKS : 0
-  if (part !== 'state' && reaches('chainFrom', skew)) return true
+  if (part !== 'state' && reaches('chainFrom', chainSkew)) return true
   const hasMoreKeys = other.isWhole && !own.isWhole && other.historyFrom <= (block ?? Infinity)
   return covers(part, 'state') && (reaches('historyFrom', PRUNING_SKEW_BLOCKS) || hasMoreKeys)
 }
