@@ -15,6 +15,7 @@ import {
 import { Fault } from '#lib/fault.ts'
 import type { LimitTable } from '#lib/limit.ts'
 import type { OptionTable } from '#lib/options.ts'
+import { setMapSize } from '#io/node/memory/address-space.ts'
 import { checkAddresses } from '#options/check-addresses.ts'
 import { loggerFor } from '#runtime/logging.ts'
 import type { ProcessPort } from '#runtime/port.ts'
@@ -68,6 +69,7 @@ export function defineCommand<const T extends OptionTable>(
     const settings = { logLevel: 'warn', logFormat: 'auto', ...parsed.values }
     await checkAddresses(definition.options, parsed, loggerFor(definition.name, settings))
     if (WRITES_FOR_A_ROLE.includes(definition.name)) requireOwner(String(parsed.values['dataPath']))
+    if (parsed.values['mapBytes'] !== undefined) setMapSize(Number(parsed.values['mapBytes']))
     return definition.run(parsed as ParsedOptions<T>, port)
   }
   return {

@@ -135,7 +135,7 @@ export function listLimits(
   values: Readonly<Record<string, unknown>>,
 ): readonly ShownLimit[] {
   const configurable = Object.entries(table).flatMap(([name, spec]) =>
-    spec.over === undefined
+    spec.over === undefined || (values[name] ?? spec.fallback) === undefined
       ? []
       : [
           {

@@ -133,7 +133,7 @@ export function snapshotOptions(
     ...clusterOptions(topology),
     ...derived(topology, { keep: document.sections['snapshots'] && SECTIONS.snapshots.keep.default }),
     ...pick(optionsIn(document, 'snapshots'), /^(?!interval$)/),
-    ...pick(replica, /^(vhosts|min-free-disk)$/),
+    ...pick(replica, /^(vhosts|min-free-disk|map-size)$/),
     ...(role === 'snapshot'
       ? pick(replica, /^datadir$/)
       : {

@@ -8,6 +8,7 @@ import { createInterface } from 'node:readline'
 import type { Fault } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import type { ChannelMailbox, ChannelMessage } from '#io/channel.ts'
+import { addressSpaceFlags } from '#io/node/memory/address-space.ts'
 import { createProcessMailbox } from '#io/node/process/mailbox.ts'
 import { RestartPolicy } from '#lib/restart-policy.ts'
 import { YOUNG_GENERATION_FLAG } from './young-generation.ts'
@@ -95,7 +96,7 @@ export function superviseChild(
     const output = options.onLine === undefined ? 'inherit' : 'pipe'
     let lastError: string | undefined
     let failedWith: string | undefined
-    child = spawn(process.execPath, [...NODE_FLAGS, ...argv], {
+    child = spawn(process.execPath, [...NODE_FLAGS, ...addressSpaceFlags(), ...argv], {
       stdio: ['ignore', output, output, 'ipc'],
       detached: true,
       env: { ...process.env, ...options.variables?.() },

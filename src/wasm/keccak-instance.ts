@@ -1,4 +1,5 @@
 /** Computes keccak-256 with the generated WebAssembly module from `keccak-module.ts`. */
+import { instantiate } from './instantiate.ts'
 import { INPUT_AT, type KeccakExports, keccakModule, RATE_BYTES } from './keccak-module.ts'
 
 const HASH_BYTES = 32
@@ -18,8 +19,7 @@ export class KeccakInstance {
   readonly #hash: Uint8Array
 
   constructor() {
-    const instance = new WebAssembly.Instance(new WebAssembly.Module(keccakModule()))
-    this.#exports = instance.exports as unknown as KeccakExports
+    this.#exports = instantiate(new WebAssembly.Module(keccakModule()))
     this.#bytes = new Uint8Array(this.#exports.memory.buffer)
     this.#hash = this.#bytes.subarray(0, HASH_BYTES)
   }

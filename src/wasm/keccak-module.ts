@@ -60,7 +60,8 @@ const ROUND = 2 + LOCALS
 
 export function keccakModule(): Uint8Array {
   const type = [1, 0x60, 2, I32, I32, 0]
-  const onePage = [1, 0, 1]
+  // Without a maximum, V8 reserves at least 4 GiB.
+  const onePage = [1, 1, 1, 1]
   const exported = [2, ...name('memory'), 2, 0, ...name('absorb'), 0, 0]
   const body = [2, ...unsigned(LOCALS), I64, 1, I32, ...absorb()]
   const constants = new Uint8Array(24 * 8)

@@ -1,4 +1,5 @@
 /** Incremental keccak-256, which RLPx uses for its frame MACs. */
+import { instantiate } from './instantiate.ts'
 import { INPUT_AT, type KeccakExports, keccakModule, RATE_BYTES } from './keccak-module.ts'
 
 const BUFFER_BYTES = 400 * RATE_BYTES
@@ -6,8 +7,7 @@ const HASH_BYTES = 32
 
 /** Hashes a stream of bytes. Taking a digest does not end the stream. */
 export class KeccakStream {
-  readonly #exports = new WebAssembly.Instance(new WebAssembly.Module(keccakModule()))
-    .exports as unknown as KeccakExports
+  readonly #exports = instantiate<KeccakExports>(new WebAssembly.Module(keccakModule()))
   readonly #memory = new Uint8Array(this.#exports.memory.buffer)
   /** Bytes at INPUT_AT that do not fill a block yet. */
   #buffered = 0

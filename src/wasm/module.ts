@@ -7,6 +7,7 @@
  */
 import { assert } from '#lib/assert.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
+import { instantiate } from './instantiate.ts'
 import { KeccakInstance } from './keccak-instance.ts'
 
 /**
@@ -104,7 +105,7 @@ export class WasmInstance implements EvmInstance {
         this.panicText = fromUtf8(this.memory().slice(at, at + length))
       },
     }
-    this.exports = new WebAssembly.Instance(module, { host }).exports as unknown as WasmExports
+    this.exports = instantiate(module, { host })
   }
 
   /** Returns the instance's memory, valid until the instance next allocates. */

@@ -8,6 +8,7 @@ import { loggerFor, logOptions } from '#runtime/logging.ts'
 import { progressBar, startProgress, timeLeft } from '#runtime/progress.ts'
 import { runTask } from '#runtime/task.ts'
 import { Fault } from '#lib/fault.ts'
+import { mapOptions } from '#io/node/memory/address-space.ts'
 import { floorOptions } from '#io/storage/disk-floor.ts'
 import { kafkaLimits } from '#feed/kafka/limits.ts'
 import { storeLimits } from '#store/lmdb/limits.ts'
@@ -66,7 +67,7 @@ export const importCommand = defineCommand({
     'Reads RLP-encoded blocks, as `geth export` writes them. Each block is executed and checked against its header, including the state root.',
   operands: '<file>',
   examples: ['drover import chain.rlp --genesis genesis.json --feed 127.0.0.1:8650'],
-  options: { ...importOptions, ...floorOptions, ...feedOptions, ...logOptions },
+  options: { ...importOptions, ...floorOptions, ...mapOptions, ...feedOptions, ...logOptions },
   limits: { ...kafkaLimits, ...masterLimits, ...storeLimits, ...genesisLimits },
   async run({ values, operands }) {
     const [path, ...extra] = operands

@@ -5,6 +5,7 @@
 import { defineCommand } from '#cli/command.ts'
 import { datadirOption } from '#options/datadir.ts'
 import { printLine } from '#service/snapshot/progress.ts'
+import { mapOptions } from '#io/node/memory/address-space.ts'
 import { floorOptions } from '#io/storage/disk-floor.ts'
 import { chooseSnapshot, commonOptions, runOnce, shortId } from '#service/snapshot/task.ts'
 import { restoreReplica } from '#service/snapshot/restore.ts'
@@ -26,6 +27,7 @@ export const restoreCommand = defineCommand({
     },
     ...commonOptions,
     ...floorOptions,
+    ...mapOptions,
   },
   run: ({ values, operands: [id] }) =>
     runOnce(values, async (task) => {

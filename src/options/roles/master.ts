@@ -4,6 +4,7 @@ import { floorOptions } from '#io/storage/disk-floor.ts'
 import { stateSyncOptions } from '#replica/state-sync/options.ts'
 import { repositoryOptions } from '#snapshot/options.ts'
 import { feedOptions } from '#runtime/feed.ts'
+import { mapOptions } from '#io/node/memory/address-space.ts'
 import { logOptions } from '#runtime/logging.ts'
 import { listenOptionsOf } from '#net/options.ts'
 import { masterOptions } from '#master/options.ts'
@@ -72,5 +73,6 @@ export const masterCommandOptions = {
   ...listenOptionsOf('master'),
   ...gossipOptions,
   ...feedOptions,
+  ...mapOptions,
   ...logOptions,
 }

@@ -1,5 +1,6 @@
 /** Options of a replica process. */
 import { feedOptions } from '#runtime/feed.ts'
+import { mapOptions } from '#io/node/memory/address-space.ts'
 import { logOptions } from '#runtime/logging.ts'
 import { traceOptions } from '#runtime/traces.ts'
 import { listenOptionsOf } from '#net/options.ts'
@@ -19,5 +20,6 @@ export const replicaCommandOptions = {
   ...backfillOptions,
   ...traceOptions,
   ...feedOptions,
+  ...mapOptions,
   ...logOptions,
 }

@@ -11,6 +11,7 @@ import { openLocalChunks } from '#service/snapshot/locations.ts'
 import { createProgressCallback } from '#service/snapshot/progress.ts'
 import { openSyncedStateReader } from './synced-state.ts'
 import { toHex } from '#lib/bytes.ts'
+import { mapOptions } from '#io/node/memory/address-space.ts'
 import { floorOf, floorOptions } from '#io/storage/disk-floor.ts'
 import { Fault } from '#lib/fault.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
@@ -36,6 +37,7 @@ import { dataFile } from '#store/lmdb/data-file.ts'
 export const checkOptions = {
   dataPath: datadirOption('Data directory of a stopped master, replica or import'),
   ...floorOptions,
+  ...mapOptions,
 } as const satisfies OptionTable
 
 /** Checks the store in a data directory, with a progress bar on a terminal. @throws Fault check/empty, store/* */

@@ -16,6 +16,7 @@ import { installCommittedWasm } from '#runtime/wasm.ts'
 import { printLine } from '#service/snapshot/progress.ts'
 import { toHex } from '#lib/bytes.ts'
 import { bytesToReach, createSpaceClaim } from '#io/node/disk/free-space.ts'
+import { mapOptions } from '#io/node/memory/address-space.ts'
 import { floorOf, floorOptions } from '#io/storage/disk-floor.ts'
 import { estimateStore } from '#store/size-estimate.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
@@ -63,6 +64,7 @@ export const stateImportOptions = {
     help: "How long to wait for the dump's block to be finalized",
   },
   ...floorOptions,
+  ...mapOptions,
 } as const satisfies OptionTable
 
 type Values = OptionValues<typeof stateImportOptions>

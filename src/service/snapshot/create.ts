@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import { SHORTEST_WINDOW } from '#replica/sync/follow/state-history.ts'
 import { datadirOption } from '#options/datadir.ts'
 import { lowerOwnPriority } from '#io/node/thread/priority.ts'
+import { mapOptions } from '#io/node/memory/address-space.ts'
 import { floorOf, floorOptions } from '#io/storage/disk-floor.ts'
 import { reservePort } from '#io/node/net/reserve-port.ts'
 import { toEnvironment, startRole, waitUntilSynced } from './children.ts'
@@ -75,6 +76,7 @@ export const createOptions = {
   },
   ...commonOptions,
   ...floorOptions,
+  ...mapOptions,
 } as const satisfies OptionTable
 
 type Values = OptionValues<typeof createOptions>

@@ -10,6 +10,7 @@ import { replayAsMaster } from './master.ts'
 import { openLocalChunks } from './locations.ts'
 import { printLine, formatDuration } from './progress.ts'
 import { utf8 } from '#lib/bytes.ts'
+import { mapOptions } from '#io/node/memory/address-space.ts'
 import { floorOf, floorOptions, isDiskShortage } from '#io/storage/disk-floor.ts'
 import { Fault } from '#lib/fault.ts'
 import { openScratch } from '#store/lmdb/scratch.ts'
@@ -58,6 +59,7 @@ export const retainOptions = {
   ...trimSecretOptions,
   ...commonOptions,
   ...floorOptions,
+  ...mapOptions,
 } as const satisfies OptionTable
 
 type Values = OptionValues<typeof retainOptions>

@@ -194,6 +194,28 @@ test('mapSizeFor lets the disk fill up first, and leaves room for a store of any
   assert.equal(mapSizeFor(19.8 * TIB, 30 * TIB), 21 * TIB)
 })
 
+test('mapSizeFor takes an eighth of a small address space, and more once the store needs it', () => {
+  const GIB = 2 ** 30
+  assert.equal(mapSizeFor(0, 2 * TIB, 512 * GIB), 64 * GIB)
+  assert.equal(mapSizeFor(64 * GIB, 2 * TIB, 512 * GIB), 128 * GIB)
+  assert.equal(mapSizeFor(0, 2 ** 63, 128 * TIB), 15 * TIB)
+})
+
+test('a transaction that outgrows the memory map fails, and the store stays usable', async () => {
+  for (const durable of [true, false]) {
+    const path = join(directory, `outgrown-${durable}`)
+    const kv = openLmdb({ path, mode: 'writer', durable, mapBytes: 16 << 20 })
+    const write = (rows: number): void =>
+      kv.write((tx) => {
+        for (let i = 0; i < rows; i++) tx.put('code', utf8(`${1e6 + i}`), new Uint8Array(1_800))
+      })
+    assert.throws(() => write(20_000), { code: 'store/disk-low', message: /--map-size/ })
+    write(1)
+    assert.equal(kv.bytes('code'), 4_096)
+    await kv.close()
+  }
+})
+
 test('one process can write three stores with the largest memory map', async () => {
   const options = { mode: 'writer', durable: false, mapBytes: mapSizeFor(0, 2 ** 63) } as const
   const stores = [1, 2, 3].map((i) => openLmdb({ ...options, path: join(directory, `largest-${i}`) }))

@@ -4,12 +4,14 @@
  * checkpoint. Within a process, open the writer before any reader, because all threads share its memory map.
  */
 import { accessSync, constants, existsSync, fstatSync, fsyncSync, statfsSync, statSync } from 'node:fs'
+import { constants as osConstants } from 'node:os'
 import { dirname } from 'node:path'
-import type { RootDatabase } from 'lmdb'
+import type { RootDatabase, RootDatabaseOptions } from 'lmdb'
 import { assert } from '#lib/assert.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { type KeyValue, type ReadTx, TABLES, type Table, type WriteTx } from '#io/storage/key-value.ts'
 import { lockDirectory } from '#io/node/disk/directory-lock.ts'
+import { addressSpaceBytes, chosenMapSize } from '#io/node/memory/address-space.ts'
 import { Checkpoints, findCheckpoint, NO_COMMIT, settle } from './checkpoints.ts'
 import {
   checkFormat,
@@ -48,7 +50,7 @@ export interface LmdbOptions {
   readonly access?: 'random'
   /** Disk space that a writer must leave free (io/storage/disk-floor.ts). */
   readonly floorBytes?: number
-  /** Overrides the size of the memory map, which follows from the size of the disk. */
+  /** Overrides the size of the memory map, which follows from `--map-size`, or else from the disk. */
   readonly mapBytes?: number
   /** Called if the store has lost unsynced commits, and resumes from its checkpoint. */
   readonly onRecovered?: () => void
@@ -65,8 +67,8 @@ export interface LmdbKeyValue extends KeyValue {
 }
 
 /**
- * Writes stop this fraction of the map (4 GiB or more) before its end. At the end, lmdb remaps the file
- * inside the transaction without locking out reader threads, and ignores a failure (mdb.c, mdb_page_alloc).
+ * Writes stop this fraction of the map before its end. There our build fails the transaction, but the package's own
+ * remaps the file without locking out reader threads, and ignores a failure (mdb.c, mdb_page_alloc).
  */
 const MAP_MARGIN_SHARE = 1 / 256
 const TABLES_MAX = 24
@@ -88,13 +90,15 @@ const SYNCHRONOUS_COMMIT = 2
 /** MDB_PAGE_NOTFOUND, MDB_CORRUPTED, MDB_VERSION_MISMATCH and MDB_INVALID. */
 const DAMAGED: ReadonlySet<unknown> = new Set([-30_797, -30_796, -30_794, -30_793])
 const BAD_TRANSACTION = -30_782
+/** MDB_MAP_FULL, and MDB_MAP_RESIZED: the writer is another process, and has outgrown this one's map. */
+const MAP_FULL: ReadonlySet<unknown> = new Set([-30_792, -30_785])
 
 /**
  * Opens an LMDB database as a `KeyValue`. A writer creates the directory if needed and locks it, whereas a
  * reader requires an existing store.
  *
  * @throws Fault store/not-a-directory, store/not-writable, store/not-found, store/locked, store/disk-low,
- *   store/damaged, store/schema
+ *   store/damaged, store/schema, store/cannot-open
  */
 export function openLmdb(options: LmdbOptions): LmdbKeyValue {
   warnOfFallback('lmdb')
@@ -161,10 +165,11 @@ function openEnvironment(options: LmdbOptions, unlock: () => void): LmdbKeyValue
     ? 0
     : withFile(dataFile(path), isWriter ? 'r+' : 'r', (file) => prepareFile(options, file))
   const { blocks, bsize } = statfsSync(path)
-  const mapSize = options.mapBytes ?? mapSizeFor(usedBytes, blocks * bsize)
+  const mapSize =
+    options.mapBytes ?? chosenMapSize() ?? mapSizeFor(usedBytes, blocks * bsize, addressSpaceBytes())
   // lmdb supports this option, but its types lack it.
   const paging = { noReadAhead: access === 'random' }
-  const root = lmdb.open({
+  const root = openRoot({
     path,
     ...TABLE_OPTIONS,
     noSubdir: false,
@@ -189,6 +194,28 @@ function openEnvironment(options: LmdbOptions, unlock: () => void): LmdbKeyValue
     const fault = findDamage(root, path) ?? cause
     void root.close()
     throw fault
+  }
+}
+
+function openRoot(settings: RootDatabaseOptions & { path: string; mapSize: number }): RootDatabase {
+  try {
+    return lmdb.open(settings)
+  } catch (cause) {
+    const { path, mapSize } = settings
+    const map = `a memory map of ${Math.ceil(mapSize / 2 ** 20)} MiB`
+    const { code } = cause as { code?: unknown }
+    // Only the system's errors have positive numbers.
+    if (typeof code !== 'number' || code < 0 || toFault(path, cause) !== cause) throw cause
+    const problems: Record<number, string> = {
+      [osConstants.errno.ENOMEM]:
+        `${map} does not fit into the address space: lower --map-size, or raise \`ulimit -v\` (LimitAS= in a unit)`,
+      [osConstants.errno.EFBIG]:
+        `its file cannot be as long as ${map}: lower --map-size, or raise \`ulimit -f\``,
+    }
+    const problem =
+      problems[code] ??
+      `${messageOf(cause)}: check the limits of the process, and that the file system supports locks and memory maps`
+    throw new Fault('store/cannot-open', `cannot open the store in ${path}: ${problem}`, { path }, { cause })
   }
 }
 
@@ -239,7 +266,13 @@ function keyValue(options: LmdbOptions, { root, tables, usedBytesMax, unlock }: 
     throw reported(options, findDamage(root, path) ?? cause)
   }
   const context = { tables, buffers: new Buffers(tables.meta), fail }
-  const read = (): ReadTx => bindReader(root, context)
+  const read = (): ReadTx => {
+    try {
+      return bindReader(root, context)
+    } catch (cause) {
+      return fail(cause)
+    }
+  }
   const writtenBytes = (): number => {
     const { lastPageNumber, writtenPages = lastPageNumber } = environment.info()
     return writtenPages * PAGE_BYTES
@@ -376,6 +409,7 @@ function toFault(path: string, cause: unknown): unknown {
       { cause },
     )
   }
+  if (MAP_FULL.has(code)) return mapFull(path)
   if (DAMAGED.has(code)) return damaged(path, messageOf(cause))
   return diskLow(path, cause)
 }
@@ -401,7 +435,7 @@ function staleLock(path: string): Fault {
 function mapFull(path: string): Fault {
   return new Fault(
     'store/disk-low',
-    `the memory map of the store in ${path} is full: restart the process to enlarge it`,
+    `the memory map of the store in ${path} is full: restart the process to enlarge it, with a larger --map-size if that is set`,
     { path },
   )
 }

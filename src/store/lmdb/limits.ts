@@ -18,7 +18,7 @@ export const storeLimits = {
     // A file on ext4 must be smaller than 16 TiB, and a replica maps up to three stores into 128 TiB.
     value: 15 * 2 ** 40,
     unit: 'bytes',
-    what: "size of a store's memory map, which is otherwise twice that of its disk",
+    what: "size of a store's memory map without `--map-size`, which is otherwise twice that of its disk",
     over: 'writes stop (`store/disk-low`) until a restart adds to the map; stored data is still served',
   },
   checkpointIntervalMs: {

@@ -1,20 +1,25 @@
 /**
  * Sizes the memory map of a store, so that its disk fills up before the map does. A map cannot grow while the
- * store is open, because lmdb remaps the file without locking out reader threads. It costs only address
- * space, since the file is sparse.
+ * store is open, because other threads are reading it. It costs only address space, since the file is sparse.
  */
 import { storeLimits } from './limits.ts'
 
+const MIB = 2 ** 20
 const TIB = 2 ** 40
 /** Allows for a file system that compresses, and for a volume that is enlarged while the store is open. */
 const DISK_FACTOR = 2
+/** A replica maps up to three stores, and its threads need the rest. */
+const ADDRESS_SPACE_SHARE = 1 / 8
 
 /**
- * Returns the size of the map in bytes: whole tebibytes, with at least half of one left for growth.
+ * Returns the size of the map in bytes: whole steps, with at least half of one left for growth. A step is a tebibyte,
+ * or a store's share of a small address space.
  *
  * @param diskBytes the capacity of the store's file system
  */
-export function mapSizeFor(usedBytes: number, diskBytes: number): number {
-  const forDisk = Math.min(DISK_FACTOR * diskBytes, storeLimits.mapBytesMax.value)
-  return Math.ceil(Math.max(forDisk, usedBytes + TIB / 2) / TIB) * TIB
+export function mapSizeFor(usedBytes: number, diskBytes: number, addressSpaceBytes = Infinity): number {
+  const share = Math.floor((ADDRESS_SPACE_SHARE * addressSpaceBytes) / MIB) * MIB
+  const step = Math.min(TIB, share)
+  const forDisk = Math.min(DISK_FACTOR * diskBytes, storeLimits.mapBytesMax.value, share)
+  return Math.ceil(Math.max(forDisk, usedBytes + step / 2) / step) * step
 }
