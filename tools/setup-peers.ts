@@ -4,6 +4,7 @@
  * of another version is replaced.
  *
  *   --system      also installs Chromium, Prometheus, HAProxy, shells and network tools with apt-get, which needs root
+ *   --platforms   also installs buildah, debootstrap and an emulator of arm64 in the same way
  *   --libraries   also installs the client libraries and tools that `npm run test:chaos` runs
  *   --programs    installs only geth and the programs that `npm run test:programs` runs
  *   --old-geth    also builds an older geth, which a test replaces under a running cluster
@@ -62,6 +63,13 @@ const SYSTEM_PACKAGES = {
   'vde-wirefilter': 'wirefilter',
   faketime: 'faketime',
 }
+/** For `npm run test:chaos -- deploy`. A library has a file in place of a program. */
+const PLATFORM_PACKAGES = {
+  buildah: 'buildah',
+  debootstrap: 'debootstrap',
+  'qemu-user-static': 'qemu-aarch64-static',
+  'libstdc++6-arm64-cross': '/usr/aarch64-linux-gnu/lib/libstdc++.so.6',
+}
 /** hono, viem and typescript are peer dependencies of ponder. */
 const NPM_LIBRARIES = [
   'web3@4.16.0',
@@ -96,6 +104,7 @@ const PYTHON_PROGRAMS = [
 const { values } = parseArgs({
   options: {
     system: { type: 'boolean' },
+    platforms: { type: 'boolean' },
     libraries: { type: 'boolean' },
     programs: { type: 'boolean' },
     'old-geth': { type: 'boolean' },
@@ -106,7 +115,8 @@ const { values } = parseArgs({
     s3: { type: 'boolean' },
   },
 })
-if (values.system) setUpSystem()
+if (values.system) setUpSystem(SYSTEM_PACKAGES)
+if (values.platforms) setUpSystem(PLATFORM_PACKAGES)
 const peers = resolve('.peers')
 setUpGeth(join(peers, 'bin'), GETH_VERSION)
 if (values['old-geth']) setUpGeth(join(peers, 'old'), OLD_GETH_VERSION)
@@ -135,9 +145,11 @@ if (values.s3 && !existsSync(join(peers, 'bin', 'versitygw')))
     'versitygw was not built: `go` is not on the PATH',
   )
 
-function setUpSystem(): void {
-  const wanted = Object.entries(SYSTEM_PACKAGES)
-    .filter(([, program]) => spawnSync('sh', ['-c', `command -v ${program}`]).status !== 0)
+function setUpSystem(packages: Readonly<Record<string, string>>): void {
+  const wanted = Object.entries(packages)
+    .filter(
+      ([, program]) => spawnSync('sh', ['-c', `command -v ${program} || test -e ${program}`]).status !== 0,
+    )
     .map(([name]) => name)
   if (wanted.length === 0) return console.log('the system packages are already installed')
   const missing = `\`apt-get\` is not on the PATH. Install ${wanted.join(', ')} by hand`

@@ -1,27 +1,38 @@
 /**
  * Chaos scenario: validates the systemd units, the Containerfile and the release artifacts, each with the
- * real tool that consumes it. A check whose tools are not installed is reported as missing.
+ * real tool that consumes it, and runs the package on other platforms. A check whose tools are not installed is reported as missing.
  */
 import { spawnSync } from 'node:child_process'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempDisposableSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { messageOf } from '#lib/fault.ts'
 import { choiceFlag } from '#tools/flags.ts'
 import { ROOT } from '#tools/release/bundle.ts'
 import { buildAndStartImage } from './deploy/image.ts'
-import { makeRelease } from './deploy/release.ts'
+import { inSmallAddressSpace, onArm64, onNewestNode, onNode20 } from './deploy/platforms.ts'
+import { buildRelease, inspectRelease } from './deploy/release.ts'
 import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 
-const CHECKS: Record<string, { programs: readonly string[]; run(dir: string): unknown }> = {
+interface Check {
+  /** With cargo, the check also gets the release's package. */
+  readonly programs: readonly string[]
+  run(dir: string, tarball: string): unknown
+}
+
+const CHECKS: Record<string, Check> = {
   systemd: { programs: ['systemd-analyze'], run: verifyUnits },
-  image: { programs: ['buildah'], run: buildAndStartImage },
-  release: { programs: ['cargo'], run: makeRelease },
+  image: { programs: ['buildah', 'debootstrap'], run: buildAndStartImage },
+  release: { programs: ['cargo'], run: (_, tarball) => inspectRelease(dirname(tarball)) },
+  'newest-node': { programs: ['cargo'], run: onNewestNode },
+  'node-20': { programs: ['cargo'], run: onNode20 },
+  'address-space': { programs: ['cargo', 'prlimit'], run: inSmallAddressSpace },
+  arm64: { programs: ['cargo', 'qemu-aarch64-static'], run: onArm64 },
 }
 
 export const scenario: ChaosScenario = {
   name: 'deploy',
-  summary: 'systemd verifies the units, buildah builds and starts the image, and a release is complete',
+  summary: 'the units are valid, the image starts, and a release is complete and runs on other platforms',
   flags: ['only'],
   missing(flags) {
     const lacks = selectedChecks(flags).map(([name]) => missingPrerequisites(name))
@@ -29,22 +40,26 @@ export const scenario: ChaosScenario = {
   },
   async run({ flags, log }) {
     const [held, violations, missing]: [string[], string[], string[]] = [[], [], []]
+    using release = mkdtempDisposableSync(join(tmpdir(), 'drover-release-'))
     for (const [name, part] of selectedChecks(flags)) {
       const absent = missingPrerequisites(name)
       missing.push(...absent)
       if (absent.length > 0) continue
       log(name)
-      const dir = mkdtempSync(join(tmpdir(), 'drover-deploy-'))
+      using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-deploy-'))
       try {
-        await part.run(dir)
+        await part.run(dir.path, part.programs.includes('cargo') ? buildRelease(release.path) : '')
         held.push(name)
       } catch (error) {
         violations.push(`${name}: ${messageOf(error)}`)
-      } finally {
-        rmSync(dir, { recursive: true, force: true })
       }
     }
-    return { verdict: held.join(', '), violations, missing, counts: { parts: held.length } }
+    return {
+      verdict: held.join(', '),
+      violations,
+      missing: [...new Set(missing)],
+      counts: { parts: held.length },
+    }
   },
 }
 
@@ -56,7 +71,7 @@ function selectedChecks(flags: ChaosOptions['flags']) {
 function missingPrerequisites(name: string): string[] {
   const programs = CHECKS[name]?.programs ?? []
   const absent = programs.filter((program) => spawnSync(program, ['--help']).error !== undefined)
-  const isDirty = name === 'release' && spawnSync('git', ['status', '--porcelain']).stdout.length > 0
+  const isDirty = programs.includes('cargo') && spawnSync('git', ['status', '--porcelain']).stdout.length > 0
   return isDirty ? [...absent, 'a tree without uncommitted changes'] : absent
 }
 

@@ -1,17 +1,20 @@
 /**
- * Builds the Containerfile with buildah, as root, and starts a feed host and a gateway from the image. No
- * image registry is contacted: the base image is assembled from this machine's Node, npm and shell.
+ * Builds the Containerfile with buildah, as root, and starts single roles and a whole cluster from the image. No
+ * image registry is contacted: like `node:24-slim`, the base image is a minimal Debian with Node and npm.
  */
 import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { chmodSync, cpSync, mkdirSync, realpathSync, symlinkSync } from 'node:fs'
-import { basename, join } from 'node:path'
+import { chmodSync, cpSync, realpathSync, symlinkSync } from 'node:fs'
+import { join } from 'node:path'
+import { debianTree } from '#test/chaos/systemd/image.ts'
 import { freePort } from '#test/support/free-port.ts'
+import { anvilPath } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { ROOT } from '#tools/release/bundle.ts'
+import { checkCluster } from './cluster.ts'
 
-const WAIT_MS = 60_000
+const WAIT_MS = 120_000
 const CHROOT = '--isolation=chroot'
 
 export async function buildAndStartImage(dir: string): Promise<void> {
@@ -19,7 +22,7 @@ export async function buildAndStartImage(dir: string): Promise<void> {
   const storage = [`--root=${dir}/images`, `--runroot=${dir}/run`, '--storage-driver=vfs']
   const buildah = (...words: readonly string[]): string => run('buildah', ...storage, ...words)
   const base = buildah('from', 'scratch')
-  const variables = fillBase(buildah('mount', base))
+  const variables = await fillBase(buildah('mount', base))
   buildah('config', ...variables.map((variable) => `--env=${variable}`), base)
   buildah('commit', '--rm', base, 'base')
   buildah('build', CHROOT, '--pull-never', '--build-arg=BASE=localhost/base', '--tag=drover', ROOT)
@@ -28,7 +31,9 @@ export async function buildAndStartImage(dir: string): Promise<void> {
   const { OCIv1 } = JSON.parse(buildah('inspect', container)) as {
     OCIv1: { config: { Entrypoint: string[] } }
   }
-  const drover = ['run', CHROOT, container, '--', ...OCIv1.config.Entrypoint]
+  assert.equal(buildah('run', CHROOT, container, '--', 'id', '--user'), '1000')
+  const anvil = `--volume=${anvilPath()}:/usr/bin/anvil:ro`
+  const drover = ['run', CHROOT, anvil, container, '--', ...OCIv1.config.Entrypoint]
   const [feed, port] = [`127.0.0.1:${await freePort()}`, await freePort()]
   const started = [
     ['feed', 'serve', '--datadir=feed', `--listen=${feed}`],
@@ -47,28 +52,24 @@ export async function buildAndStartImage(dir: string): Promise<void> {
     for (const child of started) child.kill('SIGTERM')
     await ended
   }
+  await checkCluster({
+    drover: ['buildah', ...storage, ...drover],
+    cwd: dir,
+    env: process.env,
+    waitMs: WAIT_MS,
+  })
 }
 
 /**
  * Fills the base image, and returns the environment variables that point its npm at this machine's registry.
  */
-function fillBase(root: string): string[] {
+async function fillBase(root: string): Promise<string[]> {
   const copy = (from: string, to = from): void =>
     cpSync(from, join(root, to), { recursive: true, dereference: true })
-  const libraries = [process.execPath, '/bin/sh', '/usr/bin/env', '/bin/rm', '/bin/mkdir', '/bin/ln'].flatMap(
-    (program) => {
-      copy(program, `/usr/bin/${basename(program)}`)
-      return run('ldd', program).match(/\/\S+/g) ?? []
-    },
-  )
-  // Addons also need librt, which is in the same directory as libc.
-  const librt = libraries.map((library) => library.replace('libc.so.6', 'librt.so.1'))
-  for (const library of new Set([...libraries, ...librt])) copy(library)
+  run('cp', '--archive', `${await debianTree()}/.`, root)
+  copy(process.execPath, '/usr/bin/node')
   copy(join(realpathSync(run('sh', '-c', 'command -v npm')), '..', '..'), '/opt/npm')
   symlinkSync('/opt/npm/bin/npm-cli.js', join(root, 'usr/bin/npm'))
-  symlinkSync('usr/bin', join(root, 'bin'))
-  mkdirSync(join(root, 'tmp'))
-  chmodSync(join(root, 'tmp'), 0o1777)
   const authorities = process.env['NODE_EXTRA_CA_CERTS'] ?? ''
   if (authorities !== '') copy(authorities)
   return [

@@ -1,11 +1,8 @@
-/**
- * Builds the release artifacts from the current commit, and inspects them as someone who downloads them
- * would.
- */
+/** Builds the release artifacts from the current commit, and inspects them as someone who downloads them would. */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { ownRelease } from '#runtime/release.ts'
 import { BINARIES } from '#tools/release/binaries.ts'
@@ -18,12 +15,18 @@ interface Provenance {
   readonly binaries: readonly { readonly file: string; readonly moduleSha256: string }[]
 }
 
-export function makeRelease(dir: string): void {
+/** Builds the release in `dir` unless it is there, and returns the path of its package. */
+export function buildRelease(dir: string): string {
+  if (!existsSync(join(dir, 'SHA256SUMS')))
+    execFileSync(process.execPath, [join(ROOT, 'tools', 'release.ts'), '--out', dir], { stdio: 'pipe' })
+  return join(dir, `drover-${ownRelease()}.tgz`)
+}
+
+export function inspectRelease(dir: string): void {
   const run = (command: string, ...words: readonly string[]): unknown =>
     execFileSync(command, words, { cwd: dir, stdio: 'pipe' })
   const name = `drover-${ownRelease()}`
   const read = (...path: readonly string[]): Buffer => readFileSync(join(dir, ...path))
-  run(process.execPath, join(ROOT, 'tools', 'release.ts'), '--out', dir)
   run('sha256sum', '--check', '--strict', 'SHA256SUMS')
   run('tar', 'xzf', `${name}.tgz`)
 

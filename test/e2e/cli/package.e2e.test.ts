@@ -12,7 +12,7 @@ import test from 'node:test'
 import { promisify } from 'node:util'
 import { DEV_ACCOUNTS } from '#dev/genesis.ts'
 import { ownRelease } from '#runtime/release.ts'
-import { freePort } from '#test/support/free-port.ts'
+import { machineEnv, startDev } from '#test/support/installed-package.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { anvilPath, GETH, needs } from '#test/support/prerequisites.ts'
 import { socketRequest } from '#test/support/socket-rpc.ts'
@@ -24,16 +24,6 @@ const WAIT_MS = 120_000
 /** npx must not fetch a package of this name. */
 const DROVER = ['--no', '--', 'drover']
 
-/** The environment without what `npm test` has added, so with the machine's own Node. */
-const machineEnv = {
-  ...Object.fromEntries(
-    Object.entries(process.env).filter(([name]) => !/^npm_(?!config_registry)/.test(name)),
-  ),
-  PATH: (process.env['PATH'] ?? '')
-    .split(delimiter)
-    .filter((folder) => !folder.includes('node_modules'))
-    .join(delimiter),
-}
 /** The package brings neither Node 24 nor anvil, so they come from the PATH. */
 const env = {
   ...machineEnv,
@@ -49,6 +39,7 @@ test('the installed package runs a cluster and its dashboard in an empty directo
 }, async (t) => {
   const dir = mkdtempSync(join(tmpdir(), 'drover package '))
   t.after(() => rmSync(dir, { recursive: true, force: true }))
+  const installation = { drover: ['npx', ...DROVER], cwd: dir, env, waitMs: WAIT_MS }
   await run(ROOT, 'npm', 'pack', '--pack-destination', dir)
   const install = [
     'install',
@@ -67,7 +58,7 @@ test('the installed package runs a cluster and its dashboard in an empty directo
   assert.equal(await run(dir, 'npx', ...DROVER, '--version'), `drover ${ownRelease()}\n`)
 
   await t.test('drover dev runs its own chain', needs('anvil'), async () => {
-    await using dev = await startDev(dir, '--datadir=own', '--masters=1', '--gateways=1')
+    await using dev = await startDev(installation, '--datadir=own', '--masters=1', '--gateways=1')
     const transfer = { from: DEV_ACCOUNTS[0], to: DEV_ACCOUNTS[1], value: '0x1' }
     const trace = await waitFor('a trace', WAIT_MS, () =>
       result(dev.gateway, 'debug_traceCall', [transfer, 'latest', { tracer: 'callTracer' }]),
@@ -87,7 +78,7 @@ test('the installed package runs a cluster and its dashboard in an empty directo
     const ended = once(geth, 'exit')
     try {
       await waitFor('geth', WAIT_MS, () => existsSync(socket) || undefined)
-      await using dev = await startDev(dir, '--client=ipc:geth/geth.ipc', '--state=on-demand')
+      await using dev = await startDev(installation, '--client=ipc:geth/geth.ipc', '--state=on-demand')
       const request = { jsonrpc: '2.0', id: 1, method: 'eth_getBlockByNumber', params: ['0x2', false] }
       const own = JSON.parse(await socketRequest(socket, JSON.stringify(request))) as { result: object }
       assert.deepEqual(await result(dev.gateway, request.method, request.params), own.result)
@@ -97,31 +88,3 @@ test('the installed package runs a cluster and its dashboard in an empty directo
     }
   })
 })
-
-/** Starts `drover dev`, and resolves when the cluster has served three blocks. */
-async function startDev(dir: string, ...more: readonly string[]) {
-  const [port, pagePort] = [await freePort(), await freePort()]
-  const words = [...DROVER, 'dev', '--replicas=1', `--port=${port}`, `--dashboard-port=${pagePort}`, ...more]
-  const npx = spawn('npx', words, { cwd: dir, env, stdio: ['ignore', 'pipe', 'inherit'] })
-  // Every process of the cluster holds the pipe, so it closes when all have exited.
-  const closed = once(npx, 'close')
-  const stop = async (): Promise<void> => {
-    npx.kill('SIGTERM')
-    await closed
-  }
-  let output = ''
-  npx.stdout.on('data', (bytes: Buffer) => (output += bytes.toString()))
-  const gateway = `http://127.0.0.1:${port}`
-  try {
-    await waitFor('the cluster', WAIT_MS, () => output.includes('is running') || undefined)
-    await waitFor(
-      'blocks',
-      WAIT_MS,
-      async () => Number(await result(gateway, 'eth_blockNumber', [])) > 2 || undefined,
-    )
-  } catch (error) {
-    await stop()
-    throw error
-  }
-  return { gateway, page: `http://127.0.0.1:${pagePort}`, [Symbol.asyncDispose]: stop }
-}
