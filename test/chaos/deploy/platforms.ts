@@ -39,9 +39,9 @@ export const onNode20: Check = (dir, tarball) => {
 }
 
 /**
- * Installs the package as docs/get-started/install.md does, with npm running on the given Node.
+ * Installs the package as docs/get-started/install.md does, beside the given release of Node.
  *
- * @param prefix the command through which npm and Drover run
+ * @param prefix the command through which Drover runs
  */
 function install(dir: string, tarball: string, node: string, prefix: readonly string[] = []): Installation {
   const PATH = [join(dir, 'node', 'bin'), dirname(anvilPath() ?? '.'), machineEnv.PATH].join(delimiter)
@@ -51,7 +51,10 @@ function install(dir: string, tarball: string, node: string, prefix: readonly st
   run(place, ['tar', 'xzf', archive, '--directory=node', '--strip-components=1'])
   const running = run(place, [...prefix, 'node', '--print', '`${process.arch}-${process.versions.node}`'])
   assert.equal(archive, `node-linux-${running}.tgz`)
-  run(place, [...prefix, 'npm', 'install', '--global', `--prefix=${dir}`, '--no-update-notifier', tarball])
+  const npm = ['npm', 'install', '--global', `--prefix=${dir}`, '--prefer-offline', '--no-update-notifier']
+  // Under emulation, npm would take longer than all the rest.
+  if (prefix === EMULATED) run({ cwd: dir, env: machineEnv }, [...npm, '--cpu=arm64', tarball])
+  else run(place, [...npm, tarball])
   return { ...place, drover: [...prefix, join(dir, 'bin', 'drover')], waitMs: WAIT_MS }
 }
 
