@@ -24,7 +24,7 @@ export async function checkCluster(
       )
       const { result: value, error } = (await response.json()) as JsonRpcResponse
       assert.ifError(error)
-      assert.match(response.headers.get('x-drover-explain') ?? '', /^sent to \S*replica/)
+      assert.match(response.headers.get('x-drover-explain') ?? '', /^sent to r1 /)
       assert.equal(response.headers.get('x-drover-forwarded'), null)
       return value
     })
