@@ -43,6 +43,10 @@ test('three stores fit into a small address space by default', OWN_BUILD, () => 
   assert.equal(runWith(SMALL, "for (const name of 'abc') fill(name)"), 'written\n'.repeat(3))
 })
 
+test('the default map shrinks until the system grants it', OWN_BUILD, () => {
+  assert.equal(runWith(`-f ${4 << 20}`, "fill('short')"), 'written\n')
+})
+
 for (const limit of [SMALL, `-f ${1 << 20}`])
   test(`a map that exceeds ulimit ${limit} is an error, and a smaller one then opens`, OWN_BUILD, () => {
     const output = runWith(limit, `for (const mapBytes of [2 ** 40, 2 ** 25]) fill('${limit}', { mapBytes })`)

@@ -29,7 +29,7 @@ import { type Context, Transaction, type Tables } from './transaction.ts'
 import { isPatched, lmdb } from './load.ts'
 import { pageCache } from './page-loader.ts'
 import { storeLimits } from './limits.ts'
-import { mapSizeFor } from './map-size.ts'
+import { halvings, mapSizeFor } from './map-size.ts'
 import { warnOfFallback } from '#io/node/process/native-modules.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
 
@@ -165,11 +165,13 @@ function openEnvironment(options: LmdbOptions, unlock: () => void): LmdbKeyValue
     ? 0
     : withFile(dataFile(path), isWriter ? 'r+' : 'r', (file) => prepareFile(options, file))
   const { blocks, bsize } = statfsSync(path)
-  const mapSize =
-    options.mapBytes ?? chosenMapSize() ?? mapSizeFor(usedBytes, blocks * bsize, addressSpaceBytes())
+  const chosen = options.mapBytes ?? chosenMapSize()
+  const mapSizes = chosen
+    ? [chosen]
+    : halvings(mapSizeFor(usedBytes, blocks * bsize, addressSpaceBytes()), usedBytes)
   // lmdb supports this option, but its types lack it.
   const paging = { noReadAhead: access === 'random' }
-  const root = openRoot({
+  const { root, mapSize } = openRoot(mapSizes, {
     path,
     ...TABLE_OPTIONS,
     noSubdir: false,
@@ -181,7 +183,6 @@ function openEnvironment(options: LmdbOptions, unlock: () => void): LmdbKeyValue
     ...paging,
     ...FREE_PAGES,
     pageSize: PAGE_BYTES,
-    mapSize,
     maxDbs: TABLES_MAX,
     maxReaders: READERS_MAX,
   })
@@ -197,11 +198,15 @@ function openEnvironment(options: LmdbOptions, unlock: () => void): LmdbKeyValue
   }
 }
 
-function openRoot(settings: RootDatabaseOptions & { path: string; mapSize: number }): RootDatabase {
+/** Opens the environment with the first of the map sizes that the system grants. */
+function openRoot(
+  [mapSize = 0, ...smaller]: readonly number[],
+  settings: RootDatabaseOptions & { path: string },
+): { root: RootDatabase; mapSize: number } {
   try {
-    return lmdb.open(settings)
+    return { root: lmdb.open({ ...settings, mapSize }), mapSize }
   } catch (cause) {
-    const { path, mapSize } = settings
+    const { path } = settings
     const map = `a memory map of ${Math.ceil(mapSize / 2 ** 20)} MiB`
     const { code } = cause as { code?: unknown }
     // Only the system's errors have positive numbers.
@@ -212,6 +217,7 @@ function openRoot(settings: RootDatabaseOptions & { path: string; mapSize: numbe
       [osConstants.errno.EFBIG]:
         `its file cannot be as long as ${map}: lower --map-size, or raise \`ulimit -f\``,
     }
+    if (code in problems && smaller.length > 0) return openRoot(smaller, settings)
     const problem =
       problems[code] ??
       `${messageOf(cause)}: check the limits of the process, and that the file system supports locks and memory maps`

@@ -10,6 +10,7 @@ const TIB = 2 ** 40
 const DISK_FACTOR = 2
 /** A replica maps up to three stores, and its threads need the rest. */
 const ADDRESS_SPACE_SHARE = 1 / 8
+const ROOM_BYTES_MIN = 256 * MIB
 
 /**
  * Returns the size of the map in bytes: whole steps, with at least half of one left for growth. A step is a tebibyte,
@@ -22,4 +23,15 @@ export function mapSizeFor(usedBytes: number, diskBytes: number, addressSpaceByt
   const step = Math.min(TIB, share)
   const forDisk = Math.min(DISK_FACTOR * diskBytes, storeLimits.mapBytesMax.value, share)
   return Math.ceil(Math.max(forDisk, usedBytes + step / 2) / step) * step
+}
+
+/**
+ * Lists the sizes to try in turn, each with half the room for growth of the one before. A system can refuse a map that
+ * fits into the address space: qemu-user 7 does if it exceeds the machine's memory.
+ */
+export function halvings(mapBytes: number, usedBytes: number): number[] {
+  const sizes = [mapBytes]
+  for (let room = (mapBytes - usedBytes) / 2; room >= ROOM_BYTES_MIN; room /= 2)
+    sizes.push(Math.ceil((usedBytes + room) / MIB) * MIB)
+  return sizes
 }
