@@ -1,22 +1,27 @@
 /** Checks that an installation runs every role, and that its replica follows the chain and executes calls. */
 import assert from 'node:assert/strict'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { DEV_ACCOUNTS } from '#dev/genesis.ts'
 import { type Installation, startDev } from '#test/support/installed-package.ts'
 import { type JsonRpcResponse, post, result } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
 
+/** Leaves the processors to an emulated cluster. */
+const POLL_MS = 500
 /** Creation code that returns the block's number. */
 const RETURN_NUMBER = '0x4360005260206000f3'
 
 /** @param fallbacks the native modules that the platform lacks */
 export async function checkCluster(
   installation: Installation,
-  fallbacks: readonly string[] = [],
+  { fallbacks = [] as readonly string[], blockTime = '1s' } = {},
 ): Promise<void> {
-  await using dev = await startDev(installation, '--masters=1', '--gateways=1', '--log-format=json')
+  const flags = ['--masters=1', '--gateways=1', '--log-format=json', `--block-time=${blockTime}`]
+  await using dev = await startDev(installation, ...flags)
   // The node answers too, even if no replica has started.
   const fromReplica = (method: string, ...params: readonly unknown[]): Promise<unknown> =>
     waitFor(`${method} from the replica`, installation.waitMs, async () => {
+      await sleep(POLL_MS)
       const response = await post(
         dev.gateway,
         { jsonrpc: '2.0', id: 1, method, params },
