@@ -15,7 +15,8 @@ export interface Source {
   /** Identifies the source in log lines. */
   readonly name: string
   /**
-   * Yields consecutive ranges starting at the key `from`, or none if the source has nothing new yet.
+   * Yields consecutive ranges starting at the key `from`, or none if the source has nothing new yet. The iterator
+   * may be abandoned while a request is in flight, so whatever needs closing belongs to the signal of `open`.
    * @param preparing called before each write that the source needs ahead of its first range; it may throw
    */
   ranges(from: Uint8Array, preparing: () => void): AsyncIterable<Range & { readonly readAt: BlockRef }>
