@@ -23,6 +23,8 @@ export interface Spools {
   create(client?: CallerKey): Spool
   /** Appends bytes synchronously. Returns false if the quota or the disk has no space for them. */
   append(spool: Spool, bytes: Uint8Array): boolean
+  /** Like `append`, for a thread that must not wait for the disk. Await it before any other use of the spool. */
+  write(spool: Spool, bytes: Uint8Array): Promise<boolean>
   /** Reads back some of the appended bytes synchronously. */
   readAt(spool: Spool, offset: number, length: number): Uint8Array
   /** Reads a whole spool, and keeps it. */

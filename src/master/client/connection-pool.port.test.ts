@@ -13,6 +13,7 @@ import { createIpcClient } from '#io/node/net/ipc-client.ts'
 import { createWebSocketClient } from '#io/node/web-socket/client.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { ResponseMemory } from '#master/forwarding/response-memory.ts'
+import { STREAMED_BYTES_MIN } from '#rpc/large-responses.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { ConnectionPool } from './connection-pool.ts'
 
@@ -110,6 +111,25 @@ for (const scheme of ['ipc', 'ws', 'http'] as const) {
     node.kill()
     await assert.rejects(lost, { code: scheme === 'http' ? 'net/unreachable' : 'master/client-lost' })
     await assert.rejects(pool.request('debug_traceCall', []), { code: 'master/call-unsent' })
+  })
+
+  test(`over ${scheme}, a response that overflows is read no faster than its sink takes it`, async () => {
+    using node = await open(scheme)
+    const length = STREAMED_BYTES_MIN + 8 * MIB
+    const caughtUp = Promise.withResolvers<void>()
+    let [received, isPaused] = [0, false]
+    const outcome = node.pool.request('txpool_content', [length], {
+      overflow: (onResult) => ({
+        write: (piece) => (received += piece.length),
+        end: () => onResult('ended'),
+      }),
+      drained: () => ((isPaused = true), caughtUp.promise),
+    })
+    await until('the pause', () => isPaused)
+    await node.pool.request('txpool_content', [16 * MIB]) // the rest would have arrived meanwhile
+    assert.ok(received < STREAMED_BYTES_MIN + MIB, `${received} bytes were read`)
+    caughtUp.resolve()
+    assert.deepEqual(await outcome, { result: 'ended' })
   })
 
   test(`over ${scheme}, a response that is paused for too long fails its call`, async () => {

@@ -29,6 +29,8 @@ export interface PooledCall {
   readonly throttle?: Throttle
   /** Opens the sink for a large response, which ends by reporting the call's result. Without it, such a call fails. */
   readonly overflow?: ((onResult: (result: unknown) => void) => MessageSink) | undefined
+  /** While that sink is behind, returns a promise that resolves once it has caught up. Reading pauses until then. */
+  readonly drained?: (() => Promise<void> | undefined) | undefined
 }
 
 interface Connection {
@@ -80,10 +82,10 @@ export class ConnectionPool {
       // Once a response arrives, the node's work on it is done.
       if ((received += bytes) > DRAINED_BYTES_MAX && signal?.aborted) cancel()
       if (received > STREAMED_BYTES_MIN) {
-        // The rest takes no memory, and so never waits. geth may give up on it in silence, as after a pause.
+        // The rest waits only for its sink. geth may give up on it in silence, as after a pause.
         ;(stalled ?? paused)?.cancel()
         stalled = clock.after(PAUSED_MS_MAX, () => this.#drop(connection, this.#lost('a response broke off')))
-        return undefined
+        return call.drained?.()
       }
       const resumed = throttle?.(bytes)
       if (resumed !== undefined) paused ??= clock.after(PAUSED_MS_MAX, giveUp)

@@ -175,6 +175,7 @@ export function createForwarder(
       signal,
       throttle,
       overflow: spool?.open,
+      drained: spool?.drained,
       cancelAfterMs: CANCEL_AFTER_MS[workloadOf(call)],
     }
     const request: ExecutionClient['request'] = (name, values) => client.request(name, values, options)
@@ -187,7 +188,10 @@ export function createForwarder(
       call.traceFormat === 'geth' ? own : await diagnoseError(client, own, { method, params, hasProofs })
     // The diagnosis shows only that the block is missing too, and not that the node has the method.
     if (!hasProofs) sinceRefusedProof = isRefusal(own) ? 0 : undefined
-    if ('result' in outcome && outcome.result instanceof ResponseSpool) return outcome
+    if ('result' in outcome && outcome.result instanceof ResponseSpool) {
+      await outcome.result.flush()
+      return outcome
+    }
     if ('result' in outcome) return { result: toGethResult(method, outcome.exact ?? outcome.result) ?? null }
     if (isSend(method)) deps.onTransactionRejected?.(String(outcome.error.message))
     return { error: toGethError(method, outcome.error, params, call.traceFormat) }
@@ -290,8 +294,8 @@ export function createForwarder(
   }
 
   /** A simulation's size is up to its caller, and a gateway would not stream it. */
-  const spoolFor = (method: string, caller: Caller['client'], onOpen: () => void) =>
-    deps.spools && method !== 'eth_simulateV1' ? new ResponseSpool(deps.spools, caller, onOpen) : undefined
+  const spoolFor = (method: string, caller: Caller['client'], onWritten: () => void) =>
+    deps.spools && method !== 'eth_simulateV1' ? new ResponseSpool(deps.spools, caller, onWritten) : undefined
 
   return async (body, work) => {
     const given = parse(body)

@@ -1,62 +1,109 @@
 /**
  * Spools a large forwarded result, and streams it to the link as the node wrote it. It is not relayed as it
  * arrives, because geth gives a reader ten seconds, and because the node's chain must be checked before the first byte.
+ *
+ * The writes run in the background, because this thread also sends the master's heartbeats.
  */
 import type { MessageSink } from '#io/net/http.ts'
-import type { Spools } from '#io/storage/spools.ts'
+import type { Spool, Spools } from '#io/storage/spools.ts'
 import { concatStreams } from '#lib/byte-stream.ts'
+import { joinParts } from '#lib/bytes.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import { type HistoryMark, writeMasterResponse } from '#link/codec/master-status.ts'
 import { extractResult, withinLimits } from '#rpc/large-responses.ts'
 import type { RpcResponse } from '#rpc/response.ts'
-import { SpillBuffer } from '#rpc/spill-buffer.ts'
+import { retryFailure } from '#rpc/retry-reasons.ts'
 
 const WRITE_BYTES = 1024 * 1024
+
+/** The file of one response, and the pieces that are not in it yet. */
+interface SpoolFile {
+  readonly spool: Spool
+  readonly pieces: Uint8Array[]
+  heldBytes: number
+  /** Set while pieces are being written. It never rejects. */
+  writing?: Promise<void> | undefined
+  failure?: unknown
+}
 
 /** The spool of one call. In the call's outcome, it takes the place of the result. */
 export class ResponseSpool {
   readonly #spools: Spools
   readonly #client: CallerKey
-  readonly #onOpen: () => void
-  #buffer: SpillBuffer | undefined
+  readonly #onWritten: () => void
+  #file: SpoolFile | undefined
 
-  /** @param onOpen called when the response leaves the memory */
-  constructor(spools: Spools, client: CallerKey, onOpen: () => void) {
+  /** @param onWritten called whenever the disk has caught up, so that the response takes almost no memory */
+  constructor(spools: Spools, client: CallerKey, onWritten: () => void) {
     this.#spools = spools
     this.#client = client
-    this.#onOpen = onOpen
+    this.#onWritten = onWritten
   }
 
   /** Implements `PooledCall.overflow`. */
   readonly open = (onResult: (result: unknown) => void): MessageSink => {
     this.drop() // the call may be repeated
-    this.#onOpen()
-    const { out } = (this.#buffer = new SpillBuffer({
-      spools: this.#spools,
-      client: this.#client,
-      heldBytesMax: WRITE_BYTES,
-    }))
-    return withinLimits(
-      this.#spools,
-      extractResult({ write: (piece) => void out.raw(piece), end: () => onResult(this) }),
-    )
+    const file: SpoolFile = { spool: this.#spools.create(this.#client), pieces: [], heldBytes: 0 }
+    this.#file = file
+    const write = (piece: Uint8Array): void => {
+      if (file.failure !== undefined) throw file.failure
+      file.pieces.push(piece)
+      if ((file.heldBytes += piece.length) >= WRITE_BYTES)
+        file.writing ??= this.#write(file, WRITE_BYTES).finally(() => (file.writing = undefined))
+    }
+    return withinLimits(this.#spools, extractResult({ write, end: () => onResult(this) }))
   }
 
-  /** Returns a response whose stream takes over the file. */
+  /** Implements `PooledCall.drained`. */
+  readonly drained = (): Promise<void> | undefined =>
+    this.#file && this.#file.heldBytes >= WRITE_BYTES ? this.#file.writing : undefined
+
+  /**
+   * Waits until the whole result is in the file.
+   *
+   * @throws RpcFailure if there is no room for it, or the error of a write
+   */
+  async flush(): Promise<void> {
+    const file = this.#file as SpoolFile
+    await file.writing
+    if (file.failure === undefined) await this.#write(file, 1)
+    if (file.failure !== undefined) throw file.failure
+  }
+
+  /** Returns a response whose stream takes over the file. Call `flush` first. */
   toResponse(history: HistoryMark | undefined): RpcResponse {
-    const { spool, spooledBytes, rest } = (this.#buffer as SpillBuffer).finish()
-    const start = writeMasterResponse({
-      kind: 'result',
-      json: '',
-      history,
-      bytes: spooledBytes + rest.length,
-    })
-    const stream = concatStreams([[start.slice(0, -1)], spool ? this.#spools.read(spool) : [rest], ['}']])
+    const { spool } = this.#file as SpoolFile
+    this.#file = undefined
+    const start = writeMasterResponse({ kind: 'result', json: '', history, bytes: spool.length })
+    const stream = concatStreams([[start.slice(0, -1)], this.#spools.read(spool), ['}']])
     return { batch: false, items: [{ kind: 'streamed', stream }] }
   }
 
   /** Deletes the file, unless a response has it. */
   drop(): void {
-    this.#buffer?.drop()
+    const file = this.#file
+    this.#file = undefined
+    if (file === undefined) return
+    const drop = (): void => this.#spools.drop(file.spool)
+    // A write that is in flight could create the file again.
+    if (file.writing === undefined) drop()
+    else file.writing.then(drop).catch(() => {}) // it expires in any case
+  }
+
+  /** Writes until fewer than `bytesMin` are held, or the file has been dropped. */
+  async #write(file: SpoolFile, bytesMin: number): Promise<void> {
+    try {
+      while (file.heldBytes >= bytesMin && file === this.#file) {
+        let [count, bytes] = [0, 0]
+        while (count < file.pieces.length && bytes < WRITE_BYTES)
+          bytes += (file.pieces[count++] as Uint8Array).length
+        file.heldBytes -= bytes
+        if (!(await this.#spools.write(file.spool, joinParts(file.pieces.splice(0, count)))))
+          throw retryFailure('trace_disk')
+      }
+      if (file === this.#file) this.#onWritten()
+    } catch (error) {
+      file.failure = error
+    }
   }
 }

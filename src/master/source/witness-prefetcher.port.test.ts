@@ -47,7 +47,8 @@ function setup(t: TestContext, { bytesMax = 1e9, freeBytesMin = 0, timesOut = fa
     ageMaxMs: Infinity,
   })
   const readAll = t.mock.method(spools, 'readAll')
-  /** Virtual time does not wait for the real disk. */
+  // Virtual time does not wait for the real disk.
+  spools.write = async (spool, bytes) => spools.append(spool, bytes)
   const untilRead = () => Promise.allSettled(readAll.mock.calls.map(async ({ result }) => result))
   const prefetcher = new WitnessPrefetcher({ client, heavy: client, spools, clock, log: silent })
   prefetcher

@@ -33,7 +33,7 @@ export interface PrefetchDeps {
   readonly client: ExecutionClient
   /** The connection for witnesses. */
   readonly heavy: ExecutionClient
-  readonly spools: Spools
+  readonly spools: Pick<Spools, 'create' | 'write' | 'readAll' | 'drop'>
   readonly clock: Clock
   readonly log: Logger
 }
@@ -141,20 +141,20 @@ export class WitnessPrefetcher {
   }
 
   /** A block whose witness the node refuses is left to the prover, which has other sources. */
-  #settle(block: BlockRef, outcome: WitnessOutcome): 'advanced' | 'failed' {
-    if ('witness' in outcome && !this.#keep(block, outcome.witness)) return 'failed'
+  async #settle(block: BlockRef, outcome: WitnessOutcome): Promise<'advanced' | 'failed'> {
+    if ('witness' in outcome && !(await this.#keep(block, outcome.witness))) return 'failed'
     this.#pending = undefined
     this.#last = block
     return 'witness' in outcome ? 'advanced' : 'failed'
   }
 
-  #keep({ number, hash }: BlockRef, witness: Witness): boolean {
+  async #keep({ number, hash }: BlockRef, witness: Witness): Promise<boolean> {
     const { spools } = this.#deps
     let reason = 'they have reached their limit, or the disk its floor'
     try {
       const spool = spools.create()
       this.#kept.set(hash, { number, spool })
-      if (spools.append(spool, encodeWitness(witness))) {
+      if (await spools.write(spool, encodeWitness(witness))) {
         this.#noRoom.resolved()
         return true
       }

@@ -27,7 +27,8 @@ test('a spool returns what was written and is deleted after it is read', async (
   const { folder, spools } = rig(t)
   const [read, cancelled] = [spools.create(), spools.create()]
   const bytes = randomBytes(1_500_000)
-  for (const name of [read, read, cancelled]) assert.ok(spools.append(name, bytes))
+  for (const name of [read, cancelled]) assert.ok(spools.append(name, bytes))
+  assert.ok(await spools.write(read, bytes))
   assert.ok(Buffer.concat([bytes, bytes]).equals(await collectBody({ body: spools.read(read) })))
   spools.read(cancelled).cancel()
   assert.deepEqual(readdirSync(folder), [])
@@ -43,9 +44,10 @@ test('spools share one quota; an expired spool is evicted and its reader fails',
   await assert.rejects(collectBody({ body: spools.read(old) }), /cannot be read/)
 })
 
-test('append keeps the minimum of disk space free', (t) => {
+test('append and write keep the minimum of disk space free', async (t) => {
   const { spools } = rig(t, { freeBytesMin: Number.POSITIVE_INFINITY })
   assert.ok(!spools.append(spools.create(), new Uint8Array(1)))
+  assert.ok(!(await spools.write(spools.create(), new Uint8Array(1))))
 })
 
 test('a caller that never reads its spools leaves capacity for others', (t) => {

@@ -7,6 +7,7 @@
 import { randomUUID } from 'node:crypto'
 import {
   appendFileSync,
+  close,
   closeSync,
   openSync,
   readdirSync,
@@ -15,9 +16,11 @@ import {
   statSync,
   truncateSync,
 } from 'node:fs'
+import { appendFile } from 'node:fs/promises'
 import { extname, join } from 'node:path'
 import type { ByteStream } from '#lib/byte-stream.ts'
 import { freeDiskBytes } from './free-space.ts'
+import { ifPossible } from './if-possible.ts'
 import { release } from '#lib/bytes.ts'
 import type { Spool, Spools } from '#io/storage/spools.ts'
 import { openReadable } from './readable-file.ts'
@@ -44,7 +47,15 @@ export function createSpools(
   dir: string,
   { responseBytesMax, bytesMax, clientBytesMax, freeBytesMin, ageMaxMs }: SpoolLimits,
 ): Spools {
-  const drop = (name: string): void => rmSync(join(dir, name), { force: true })
+  const drop = (name: string): void => {
+    // Freeing a large file's pages is slow. While it is open, that is left to `close`, which runs in the background.
+    const file = ifPossible(() => openSync(join(dir, name), 'r'))
+    try {
+      rmSync(join(dir, name), { force: true })
+    } finally {
+      if (file !== undefined) close(file, () => {})
+    }
+  }
   /** Deletes expired files and returns the bytes that this spool may still use. */
   const sweep = (own: string): number => {
     let [all, ofCaller] = [bytesMax, clientBytesMax]
@@ -59,6 +70,8 @@ export function createSpools(
     }
     return Math.min(all, ofCaller)
   }
+  const hasRoom = ({ name }: Spool, { length }: Uint8Array): boolean =>
+    length <= sweep(name) && freeDiskBytes(dir) - length >= freeBytesMin
   const readAt: Spools['readAt'] = (spool, offset, length) => {
     const [path, from] = [join(dir, spool.name), offset - (offset % PAGE_BYTES)]
     const to = Math.min(Math.ceil((offset + length) / PAGE_BYTES) * PAGE_BYTES, spool.length)
@@ -80,9 +93,14 @@ export function createSpools(
       return { name: `${randomUUID()}.${client ?? 'own'}`, length: 0, checksums: [] }
     },
     append(spool, bytes) {
-      if (bytes.length > sweep(spool.name)) return false
-      if (freeDiskBytes(dir) - bytes.length < freeBytesMin) return false
+      if (!hasRoom(spool, bytes)) return false
       appendFileSync(join(dir, spool.name), bytes)
+      extend(spool, bytes)
+      return true
+    },
+    async write(spool, bytes) {
+      if (!hasRoom(spool, bytes)) return false
+      await appendFile(join(dir, spool.name), bytes)
       extend(spool, bytes)
       return true
     },

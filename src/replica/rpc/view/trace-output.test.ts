@@ -19,6 +19,7 @@ function rig({
   const sizes = new Map<string, number>()
   let kept: Uint8Array = new Uint8Array(0)
   const spools: Spools = {
+    write: () => assert.fail(),
     responseBytesMax: RESPONSE_BYTES_MAX,
     create: () => ({ name: 'only', length: 0, checksums: [] }),
     append({ name }, bytes) {
