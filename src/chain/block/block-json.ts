@@ -13,7 +13,7 @@ import {
 import type { Header } from '#chain/header/header.ts'
 import { headerFromJson } from '#chain/header/header-json.ts'
 import type { Log, Receipt } from '#chain/transaction/receipt.ts'
-import { transactionFromJsonOrRaw } from '#chain/transaction/transaction-json.ts'
+import { transactionFromJson } from '#chain/transaction/transaction-json.ts'
 import { Fault } from '#lib/fault.ts'
 import type { BlockHash } from './block-ref.ts'
 import type { Block, Withdrawal } from './frame.ts'
@@ -49,7 +49,7 @@ export function blockFromJson(value: unknown, hash: BlockHash, rawBlock?: unknow
   const withdrawals = json['withdrawals'] ?? undefined
   return {
     header: checkedHeaderFromJson(json, hash),
-    transactions: transactions.map((one, i) => transactionFromJsonOrRaw(one, raw?.transactions[i]?.raw)),
+    transactions: transactions.map((one, i) => transactionFromJson(one, raw?.transactions[i]?.raw)),
     senders: transactions.map((one) => jsonFixed(jsonObject(one, 'transaction')['from'], 20, 'from')),
     ommers: [],
     ...(withdrawals && { withdrawals: jsonList(withdrawals, 'withdrawals').map(withdrawalFromJson) }),

@@ -26,14 +26,10 @@ import {
 /**
  * Decodes a JSON-RPC transaction and verifies its hash.
  *
+ * @param raw its canonical bytes, which are decoded instead if they are given
  * @throws Fault chain/malformed, chain/unknown-transaction-type, chain/transaction-mismatch
  */
-export function transactionFromJson(value: unknown): Transaction {
-  return transactionFromJsonOrRaw(value, undefined)
-}
-
-/** Works like {@link transactionFromJson}, but decodes the canonical bytes `raw` if they are given. */
-export function transactionFromJsonOrRaw(value: unknown, raw: Uint8Array | undefined): Transaction {
+export function transactionFromJson(value: unknown, raw?: Uint8Array): Transaction {
   const json = jsonObject(value, 'a transaction')
   const type = json['type'] === undefined ? 0 : jsonNumber(json['type'], 'type')
   const transaction = decodeTransaction(raw ?? bytesOf(type, json))
