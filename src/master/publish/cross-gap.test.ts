@@ -14,6 +14,12 @@ import { crossGaps, type CrossGapDeps } from './cross-gap.ts'
 import { Fault } from '#lib/fault.ts'
 
 const { signal } = new AbortController()
+/** A feed with a quorum, on which m1 has proposed to skip ahead. */
+const PROPOSED = [
+  'generation m1 quorum=2 base=14',
+  'heartbeat m1 syncing',
+  'rebase m1 after=14 base=390 client=c1',
+]
 
 /** Creates master m2, whose node has lost the state of block 14, where the feed ends. */
 const master = (...commands: readonly string[]) =>
@@ -189,13 +195,31 @@ test("crossGaps does not wait forever for a peer whose frames need this master's
 })
 
 test("crossGaps passes a peer's proposal to the choice of the start block", async () => {
-  const { offered, once } = masterAfter(
-    'generation m1 quorum=2 base=14',
-    'heartbeat m1 syncing',
-    'rebase m1 after=14 base=390 client=c1',
-  )
-  await once()
+  const { offered, advance } = masterAfter(...PROPOSED)
+  await advance()
   assert.deepEqual(offered, [refNamed('390').hash])
+})
+
+test("crossGaps heals a gap instead of supporting a peer's proposal to skip it", async () => {
+  const { healer, clock, read, published, once } = masterAfter(...PROPOSED)
+  healer.step = async () => read('frame m2 15 14 level=healing')
+  for (let i = 0; i < 4; i++) await Promise.all([once(), clock.advance(10_000)])
+  assert.deepEqual(published, [])
+})
+
+test("crossGaps without a gap supports a peer's proposal only once the head has stood for the full wait", async () => {
+  const { clock, read, published, once } = masterAfter(...PROPOSED)
+  const votesAfter = async (ms: number, nodeHead: string): Promise<number> => {
+    await clock.advance(ms)
+    await once(nodeHead)
+    return published.length
+  }
+  await once('14')
+  assert.equal(await votesAfter(600_000, '15'), 0, 'the chain was idle')
+  assert.equal(await votesAfter(29_000, '16'), 0)
+  read('heartbeat m3 syncing healing')
+  assert.equal(await votesAfter(1_000, '17'), 0, 'another master is healing')
+  assert.equal(await votesAfter(30_000, '18'), 1)
 })
 
 test('crossGaps does not wait if there is no peer', async () => {

@@ -4,7 +4,8 @@
  * Serving peers normally publish the missing frames. If there are none, this master heals the gap (healer.ts). If that
  * is impossible too, it writes a rebase record, which continues the feed at a newer block. Every master that reads
  * either reopens its executor at the feed's head.
- * If masters must agree, a rebase is a vote, and masters without a gap add theirs.
+ * If masters must agree, a rebase is a vote. Masters without a gap add theirs, but only after the same wait, so that one
+ * faulty master cannot hurry the others into it.
  */
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
@@ -93,6 +94,18 @@ export function crossGaps(
     return clock.nowMs() - peerHealing.atMs < peerFillWaitMs
   }
 
+  /** One step of healing may take longer than the wait for a peer's frames, but it may also hang. */
+  const rebaseWaitMs = (): number => peerFillWaitMs + (isPeerHealing() ? stateWaitMs : 0)
+
+  /** The feed's head, and since when the node has been ahead of it. */
+  let behind: { readonly head: BlockHash; readonly sinceMs: number } | undefined
+  /** Returns whether the feed's head has stood for so long that this master should support a peer's rebase. */
+  const isStuck = (head: BlockRef, target: BlockRef): boolean => {
+    if (target.number <= head.number) behind = undefined
+    else if (behind?.head !== head.hash) behind = { head: head.hash, sinceMs: clock.nowMs() }
+    return behind !== undefined && clock.nowMs() - behind.sinceMs >= rebaseWaitMs()
+  }
+
   /** Publishes a rebase. If the record is not accepted or not read back yet, the next head retries. */
   const writeRebase = async (after: BlockRef, target: BlockRef, signal: AbortSignal): Promise<void> => {
     const { base, baseHeader, startBlock } = await chain.newFeed(readBack.proposedBases())
@@ -133,8 +146,7 @@ export function crossGaps(
       (isBegun && (readBack.hasMovedHead() || readBack.trust().agree() > 1))
     const mayHeal = isOwnTurn && (isBegun || readBack.mayRebase())
     if (mayHeal && (await healing.attempt(target.number - head.number, signal))) return 'gap'
-    // One step of healing may take longer than the wait for a peer's frames, but it may also hang.
-    const waitMs = peerFillWaitMs + (isPeerHealing() ? stateWaitMs : 0)
+    const waitMs = rebaseWaitMs()
     if (mayHeal && !mayPeerFill(waitMs) && readBack.mayRebase()) await writeRebase(head, target, signal)
     else waiting.report({ feedEnd: describeBlock(head) })
     return 'gap'
@@ -156,7 +168,9 @@ export function crossGaps(
       })
       const head = readBack.heads()?.head
       assert(head !== undefined, 'a joined feed has a head')
-      if (readBack.isRebaseVoteNeeded()) {
+      // A master that has the gap too decides for itself, because it may be able to heal it.
+      const hasGap = outcome === 'gap' && walk.head().number <= head.number
+      if (isStuck(head, target) && !hasGap && readBack.isRebaseVoteNeeded()) {
         await writeRebase(head, target, signal)
         return 'gap'
       }
