@@ -15,6 +15,12 @@ test('gaps are healed although masters race, die half-way or must agree', async 
   assert.match(output, new RegExp(`^${seeds} seeds from 3, 0 failed.* gaps healed`, 'm'))
 })
 
+test('a gap that begins with frames that lack their quorum is healed once they are confirmed', async () => {
+  const output = await simulate('--seed', '70', '--scenario', 'gaps')
+  assert.match(output, /confirmed blocks whose states[^]*healing a gap[^]*all checks passed/)
+  assert.doesNotMatch(output, /skipping the feed/)
+})
+
 test('blocks that the feed has lost and the node has pruned are republished from a trie', async () => {
   const output = await simulate('--seed', '67', '--scenario', 'gaps')
   assert.match(output, /republished blocks that the feed has lost[^]*all checks passed/)

@@ -42,7 +42,7 @@ import type { PayloadExtras } from './engine-payload.ts'
 import type { StoreObstacle } from './messages.ts'
 import { wordKey } from '#chain/codec/map-key.ts'
 import { cellsOf } from '#store/rows/delta-columns.ts'
-import { readTrieNodes, type TrieNodesRequest } from '#store/trie/read-nodes.ts'
+import { findNodes, readTrieNodes, type TrieNodesRequest } from '#store/trie/read-nodes.ts'
 import { decodeState } from '#feed/fork-choice/machine-state.ts'
 import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
 
@@ -150,7 +150,16 @@ export class LocalProver {
   trieNodes(request: TrieNodesRequest): ReturnType<typeof readTrieNodes> {
     return this.#read((snapshot) => {
       const { state } = decodeState(decodeFeedProgress(snapshot.machine() as Uint8Array).machine)
-      return readTrieNodes(snapshot, request, state.revision)
+      const applied = readTrieNodes(snapshot, request, state.revision)
+      if ('root' in applied || !request.mayBeUnconfirmed || state.revision !== request.revision)
+        return applied
+      const branch = this.#branchTo(request.block, snapshot)
+      if ('obstacle' in branch) return branch
+      const below = branch.layers.length === 0 ? undefined : snapshot.trieRows(branch.ancestor)
+      const trie = below === undefined ? applied : trieAfter(below, branch.layers)
+      if ('reason' in trie) return trie
+      const head = snapshot.heads.head.number
+      return { root: trieRootOf(trie, ACCOUNTS), nodes: findNodes(trie, request.wanted), head }
     })
   }
 

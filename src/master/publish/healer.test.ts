@@ -42,7 +42,7 @@ test('a step only probes the node’s trie while the store is ahead of the feed'
       readBack: {
         heads: () => ({ head, floor: head }),
         canonical: () => [head],
-        trust: () => ({ revision: () => 0, healingTo: () => 0, levelOf() {} }),
+        trust: () => ({ agree: () => 1, revision: () => 0, healingTo: () => 0, levelOf() {} }),
       },
     }
     const step = new Healer(deps as unknown as HealerDeps).step(new AbortController().signal)
@@ -101,6 +101,7 @@ function healerOf(roots: readonly Uint8Array[], { storeHead = 0, isRefused = fal
       canonical: () => [head],
       ownHead: () => ownHead,
       trust: () => ({
+        agree: () => 1,
         revision: () => 0,
         healingTo: () => (ownHead ? lostTo : -1),
         levelOf: () => (isRefused ? undefined : 'healed'),

@@ -9,6 +9,9 @@
  *
  * As in geth's trie healing, the trie itself records the progress. The pivot may therefore move, and any master can
  * take the next step.
+ *
+ * If masters must agree, the first blocks may have frames that lack this master's vote. No other frame can replace
+ * them, so the master confirms them first.
  */
 import { type BlockRef, describeBlock, sameBlock } from '#chain/block/block-ref.ts'
 import { refOf } from '#chain/block/frame.ts'
@@ -102,13 +105,15 @@ export class Healer {
     const isAhead = head > feedHead.number
     if (isAhead && sameBlock(parent, at.block) && (await this.#republish(at, head, signal)) > feedHead.number)
       return
+    const applies = sameBlock(parent, feedHead) && !isAhead
+    // On another branch, the confirmed blocks alone may be too few to move the feed's head.
+    if (!isAhead && (await this.#confirm(position, at.revision, signal)) && applies) return
     const child = await this.#fetchHeader(parent.number + 1)
     // If masters must agree, the first frame of a block decides whether it ends the gap.
     const proposed = readBack.trust().levelOf(child.hash)
     const pivot = proposed === 'healed' ? child : await this.#fetchHeader(await this.#choosePivot(position))
     // No block follows the node's head that could carry a remainder.
     const leaves = proposed === 'healed' || child.number === nodeHead ? Infinity : this.#leaves
-    const applies = sameBlock(parent, feedHead) && !isAhead
     const leavesMax = applies ? leaves : 1 // one leaf shows that the node serves its trie
     const { accounts, isComplete } = await this.#diff(at, { pivot, leavesMax }, signal)
     onSkip(parent.number)
@@ -164,19 +169,14 @@ export class Healer {
    * states. Returns the number of the block that it has reached.
    */
   async #republish(from: StoredState, storeHead: number, signal: AbortSignal): Promise<number> {
-    const { readBack, publisher, onSkip, log } = this.#deps
+    const { readBack, publisher, log } = this.#deps
     const { number } = from.block
     if (number <= readBack.trust().healingTo()) return number
     if (!equalBytes(from.root, (await this.#fetchHeader(number)).stateRoot)) return number
     let at = from
     while (at.block.number < storeHead) {
-      const pivot = await this.#fetchHeader(at.block.number + 1)
-      const next = { ...at, block: refOf(pivot), root: pivot.stateRoot }
-      const stored = await this.#readTrie({ ...next, wanted: [] }).catch(ignoreFault)
-      if (stored === undefined || !equalBytes(stored.root, next.root)) break
-      const { accounts } = await this.#diff(at, { pivot, leavesMax: Infinity, isStored: true }, signal)
-      onSkip(at.block.number)
-      await this.#publishChild(at.block, accounts, pivot)
+      const next = await this.#publishStored(at, await this.#fetchHeader(at.block.number + 1), signal)
+      if (next === undefined) break
       at = next
       if (!(await this.#hasExactState(at.block, signal))) break
     }
@@ -184,6 +184,49 @@ export class Healer {
     await publisher.flushed()
     log.info('republished blocks that the feed has lost', { from: number + 1, to: at.block.number })
     return at.block.number
+  }
+
+  /**
+   * Votes for the frames after `parent` that claim to reach their blocks' states, and returns whether there were any.
+   *
+   * A frame only supplies trie nodes, which the node's header authenticates. The delta in the vote is this master's
+   * own difference between two tries, so it confirms no frame that has more or less in it.
+   */
+  async #confirm({ parent, nodeHead }: Position, revision: number, signal: AbortSignal): Promise<boolean> {
+    const { readBack, publisher, log } = this.#deps
+    if (readBack.trust().agree() === 1) return false
+    const stored = await this.#readTrie({ block: parent, revision, wanted: [] }).catch(ignoreFault)
+    if (stored === undefined) return false
+    let at: StoredState = { block: parent, revision, root: stored.root, mayBeUnconfirmed: true }
+    while (at.block.number < Math.min(nodeHead, parent.number + STEP_BLOCKS_MAX) && !signal.aborted) {
+      const child = await this.#fetchHeader(at.block.number + 1)
+      const hasExactFrame = (readBack.trust().levelOf(child.hash) ?? 'healing') !== 'healing'
+      const next = hasExactFrame ? await this.#publishStored(at, child, signal) : undefined
+      if (next === undefined) break
+      at = next
+    }
+    if (at.block === parent) return false
+    await publisher.flushed()
+    log.info('confirmed blocks whose states the node has pruned', {
+      from: parent.number + 1,
+      to: at.block.number,
+    })
+    return true
+  }
+
+  /** Publishes `child` with the difference between two stored tries. Returns its state, or undefined if no store has it. */
+  async #publishStored(
+    at: StoredState,
+    child: Header,
+    signal: AbortSignal,
+  ): Promise<StoredState | undefined> {
+    const next = { ...at, block: refOf(child), root: child.stateRoot }
+    const stored = await this.#readTrie({ ...next, wanted: [] }).catch(ignoreFault)
+    if (stored === undefined || !equalBytes(stored.root, next.root)) return undefined
+    const { accounts } = await this.#diff(at, { pivot: child, leavesMax: Infinity, isStored: true }, signal)
+    this.#deps.onSkip(at.block.number)
+    await this.#publishChild(at.block, accounts, child)
+    return next
   }
 
   /**

@@ -2,7 +2,7 @@
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'
 import { prove } from '#chain/trie/proof.ts'
-import { ACCOUNTS, storageOwner } from '#chain/trie/rows.ts'
+import { ACCOUNTS, storageOwner, type TrieReader } from '#chain/trie/rows.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { trieRootOf } from '#chain/trie/update.ts'
 import type { Row } from '#io/storage/key-value.ts'
@@ -20,6 +20,8 @@ export interface TrieNodesRequest {
   readonly revision: number
   /** For each node, a hashed key whose path passes through it, and its hash. */
   readonly wanted: readonly Row[]
+  /** Also accepts a block whose frame lacks its quorum. Only a master's local store can serve that. */
+  readonly mayBeUnconfirmed?: true
 }
 
 export interface TrieNodes {
@@ -46,10 +48,14 @@ export function readTrieNodes(
     ? toHex(root) !== EMPTY_TRIE_ROOT
     : equalBytes(root, (snapshot.header(block.number) as Header).stateRoot)
   if (!isPlausible) return { reason: "the store's trie has the wrong root" }
-  const nodes = wanted.slice(0, TRIE_NODES_MAX).flatMap(({ key, value: hash }) => {
+  return { root, nodes: findNodes(rows, wanted), head: snapshot.heads.head.number }
+}
+
+/** Returns those of the wanted nodes that a trie has. */
+export function findNodes(rows: TrieReader, wanted: TrieNodesRequest['wanted']): Uint8Array[] {
+  return wanted.slice(0, TRIE_NODES_MAX).flatMap(({ key, value: hash }) => {
     const { account, slot } = splitKey(key)
     const path = slot.length > 0 ? prove(rows, storageOwner(account), slot) : prove(rows, ACCOUNTS, account)
     return path.findLast((node) => equalBytes(keccak256(node), hash)) ?? []
   })
-  return { root, nodes, head: snapshot.heads.head.number }
 }
