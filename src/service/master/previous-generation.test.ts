@@ -26,3 +26,9 @@ test("previousTraceFormat reads the format of the generation before, which is re
     assert.equal(previousTraceFormat(next, i + 2), format ?? 'reth')
   }
 })
+
+test('previousTraceFormat does not fail the start of a master if the old checkpoint is unreadable', () => {
+  using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-generations-'))
+  mkdirSync(join(generationPath(dir.path, 1), CHECKPOINT_FILE), { recursive: true })
+  assert.equal(previousTraceFormat(generationPath(dir.path, 2), 2), undefined)
+})

@@ -1,16 +1,17 @@
 /** What a new generation of a cluster file takes over from the previous one. */
-import { existsSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import type { TraceFormat } from '#chain/trace-format.ts'
 import { generationPath } from '#options/datadir.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
+import { ifPossible } from '#io/node/disk/if-possible.ts'
 import { fromHex } from '#lib/bytes.ts'
 import { CHECKPOINT_FILE, decodeCheckpoint } from '#master/publish/checkpoint.ts'
 
-/** Returns the format of `trace_*` in the previous generation, if this master still has its checkpoint. */
+/** Returns the format of `trace_*` in the previous generation, if this master can still read its checkpoint. */
 export function previousTraceFormat(dataPath: string, generation: number): TraceFormat | undefined {
   const path = join(generationPath(dirname(dataPath), generation - 1), CHECKPOINT_FILE)
-  const checkpoint = existsSync(path) ? decodeCheckpoint(readFileSync(path)) : undefined
+  const checkpoint = ifPossible(() => decodeCheckpoint(readFileSync(path)))
   const body = checkpoint && decodeRecord(fromHex(checkpoint.state.generation)).body
   return body?.kind === 'generation' ? (body.settings.traceFormat ?? 'reth') : undefined
 }
