@@ -7,7 +7,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createFeedMachine } from '#feed/fork-choice/machine.ts'
-import { readRange } from '#replica/sync/read-ahead/read-range.ts'
+import { readRange } from '#io/record-log/read-range.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import { Devnet } from '#test/e2e/geth/devnet.ts'
 import { startCluster } from '#test/support/cluster.ts'

@@ -5,6 +5,7 @@ import { resolveChainId, feedOpener, feedOptions } from '#runtime/feed.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { httpLimits } from '#io/node/http/limits.ts'
 import type { OptionTable } from '#lib/options.ts'
+import { readRange } from '#io/record-log/read-range.ts'
 import type { LogRecord } from '#io/record-log/record-log.ts'
 import { formatLeaseId, type RecordBody } from '#feed/records/records.ts'
 import { feedHostLimits } from '#feed/server/limits.ts'
@@ -84,17 +85,13 @@ export const feedInspectCommand = defineCommand({
       return log.close()
     }
     const { first, next } = await log.bounds()
-    let at = Math.max(first, values.from ?? next - values.limit)
-    let left = values.limit
+    const from = Math.max(first, values.from ?? next - values.limit)
+    const end = Math.max(from, Math.min(next, from + values.limit))
     process.stdout.write(`feed ${await log.identity()}: positions ${first} to ${next - 1}\n`)
-    while (left > 0 && at < next) {
-      const records = (await log.read(at, { maxBytes: READ_BYTES })).slice(0, left)
+    for await (const records of readRange(log, from, end, undefined, READ_BYTES))
       for (const record of records) process.stdout.write(`${describeRecord(record)}\n`)
-      at += records.length
-      left -= records.length
-    }
     if (!values.follow) return
-    for await (const records of log.tail(at, new AbortController().signal)) {
+    for await (const records of log.tail(end, new AbortController().signal)) {
       for (const record of records) process.stdout.write(`${describeRecord(record)}\n`)
     }
   },

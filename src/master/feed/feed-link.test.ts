@@ -54,6 +54,18 @@ test('FeedLink does not skip records that were dropped while it was disconnected
   assert.deepEqual(taken, [0])
 })
 
+test('FeedLink.readToEnd fails instead of polling a feed that has shrunk since it reported its end', async () => {
+  const log = createMemoryRecordLog()
+  let [next, reads] = [0, 0]
+  const opened = await link({
+    ...log,
+    bounds: async () => ({ first: 0, next }),
+    read: (...args) => (++reads > 1 ? assert.fail('it reads again') : log.read(...args)),
+  })
+  next = 1
+  await assert.rejects(opened.readToEnd(), { code: 'feed/lost' })
+})
+
 test('FeedLink rejects appends while reconnecting, until it has read the newer records', async () => {
   const feed = createMemoryRecordLog()
   await feed.append([utf8('a')])

@@ -13,6 +13,7 @@ import { orAborted } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Random } from '#io/random.ts'
+import { missingRecord } from '#io/record-log/read-range.ts'
 import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
 import type { MasterConditions, MasterMetrics } from '#master/metrics.ts'
 
@@ -193,8 +194,11 @@ export class FeedLink {
         `the feed starts at position ${bounds.first}, but this master needs it from ${this.#next}, so the cluster's history is lost: copy the data directory of a healthy master, or start with --snapshots`,
         { from: this.#next, first: bounds.first },
       )
-    while (this.#next < bounds.next)
-      this.#deliverNew(await this.#log().read(this.#next, { maxBytes: READ_BYTES_MAX }))
+    while (this.#next < bounds.next) {
+      const records = await this.#log().read(this.#next, { maxBytes: READ_BYTES_MAX })
+      if (records.length === 0) throw missingRecord(this.#next)
+      this.#deliverNew(records)
+    }
   }
 
   async #discard(unused: RecordLog | undefined): Promise<void> {

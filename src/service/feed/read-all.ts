@@ -1,8 +1,7 @@
 /** Reads a feed up to its current end, with a progress bar on a terminal. */
 import { progressBar, startProgress, timeLeft } from '#runtime/progress.ts'
+import { readRange } from '#io/record-log/read-range.ts'
 import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
-
-const READ_BYTES = 8_000_000
 
 /**
  * Passes the feed's records to `onRecords` in batches, up to the end that the feed had when the call began.
@@ -21,8 +20,8 @@ export async function readAll(
   const progress = startProgress(process.stderr)
   const startedMs = performance.now()
   const from = start ?? first
-  for (let at = from; at < next; ) {
-    const records = await log.read(at, { maxBytes: READ_BYTES })
+  let at = from
+  for await (const records of readRange(log, from, next)) {
     await onRecords(records)
     at += records.length
     progress.show(() => {

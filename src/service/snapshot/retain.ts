@@ -176,7 +176,8 @@ async function applyTestRecords(store: Store, feed: RecordLog, task: SnapshotTas
     { ...task, store, sharedStatus, metrics, log: silent, moved() {} },
     start,
   )
-  for await (const record of recordsBetween(feed, start.position, start.position + TEST_RECORDS)) {
+  const end = Math.min(start.position + TEST_RECORDS, (await feed.bounds()).next)
+  for await (const record of recordsBetween(feed, start.position, end)) {
     await task.step('applying the feed', (record.position - start.position) / TEST_RECORDS)
     applier.apply([record])
   }

@@ -2,6 +2,7 @@
  * Checks whether a process can join the feed at a snapshot, and converts
  * between feed positions and time.
  */
+import { readRange } from '#io/record-log/read-range.ts'
 import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
@@ -78,15 +79,10 @@ async function gapCheckFrom(feed: RecordLog, from: number): Promise<(snapshot: M
 
 /**
  * Yields the records from position `from` up to but excluding `end`.
- * @throws Fault feed/too-old
+ * @throws Fault feed/too-old, feed/lost
  */
 export async function* recordsBetween(feed: RecordLog, from: number, end: number): AsyncGenerator<LogRecord> {
-  for (let at = from; at < end; ) {
-    const records = (await feed.read(at, { maxBytes: READ_BYTES_MAX })).slice(0, end - at)
-    if (records.length === 0) return
-    yield* records
-    at += records.length
-  }
+  for await (const records of readRange(feed, from, end, undefined, READ_BYTES_MAX)) yield* records
 }
 
 /**

@@ -10,7 +10,7 @@ import type { RecordLog } from '#io/record-log/record-log.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import type { FeedRecord, Heartbeat } from '#feed/records/records.ts'
 import type { SharedSettings } from '#store/progress/shared-settings.ts'
-import { readRange } from '#replica/sync/read-ahead/read-range.ts'
+import { readRange } from '#io/record-log/read-range.ts'
 import { MISSED_HEARTBEATS_MAX } from './fork-schedule.ts'
 import type { TraceFormat } from '#chain/trace-format.ts'
 

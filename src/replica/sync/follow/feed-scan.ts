@@ -10,7 +10,7 @@ import { decodeRecord } from '#feed/codec/record.ts'
 import { type StoreReset, planReset } from '#replica/sync/commit/reset-store.ts'
 import type { StartingPoint } from './starting-point.ts'
 import { SHORTEST_WINDOW } from './state-history.ts'
-import { readRange } from '#replica/sync/read-ahead/read-range.ts'
+import { readRange } from '#io/record-log/read-range.ts'
 
 /** After the record at `position`, `block` is the head, and it stays canonical. */
 export interface FinalizedBlock {

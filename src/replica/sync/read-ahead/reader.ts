@@ -11,7 +11,7 @@ import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
 import type { Mailbox } from '#io/mailbox.ts'
 import { buffersOfRows, bytesOfRows } from '#store/rows/block-rows.ts'
 import { type Reader, type PreparedRecord, prepareRecord, type FeedRange } from './prepared-frame.ts'
-import { readRange } from './read-range.ts'
+import { readRange } from '#io/record-log/read-range.ts'
 
 /** Read size with several readers. Bytes past the end of a run belong to another reader and are wasted. */
 const RUN_READ_BYTES = 1_000_000

@@ -6,7 +6,7 @@ import { assert } from '#lib/assert.ts'
 import type { Logger } from '#io/logger.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import type { Reader, PreparedRecord, FeedRange } from './prepared-frame.ts'
-import { readRange } from './read-range.ts'
+import { readRange } from '#io/record-log/read-range.ts'
 
 export class RecordStream {
   readonly #range: FeedRange
