@@ -5,9 +5,11 @@ import { fromUtf8 } from '#lib/bytes.ts'
 import { createForwarder } from '#master/forwarding/forwarder.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { parseMaxLag } from './group/freshness.ts'
 import { chainAt } from './testing/client-chain.ts'
-import { openHarness, requestOf, rpc } from './testing/harness.ts'
+import { openHarness, requestOf, rpc, type StubHandler } from './testing/harness.ts'
 import type { StubMaster } from './testing/stub-master.ts'
 import { block, headAt } from './testing/stub-replica.ts'
 
@@ -15,6 +17,8 @@ const ADDRESS = `0x${'11'.repeat(20)}`
 const balanceAt = (at: number | string) =>
   rpc('eth_getBalance', [ADDRESS, typeof at === 'number' ? quantityText(at) : at])
 const NONCE = rpc('eth_getTransactionCount', [ADDRESS, 'pending'])
+const MINED = block(120)
+const RECEIPT = { blockNumber: quantityText(MINED.number), blockHash: MINED.hash }
 
 /** Starts a gateway whose replica stays at block 105, beside a node that `moveNode` advances. */
 async function open(options: Partial<Parameters<typeof openHarness>[0]> = {}) {
@@ -34,6 +38,9 @@ async function open(options: Partial<Parameters<typeof openHarness>[0]> = {}) {
     calls.push(method)
     if (method === 'eth_getBlockReceipts')
       return { error: { code: -32000, message: 'receipts length mismatch: 1 vs 0' } }
+    if (method === 'eth_sendRawTransaction') return { result: block(0).hash }
+    if (method === 'eth_getTransactionReceipt')
+      return { result: chain.number < MINED.number ? null : RECEIPT }
     if (method.endsWith('ByNumber'))
       return {
         result: header(
@@ -200,4 +207,37 @@ test('under load the head is held, and a pending nonce does not wait for it', as
     [await stage.read('latest'), stage.has('gateway/head-held')],
     [{ blockHash: block(106).hash }, false],
   )
+})
+
+for (const replicas of ['stalled', 'absent'])
+  test(`eth_sendRawTransactionSync returns the receipt from a node head, with ${replicas} replicas`, async () => {
+    await using stage = await open(replicas === 'absent' ? { replicas: [] } : {})
+    await stage.moveNode(MINED.number - 1, 5_700)
+    const sent = stage.begin(rpc('eth_sendRawTransactionSync', ['0x01', 8_000]))
+    await stage.clock.advance(3_000)
+    assert.equal(stage.calls.filter((method) => method === 'eth_getTransactionReceipt').length, 1)
+    await stage.moveNode(MINED.number, 6_000)
+    assert.deepEqual((await sent).json.result, RECEIPT)
+  })
+
+test('a node that has forked below the finalized block holds up no call', async () => {
+  const healthy: StubHandler = () => ({ result: '0x1' })
+  await using stage = await open({ masters: [healthy, healthy], maxLag: parseMaxLag('2') })
+  const [forked, other] = stage.masters as [StubMaster, StubMaster]
+  const pending = rpc('eth_getBlockByNumber', ['pending', false])
+  other.client = { ...other.client, number: 105 }
+  await stage.post(pending)
+  await stage.moveNode(110, 0, 50)
+  forked.client = { ...forked.client, chain: undefined }
+  forked.conditions = ['master/reorg-too-deep']
+  await stage.clock.advance(10_000)
+  const [read, syncing] = [await stage.post(pending), await stage.post(rpc('eth_syncing'))]
+  assert.deepEqual([read.json.result, read.ms < 50, syncing.json.result], ['0x1', true, false])
+
+  other.client = { ...other.client, state: 'unreachable' }
+  await stage.clock.advance(10_000)
+  for (const call of [pending, NONCE, rpc('eth_getProof', [ADDRESS, [], 'latest'])]) {
+    const { json, ms } = await stage.post(call)
+    assert.deepEqual([json.error, ms < 50], [retryError('no_master'), true], call.method)
+  }
 })

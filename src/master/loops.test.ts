@@ -90,6 +90,33 @@ test('followHeads rejects a block that cannot be decoded, but not one that a reo
   }
 })
 
+test('followHeads clears master/reorg-too-deep once the node has left that branch, even if it is not followed yet', async () => {
+  for (const next of ['left', 'gap', 'held'] as const) {
+    const clock = createVirtualClock()
+    let hash = HASH
+    const client = { request: async () => ({ result: { number: '0x2', timestamp: '0x1', hash } }) }
+    const conditions = new Map()
+    const session = {
+      deps: { client, clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
+      headChanged: createNotify(),
+      announced: new AnnouncedHeads(),
+      conditions,
+      phase: 'syncing',
+      statusChanged() {},
+    } as unknown as Session
+    const advance = async () => (hash === HASH ? 'tooDeep' : next)
+    const blockTime = { recordHead() {} } as never
+    void followHeads(session, { advance, head: () => LOCAL_HEAD }, blockTime, new AbortController().signal)
+    const seen = []
+    for (hash of [HASH, GENESIS]) {
+      session.headChanged.notify()
+      await clock.advance(100)
+      seen.push(conditions.get('master/reorg-too-deep'))
+    }
+    assert.deepEqual(seen, [true, false], next)
+  }
+})
+
 test('followHeads backs off while the node refuses every block, however often its head changes', async () => {
   const clock = createVirtualClock()
   const latest = () => ({

@@ -94,6 +94,7 @@ export async function followHeads(
       const outcome = await walker
         .advance(latest, signal)
         .catch((error) => leftIfReorged(error, latest, client))
+      session.conditions.set('master/reorg-too-deep', outcome === 'tooDeep')
       if (outcome === 'left' || outcome === 'gap' || outcome === 'rejected') retries.failed(latest)
       else retries.succeeded()
       if (outcome === 'left') {
@@ -109,7 +110,6 @@ export async function followHeads(
       problem.resolved()
       if (outcome === 'reached') reportStopped(session, undefined)
       session.conditions.set('master/block-rejected', outcome === 'rejected')
-      session.conditions.set('master/reorg-too-deep', outcome === 'tooDeep')
       setPhase(session, outcome === 'reached' ? 'serving' : 'syncing')
     } catch (error) {
       if (signal.aborted) return

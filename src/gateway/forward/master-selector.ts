@@ -1,13 +1,13 @@
 /**
  * Tracks the state of each master's node for the planner. A node is available
- * while its master is responsive and it is connected, responsive and not under maintenance.
+ * while its master is responsive and it is connected, responsive, not under maintenance and on the cluster's chain.
  *
  * Reads of `pending` stick to one node while it is available, because one that was down lacks transactions in its
  * pool and would return the same nonce twice.
  */
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { Links } from '#gateway/routing/links.ts'
-import { clientOf, isResponsive } from '#gateway/routing/members.ts'
+import { clientOf, hasForked, isResponsive } from '#gateway/routing/members.ts'
 import type { Source } from '#gateway/routing/plan.ts'
 import type { SharedChoice } from '#gateway/shared-choice.ts'
 import type { Clock } from '#io/clock.ts'
@@ -160,7 +160,8 @@ export class MasterSelector {
   }
 
   #stateOf(link: Link | undefined): Node['state'] {
-    const client = link?.lastStatus()?.status.phase === 'ready' ? clientOf(link) : undefined
+    const client =
+      link?.lastStatus()?.status.phase === 'ready' && !hasForked(link) ? clientOf(link) : undefined
     if (link === undefined || (client?.state !== 'connected' && client?.state !== 'silent')) return 'down'
     if (client.state === 'silent' || !isResponsive(link, this.#deps.clock)) return 'silent'
     return client.number >= this.#served ? 'ready' : 'behind'

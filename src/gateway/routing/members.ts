@@ -15,13 +15,25 @@ export function clientOf(link: Link | undefined): ClientStatus | undefined {
 }
 
 /**
+ * Returns true if a master's node is on a branch that the served head can never follow. A dev node is exempt, because
+ * its users may revert any block, and it then serves reads at its own head.
+ */
+export function hasForked(link: Link): boolean {
+  const { conditions } = link.lastStatus()?.status ?? {}
+  return conditions?.includes('master/reorg-too-deep') === true && !link.member.isDevNode
+}
+
+/**
  * Returns the highest block of the nodes, or undefined without a master. A stalled master or node may
- * have missed a reorg to a shorter branch, so its block counts only while no other has the served head.
+ * have missed a reorg to a shorter branch, so its block counts only while no other has the served head. The same
+ * holds for a node that has forked.
  */
 export function highestAtClients(members: readonly Link[], served: number, clock: Clock): number | undefined {
   const numbersOf = (links: readonly Link[]): number[] =>
     links.flatMap((link) => clientOf(link)?.number ?? [])
-  const current = members.filter((link) => clientOf(link)?.state === 'connected' && isResponsive(link, clock))
+  const current = members.filter(
+    (link) => clientOf(link)?.state === 'connected' && isResponsive(link, clock) && !hasForked(link),
+  )
   const numbers = numbersOf(numbersOf(current).some((number) => number >= served) ? current : members)
   return numbers.length === 0 ? undefined : Math.max(...numbers)
 }

@@ -57,8 +57,6 @@ export interface RouteOptions extends CallLimits {
   readonly needs?: Requirements | undefined
   /** Links to use only if no other holder is available. */
   readonly avoided?: readonly Link[] | undefined
-  /** Set if no node or upstream may stand in. */
-  readonly replicasOnly?: true | undefined
 }
 
 interface Deps extends AttemptDeps, Pick<ReplicaDeps, 'links' | 'silentLoad'> {
@@ -178,7 +176,7 @@ export class Router {
       )
       const value = { kind: 'standIn', head: at, silences: replicas.silences, failures } as const
       const send = async () => ({ kind: 'answer', value }) as const
-      const others = options.replicasOnly ? [] : this.#deps.standIns().map((source) => ({ ...source, send }))
+      const others = this.#deps.standIns().map((source) => ({ ...source, send }))
       return [...connected, ...replicas.absent(part), ...others]
     }
     const view = () => {

@@ -1,6 +1,6 @@
 /**
  * `eth_sendRawTransaction` and its variants. `send` submits a transaction to all masters and tracks it until
- * a block includes it; `sendSync` also waits for that block. The receipt comes from a replica at the served
+ * a block includes it; `sendSync` also waits for that block. The receipt is read at the served
  * head, so the caller's next request sees the block too. With `--preconfirmations` it comes from whoever has it first.
  */
 import { resultOf } from '#rpc/subscriptions/read-block.ts'
@@ -63,7 +63,7 @@ export function createTransactionSender(deps: {
   readonly options: SendOptions
   readonly lanes: Readonly<Record<Visibility, Submit>>
   readonly commit: Tracking['commit']
-  readonly router: Pick<Router, 'head'>
+  readonly router: Pick<Router, 'head' | 'boundNow'>
   readonly reader: InternalReader
   readonly forward: Forwarder
   readonly clock: Clock
@@ -130,10 +130,16 @@ export function createTransactionSender(deps: {
     const call = { jsonrpc: '2.0', id: 1, method: 'eth_getTransactionReceipt', params: [JSON.parse(json)] }
     const body = utf8(JSON.stringify(call))
     const poll = new Backoff(RECEIPT_POLL)
+    let routed: Awaited<ReturnType<InternalReader['read']>>
+    /** The head that lacks the receipt. It is read only once, because a node may stand in for the replicas. */
+    let lacking: string | undefined
     while (clock.nowMs() < limits.untilMs && !limits.caller.signal.aborted) {
-      const routed = await deps.reader.read(body, { ...limits, minBlock: 0, replicasOnly: true })
-      const found = await resultOf(routed?.response)
-      if (found !== undefined && found !== 'null') return found
+      if (lacking === undefined || lacking !== router.boundNow({ ...limits, minBlock: 0 })?.head.hash) {
+        routed = await deps.reader.read(body, { ...limits, minBlock: 0 })
+        const found = await resultOf(routed?.response)
+        if (found !== undefined && found !== 'null') return found
+        lacking = found && routed?.head.head.hash
+      }
       const receipt =
         included ??
         (preconfirmations ? await deps.forward.request({ ...call, isOptional: true }, limits) : undefined)

@@ -33,7 +33,7 @@ export function startTransactions(
     readonly masters: MasterSelector
     readonly relays: readonly Endpoint[]
     readonly forward: Forwarder
-    readonly router: Pick<Router, 'head'>
+    readonly router: Pick<Router, 'head' | 'boundNow'>
     readonly reader: InternalReader
     readonly clock: Clock
     readonly metrics: GatewayMetrics
