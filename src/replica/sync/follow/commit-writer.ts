@@ -179,14 +179,13 @@ export class CommitWriter {
     return this.#committed({ head, safe, finalized, verified }, read.decidedAt)
   }
 
-  /** Checks in memory the state roots that no master has proven, because a plan cannot be abandoned halfway. */
+  /** Checks the state roots in memory, even those that a master claims to have proven, because a plan cannot be abandoned. */
   #findWrongRoot({ apply }: HeadChangeBlocks, snapshot: Snapshot): Outcome | undefined {
     const below = apply[0] && snapshot.trieRows(apply[0].number - 1)
-    const frameOf = (block: BlockRef): Frame => this.#deps.frames.read(block, snapshot)
-    if (below === undefined || apply.every((block) => frameOf(block).level === 'root')) return undefined
+    if (below === undefined) return undefined
     const rows = stagedRows(below)
     for (const ref of apply) {
-      const { block, delta, level } = frameOf(ref)
+      const { block, delta, level } = this.#deps.frames.read(ref, snapshot)
       if (equalBytes(updateStateTrie(rows, delta), block.header.stateRoot) || level === 'healing') continue
       const reason = `state root mismatch after block ${describeBlock(ref)}: the block's delta is wrong`
       return { kind: 'wrongRoot', number: ref.number, reason }

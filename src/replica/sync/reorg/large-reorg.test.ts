@@ -10,7 +10,7 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { openStore } from '#store/open-store.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
-import { FIRST, genesisWorld, rootOf, worldBuilder } from '#store/testing/trie-world.ts'
+import { after, difference, FIRST, genesisWorld, rootOf, worldBuilder } from '#store/testing/trie-world.ts'
 import { createServedHeads } from '#replica/rpc/view/served-heads.ts'
 import { Applier, type ApplierOptions } from '#replica/sync/follow/applier.ts'
 import { BATCHED_ROWS_MAX } from '#store/progress/commit-size.ts'
@@ -86,6 +86,7 @@ async function runReplica(feed: Feed, kv: KeyValue, runOptions: RunOptions = {})
       const records = await feed.log.read(applier.position(), { maxBytes: 1e9 })
       applier.apply(records.slice(0, Math.min(runOptions.atOnce ?? 1, end - applier.position())))
     }
+    if (runOptions.trie && applier.halted()) throw new Error(`halted: ${applier.halted()}`)
     while (applier.compact());
     return true
   } catch (error) {
@@ -228,6 +229,26 @@ test('with a trie, a reorg from two mainnet-sized blocks to three fits in one tr
     inspect: ({ catchingUpTo, heads }) => seen.add(catchingUpTo === undefined ? heads.head.number : 'a plan'),
   })
   assert.deepEqual([...seen], [FIRST, FIRST + 2, FIRST + 3])
+})
+
+test('with a trie, a wrong delta is found before a large head change is planned, whatever level it claims', async () => {
+  for (const level of ['root', 'receipts'] as const) {
+    const feed = new Feed(worldBuilder())
+    await feed.begin()
+    const forged = difference(genesisWorld, after(genesisWorld, [{ who: 23, balance: 999, slots: [] }]))
+    const frames = [{}, {}, forged].map((changes) =>
+      feed.chain.next({ ...changes, stateRoot: rootOf(genesisWorld), level }),
+    )
+    await feed.publish('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(frames.at(-1) as Frame))
+    const kv = memoryKeyValue()
+    for (const start of ['first', 'second']) {
+      await assert.rejects(
+        runReplica(feed, kv, { trie: true, rowsMax: 1 }),
+        /^Error: halted: state root mismatch/,
+      )
+      assert.ok(!isMidCommit(kv), `${level}, ${start} start`)
+    }
+  }
 })
 
 test('a long branch from one record is split at the row limit, and a short one takes one transaction', async () => {
