@@ -3,7 +3,7 @@
  * is the built-in Raft store or etcd.
  */
 import { createHash, createPrivateKey, X509Certificate } from 'node:crypto'
-import { unlink } from 'node:fs'
+import { unlinkSync } from 'node:fs'
 import { homedir, hostname } from 'node:os'
 import { join } from 'node:path'
 import * as v from 'valibot'
@@ -27,6 +27,7 @@ import { parseAddress, type controlOptions, controlOptionError } from '#options/
 import { loadCredentials } from '#runtime/accepted-credentials.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
 import { controlLimits } from '#control/client/limits.ts'
+import { ifPossible } from '#io/node/disk/if-possible.ts'
 import { readCheckedFile, upgradeFile, writeCheckedFile } from '#io/node/disk/small-file.ts'
 
 const ATTEMPT_MS = 500
@@ -134,12 +135,14 @@ export function openControlCache<T>(
       return json.success && v.is(shape, json.output) ? (json.output as T) : undefined
     },
     write(content: T): void {
+      const text = JSON.stringify(content)
       try {
         makeDirectory(directory)
-        writeCheckedFile(path, JSON.stringify(content))
+        // Every start writes, and a full disk must not cost a copy that is still right.
+        if (readCheckedFile(path, log) !== text) writeCheckedFile(path, text)
         log.recordJob?.('control-cache', 'succeeded')
       } catch (error) {
-        if (isStaleUnsafe) unlink(path, () => {}) // the warning covers a directory that is read-only
+        if (isStaleUnsafe) ifPossible(() => unlinkSync(path)) // the warning covers a directory that is read-only
         log.recordJob?.('control-cache', 'failed')
         log.warn('cannot write control store cache: set --control-cache-dir to a writable directory', {
           error: messageOf(error),
