@@ -185,3 +185,15 @@ test('FeedLink raises feed/damaged until it can read a damaged record', async ()
   await Promise.all([opening, clock.advance(10_000)])
   assert.ok(!conditions.has('feed/damaged'))
 })
+
+test('FeedLink retries while the feed host rejects its handshake', async () => {
+  const [feed, clock] = [createMemoryRecordLog(), createVirtualClock()]
+  let openLog = (): Promise<RecordLog> => Promise.reject(new Fault('feed/rejected', 'a wrong secret'))
+  const deps = { openLog: () => openLog(), clock, random: createPrng(1), log: silent, metrics, conditions }
+  const opening = FeedLink.open(() => {}, deps, signal)
+  await clock.advance(60_000)
+  assert.ok(conditions.has('feed/unreachable'))
+  openLog = async () => feed
+  await Promise.all([opening, clock.advance(2_000)])
+  assert.ok(!conditions.has('feed/unreachable'))
+})
