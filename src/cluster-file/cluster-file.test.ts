@@ -14,6 +14,7 @@ import { registry } from '#cli/commands.ts'
 import { loadCommands, readSources } from '#cli/command.ts'
 import { type Environment, environmentName, parseOptions } from '#options/parse.ts'
 import { ACCEPTED_CREDENTIALS, credentialVariables } from '#runtime/accepted-credentials.ts'
+import { type FeedSettings, securityOf } from '#runtime/feed.ts'
 import { loadJwtSecret, loadSecretFile } from '#runtime/secret.ts'
 import { loadCertificate, loadIdentity } from '#runtime/tls.ts'
 import { silent } from '#io/logger.ts'
@@ -610,6 +611,7 @@ test('a role restarts with the accepted credentials while one is invalid, and ot
     'tls-key': key,
     'tls-ca': ca,
     'engine-jwt': 'ab'.repeat(32),
+    'kafka-ca': ca,
   })
   for (const [flag, text] of files) writeFileSync(at(flag), text)
   const load = () => [
@@ -617,6 +619,7 @@ test('a role restarts with the accepted credentials while one is invalid, and ot
     loadIdentity({ tlsCertPath: at('tls-cert'), tlsKeyPath: at('tls-key'), tlsCaPath: at('tls-ca') }),
     loadCertificate(at('tls-cert'), at('tls-key')),
     loadJwtSecret(at('engine-jwt')),
+    securityOf({ kafkaTls: true, kafkaAuthoritiesPath: at('kafka-ca'), kafkaSasl: 'none' } as FeedSettings),
   ]
   const accepted = load()
   const variables = () => credentialVariables(silent, (path) => path.startsWith(dir))

@@ -4,13 +4,14 @@
  */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempDisposableSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { WebSocket } from 'ws'
 import { keccak256 } from 'viem'
+import { createCertificates } from '#cluster-file/certificates.ts'
 import type { GatewayStatus, WorkerSummary } from '#gateway/status/status.ts'
 import { rpc } from '#gateway/testing/harness.ts'
 import { processUsage } from '#io/node/process/usage.ts'
@@ -331,6 +332,30 @@ test('a gateway of several processes', needs('geth'), async (t) => {
       const [ours, theirs] = await Promise.all([statusAt(several), statusAt(single)])
       return (ours.group?.coordinator ?? '') === theirs.group?.coordinator || undefined
     })
+  })
+})
+
+test('a worker is replaced while the TLS key is invalid', async () => {
+  using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-processes-'))
+  const tls = Object.entries(await createCertificates('eu', ['127.0.0.1'])).flatMap(([name, pem]) => {
+    writeFileSync(join(dir.path, name), pem)
+    return [`--tls-${name}`, join(dir.path, name)]
+  })
+  const [port, listen, replica] = [await freePort(), await freePort(), await freePort()]
+  const gateway = new DroverProcess(
+    ...['gateway', '--processes', '2', '--port', String(port), '--listen', `127.0.0.1:${listen}`],
+    ...['--replicas', `127.0.0.1:${replica}`, '--control-cache-dir', dir.path, ...tls],
+  )
+  await gateway.start()
+  await using _ = { [Symbol.asyncDispose]: async () => void (await gateway.kill('SIGINT')) }
+  const started = async () =>
+    (await workersAt(`http://127.0.0.1:${port}`)).flatMap(({ pid, state }) => (state === 'unready' ? pid : []))
+  const [killed = assert.fail()] = await started()
+  writeFileSync(join(dir.path, 'key'), 'invalid')
+  process.kill(killed, 'SIGKILL')
+  await waitFor('its replacement', WAIT_MS, async () => {
+    const pids = await started()
+    return (pids.length === 2 && !pids.includes(killed)) || undefined
   })
 })
 
