@@ -3,12 +3,12 @@ import { concatBytes } from '#lib/bytes.ts'
 import type { Fault } from '#lib/fault.ts'
 import {
   type Connection,
-  poisonAfterUse,
   guardHandler,
   MESSAGE_BYTES_MAX,
   messageTooLong,
   type Transport,
 } from '#io/net/transport.ts'
+import { poisonAfterUse } from '#io/testing/poison.ts'
 import type { Incarnation } from '#sim/world/incarnation.ts'
 import type { ConnectionEnd, Network } from './network.ts'
 

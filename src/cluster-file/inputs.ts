@@ -1,6 +1,6 @@
 /** Checks the variables and files that the cluster file refers to, which differ between machines. */
 import { createPrivateKey, X509Certificate } from 'node:crypto'
-import { accessSync, constants, readFileSync } from 'node:fs'
+import { accessSync, constants } from 'node:fs'
 import { dirname } from 'node:path'
 import { hasAcceptedVersion, loadCredentials } from '#runtime/accepted-credentials.ts'
 import { environmentName, type FileOptions } from '#options/parse.ts'
@@ -101,15 +101,6 @@ export async function checkReload({ processes }: Machine): Promise<void> {
   ])
   installCommittedWasm()
   readKeys(path)
-}
-
-/** Returns the text of a file, or undefined if it cannot be read. */
-export function contentsOf(path: string): string | undefined {
-  try {
-    return readFileSync(path, 'utf8')
-  } catch {
-    return undefined // it may be another user's, or a variable may override its path
-  }
 }
 
 function checkFile(flag: string, options: FileOptions): void {

@@ -16,12 +16,12 @@ import {
   isSubmission,
   type Mode,
   pinCall,
-  quantity,
   type Reply,
   type Request,
   type Tags,
   whyNotSent,
 } from '#rpc/compare/calls.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
 import type { Endpoint } from './endpoint.ts'
 import { judge, judgeGenerated, type Verdict } from '#rpc/compare/judge.ts'
 
@@ -217,10 +217,10 @@ async function findCommonBlock({ client, gateway }: Pair): Promise<CommonBlock> 
     const number = Math.min(theirs, ours)
     const [hash, ourHash] = await Promise.all([hashAt(client, number), hashAt(gateway, number)])
     if (hash !== undefined && hash === ourHash) {
-      const tags: Record<string, string> = { latest: quantity(number) }
+      const tags: Record<string, string> = { latest: quantityText(number) }
       for (const tag of ['safe', 'finalized']) {
         const tagged = (await blockAt(gateway, tag))?.number
-        if (tagged !== undefined) tags[tag] = quantity(Math.min(number, Number(tagged)))
+        if (tagged !== undefined) tags[tag] = quantityText(Math.min(number, Number(tagged)))
       }
       return { number, hash, tags, lag: theirs - number }
     }
@@ -248,7 +248,7 @@ async function headOf(side: Endpoint, flag: string): Promise<number> {
 }
 
 async function hashAt(side: Endpoint, number: number): Promise<string | undefined> {
-  return (await blockAt(side, quantity(number)))?.hash
+  return (await blockAt(side, quantityText(number)))?.hash
 }
 
 async function blockAt(side: Endpoint, block: string) {

@@ -6,7 +6,8 @@ import { boundOf, refusal } from '#rpc/node-load/bounds.ts'
 import { traceOptionsOf } from '#rpc/node-load/trace-options.ts'
 import { isHeavy, workloadOf } from '#rpc/node-load/workload.ts'
 import { CLIENT_TRACERS, PASS_THROUGH, REPLICA_TRACERS } from '#rpc/pass-through/table.ts'
-import { nameOf, quantity, type Reply, whyNotSent } from '#rpc/compare/calls.ts'
+import { nameOf, type Reply, whyNotSent } from '#rpc/compare/calls.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
 import { Coverage } from './coverage.ts'
 import { whyNoExample } from '#rpc/compare/example-calls.ts'
 import { generateRequests, sampleBlocks } from './generated-requests.ts'
@@ -21,7 +22,13 @@ async function generate(requests: number, hasTransaction = (_block: number) => t
   const call = async (method: string, number: unknown): Promise<Reply> => {
     if (method === 'debug_getRawBlock') return { result: RLP }
     const hash = `0x${Number(number).toString(16).padStart(64, '0')}`
-    const transaction = { hash, from: ADDRESS, gas: quantity(16e6), nonce: '0x0', transactionIndex: '0x0' }
+    const transaction = {
+      hash,
+      from: ADDRESS,
+      gas: quantityText(16e6),
+      nonce: '0x0',
+      transactionIndex: '0x0',
+    }
     const transactions = hasTransaction(Number(number)) ? [transaction] : []
     return { result: { number, hash, miner: ADDRESS, timestamp: '0x1', transactions } }
   }

@@ -2,7 +2,8 @@
 import type { Prng } from '#lib/prng.ts'
 import { methodOf, METHODS } from '#rpc/method-table.ts'
 import { isHeavy } from '#rpc/node-load/workload.ts'
-import { type Call, isUnpinnable, quantity, type Reply, type Request } from '#rpc/compare/calls.ts'
+import { type Call, isUnpinnable, type Reply, type Request } from '#rpc/compare/calls.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
 import { type Block, exampleCalls, METHOD_NAMES, type Transaction } from '#rpc/compare/example-calls.ts'
 
 /** How far below the head the sampled blocks are. The older ones are likely to predate the feed. */
@@ -27,7 +28,7 @@ export async function sampleBlocks(
 ): Promise<Sample | undefined> {
   const blocks: Block[] = []
   for (const depth of DEPTHS.filter((depth) => depth <= head)) {
-    const { result } = await client.call('eth_getBlockByNumber', quantity(head - depth), true)
+    const { result } = await client.call('eth_getBlockByNumber', quantityText(head - depth), true)
     if (Array.isArray((result as Block | null | undefined)?.transactions)) blocks.push(result as Block)
   }
   const recent = blocks.filter(({ number }) => head - Number(number) <= TRACED_DEPTH_MAX)

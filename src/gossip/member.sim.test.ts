@@ -445,8 +445,8 @@ for (const [mistake, target, reason] of [
     const { member, warnings } = await startAdvertising(cluster, 9, 'outside:9')
     await cluster.clock.advance(5_000)
     assert.deepEqual(member.conditions(), ['member/unreachable'])
-    assert.match(member.unreachableReason() ?? '', /^replica r\d \(unix:m\d\) cannot reach it at outside:9: /)
-    assert.match(member.unreachableReason() ?? '', reason)
+    assert.match(member.dialBack.failure()?.from ?? '', /^replica r\d \(unix:m\d\)$/)
+    assert.match(member.dialBack.failure()?.error ?? '', reason)
     assert.equal(warnings.filter((text) => text.includes('advertised address')).length, 1)
     for (const other of [...others, ...(twin ? [twin] : [])]) assert.deepEqual(other.member.conditions(), [])
 
@@ -454,7 +454,7 @@ for (const [mistake, target, reason] of [
     await mapping?.close()
     await cluster.forward('outside:9', 'inside9:1')
     await cluster.clock.advance(7_000)
-    assert.deepEqual([member.conditions(), member.unreachableReason()], [[], undefined])
+    assert.deepEqual([member.conditions(), member.dialBack.failure()], [[], undefined])
   })
 
 test('members that all join through one name find each other, although it leads each to itself first', async () => {

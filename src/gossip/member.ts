@@ -211,12 +211,6 @@ export class Member {
     return this.#conditions.all()
   }
 
-  /** Says who cannot dial this member back and why. Returns undefined unless `member/unreachable` is active. */
-  unreachableReason(): string | undefined {
-    const failure = this.dialBack.failure()
-    return failure && `${failure.from} cannot reach it at ${this.membership.self}: ${failure.error}`
-  }
-
   /** Returns the error if every contact has rejected this member, in which case retrying will not help. */
   rejection(): Fault | undefined {
     return this.#rejections.size < this.#contacts.all().length || this.isSynced()

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { Fault } from '#lib/fault.ts'
 import { Channel, type ChannelMailbox, type ChannelMessage, unlessClosed } from './channel.ts'
-import { mailboxPair } from './mailbox.ts'
+import { mailboxPair } from './testing/mailbox-pair.ts'
 
 interface Echo {
   echo(value: number): number | Promise<number>

@@ -6,7 +6,7 @@
 import type { Clock } from '#io/clock.ts'
 import { transactionHash } from '#gateway/transactions/raw-transaction.ts'
 import { canonicalParams } from '#rpc/dialect/lenient-params.ts'
-import { methodOf } from '#rpc/method-table.ts'
+import { isSubmission } from '#rpc/method-table.ts'
 import type { KeyChange } from './accounts.ts'
 import type { Costs } from '#gateway/rate-limit/costs.ts'
 import type { RequestCost } from '#gateway/rate-limit/rate-limiter.ts'
@@ -56,9 +56,4 @@ export function createAudit(
       })
     },
   }
-}
-
-function isSubmission(name: string): boolean {
-  const method = methodOf(name)
-  return method?.where === 'master' && !method.repeatable
 }

@@ -19,14 +19,10 @@ import { integer } from '#lib/schema.ts'
 import { decodeChecked, encodeChecked } from '#io/storage/checked-file.ts'
 import { peerShape, termShape, type Transfer, transferShape } from './codec.ts'
 import { readOrDamaged } from '#io/storage/unreadable.ts'
-import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
 
 const FILE = 'hard-state'
 const WITHDRAWAL_FILE = 'withdrawal'
-const NEWLINE = 0x0a
 const RANDOM_ID_BYTES = 8
-/** Earlier releases wrote the withdrawn incarnation, if any, where the checksum line is. No checksum is as long as its id. */
-const FORMER_FORMAT = /^(.*[\da-f]{16}(?:\.\d+)?)?\n(.*)$/
 
 export interface HardState extends Commitments {
   /** The gateways to dial until the control store responds. */
@@ -86,16 +82,14 @@ export async function openHardState(
       log.warn('ignoring a damaged file of the gateway group', { name })
     return text
   }
-  const stored = await readOrDamaged(disk, FILE)
-  const former = stored && FORMER_FORMAT.exec(decodeUtf8Lossy(stored))
-  const parsed = v.safeParse(fileShape, former?.[2] ?? decode(FILE, stored))
+  const parsed = v.safeParse(fileShape, decode(FILE, await readOrDamaged(disk, FILE)))
   let copy = decode(WITHDRAWAL_FILE, await readOrDamaged(disk, WITHDRAWAL_FILE))
   const own = parsed.success && parsed.output.store === store ? parsed.output : undefined
   const [id, starts] = [own?.id ?? randomIncarnation(random), (own?.starts ?? 0) + 1]
   const initial = {
     term: 0,
     peers: [],
-    withdrawn: former?.[1] ?? (parsed.success ? parsed.output.state.withdrawn : copy || undefined),
+    withdrawn: parsed.success ? parsed.output.state.withdrawn : copy || undefined,
   }
   const restored = { ...initial, ...own?.state } as HardState
   const problem = createProblemLog(log, {
@@ -132,13 +126,12 @@ export async function openHardState(
     : { incarnation: randomIncarnation(random), restored: initial }
 }
 
-/** Empties the file, which needs no free space. One in the former format keeps its withdrawal, which may have no copy. */
+/** Empties the file, which needs no free space. */
 async function truncate(disk: Disk): Promise<void> {
-  const bytes = await readOrDamaged(disk, FILE)
-  if (bytes === undefined) return
+  if ((await readOrDamaged(disk, FILE)) === undefined) return
   const file = await disk.open(FILE)
   try {
-    await file.truncate(FORMER_FORMAT.test(decodeUtf8Lossy(bytes)) ? bytes.indexOf(NEWLINE) + 1 : 0)
+    await file.truncate(0)
     await file.sync()
   } finally {
     await file.close()

@@ -13,7 +13,8 @@ import { collectBody } from '#io/net/http.ts'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
 import type { Link } from '#link/client.ts'
-import { type Call, hasSameInputs, pinCall, quantity, type Reply } from '#rpc/compare/calls.ts'
+import { type Call, hasSameInputs, pinCall, type Reply } from '#rpc/compare/calls.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
 import { type Difference, judgeResults } from '#rpc/compare/judge.ts'
 import { waitingForState } from '#rpc/envelope.ts'
 import { textOf } from '#rpc/response.ts'
@@ -59,7 +60,7 @@ export class Check {
     given: Call,
     { head, replicas, suspects }: Sides,
   ): Promise<Mismatch | 'same' | 'moved' | undefined> {
-    const call = pinCall(given, { latest: quantity(head.head.number) })
+    const call = pinCall(given, { latest: quantityText(head.head.number) })
     // Replicas themselves report a node or a setting with another trace format.
     const formats = hasTraceFormat(call.method) ? replicas.map(traceFormatOf) : []
     const [traceFormat, otherFormat] = new Set(formats)

@@ -1,7 +1,8 @@
 /** Builds the calls of the self-check: the examples of `drover compare`, for the newest block with transactions. */
 import { SHARED_METHODS } from '#gateway/forward/prefer-node.ts'
 import { createPrng, type Prng } from '#lib/prng.ts'
-import { type Call, isUnpinnable, quantity } from '#rpc/compare/calls.ts'
+import { type Call, isUnpinnable } from '#rpc/compare/calls.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
 import { type Block, EMPTY_BLOCK, exampleCalls } from '#rpc/compare/example-calls.ts'
 
 /** A full node keeps the states of 128 blocks. */
@@ -48,7 +49,7 @@ export class Sampler {
     const newest = await this.#findNewest(head, read)
     const found = (await read(
       'eth_getBlockByNumber',
-      quantity(isTooOld(example, head - newest) ? head : newest),
+      quantityText(isTooOld(example, head - newest) ? head : newest),
       true,
     )) as Block | null
     if (!Array.isArray(found?.transactions)) return (this.#newest = undefined)
@@ -63,7 +64,7 @@ export class Sampler {
 
   async #findNewest(head: number, read: Read): Promise<number> {
     for (let number = head; number > Math.max(this.#searchedUpTo, head - SEARCHED_BLOCKS); number--) {
-      if (!Number(await read('eth_getBlockTransactionCountByNumber', quantity(number)))) continue
+      if (!Number(await read('eth_getBlockTransactionCountByNumber', quantityText(number)))) continue
       this.#newest = number
       break
     }

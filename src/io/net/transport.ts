@@ -109,18 +109,6 @@ export function isLocal(full: string): boolean {
 }
 
 /**
- * Wraps a handler so that each message is overwritten after the handler returns. Transports without a
- * reusable buffer use it, so that tests catch a handler that retains a borrowed message.
- */
-export function poisonAfterUse(handler: (message: Uint8Array) => void): (message: Uint8Array) => void {
-  return (message) => {
-    handler(message)
-    message.fill(POISON_BYTE)
-  }
-}
-const POISON_BYTE = 0xdb
-
-/**
  * Wraps a message handler so that a Fault is passed to `onFault` and no further messages are delivered. Other
  * errors are rethrown. Every transport wraps its handlers with it.
  */

@@ -7,12 +7,12 @@ import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import {
   type Connection,
-  poisonAfterUse,
   guardHandler,
   MESSAGE_BYTES_MAX,
   messageTooLong,
   type Transport,
 } from '#io/net/transport.ts'
+import { poisonAfterUse } from './poison.ts'
 
 export interface MemoryTransport extends Transport {
   /** Breaks all connections to this address at both ends, and refuses new ones until `heal`. */

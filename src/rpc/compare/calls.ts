@@ -124,8 +124,3 @@ export function nameOf(call: Call): string {
   const names = tracers.filter((name) => typeof name === 'string' && /^\w{1,64}$/.test(name))
   return names.length === 0 ? call.method : `${call.method}:${names.join('+')}`
 }
-
-/** Formats a number as a JSON-RPC quantity. */
-export function quantity(number: number): string {
-  return `0x${number.toString(16)}`
-}

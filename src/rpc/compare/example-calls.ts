@@ -8,7 +8,8 @@ import type { Prng } from '#lib/prng.ts'
 import { methodOf, METHODS } from '#rpc/method-table.ts'
 import { CLIENT_TRACERS, PASS_THROUGH, REPLICA_TRACERS } from '#rpc/pass-through/table.ts'
 import { signatureOf } from '#rpc/signature.ts'
-import { type Call, quantity, whyNotSent } from '#rpc/compare/calls.ts'
+import { type Call, whyNotSent } from '#rpc/compare/calls.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
 
 export interface Transaction {
   readonly hash: string
@@ -55,7 +56,7 @@ const EMPTY_CODE_HASH = '0xc5d2460186f7233c927e7db2dcc703c0e500b653ca82273b7bfad
 /** Init code without a jump that gives each tracer something to report. Amsterdam charges most of the gas for state. */
 const PROBE = {
   from: `0x${'d0'.repeat(20)}`,
-  gas: quantity(500_000),
+  gas: quantityText(500_000),
   data: [
     '0x600160005560006000556002600155', // fills a slot, clears it for a refund, and fills another
     '60206000208060205260206020a1', // hashes a word, and logs the hash
@@ -125,7 +126,7 @@ function valuesOf({ miner, ...block }: Block, transaction: Transaction | undefin
     index: transaction?.transactionIndex ?? '0x0',
     options: { tracer: 'callTracer' },
     simulation: { blockStateCalls: [{ calls: [PROBE] }], returnFullTransactions: true },
-    slot: quantity(prng.between(0, 7)),
+    slot: quantityText(prng.between(0, 7)),
     slots: { [contract]: [`0x${'00'.repeat(32)}`] },
     stateContext: { blockNumber: 'latest' },
   }
@@ -135,9 +136,9 @@ function valuesOf({ miner, ...block }: Block, transaction: Transaction | undefin
 function irregularParams(values: ReturnType<typeof valuesOf>): Readonly<Record<string, unknown[][]>> {
   const { number, hash, block, timestamp, from, nonce, contract, transaction, replayed, index, options } =
     values
-  const fromBlock = quantity(Math.max(0, Number(number) - LOG_RANGE_BLOCKS + 1))
+  const fromBlock = quantityText(Math.max(0, Number(number) - LOG_RANGE_BLOCKS + 1))
   const limit = STRUCT_LOG_BYTES_MAX
-  const funds = { [PROBE.from]: { balance: quantity(2 ** 80) } }
+  const funds = { [PROBE.from]: { balance: quantityText(2 ** 80) } }
   const each = (methods: string, ...params: unknown[]) =>
     Object.fromEntries(methods.split(' ').map((method) => [method, [params]]))
   return {
@@ -148,7 +149,7 @@ function irregularParams(values: ReturnType<typeof valuesOf>): Readonly<Record<s
     eth_call: [PROBE, replayed].map((call) => [call, block]),
     eth_estimateGas: [PROBE, replayed].map((call) => [call && { ...call, gas: undefined }, 'latest']),
     // Without a price, each side would use the one that it suggests.
-    eth_createAccessList: [[{ ...PROBE, gasPrice: quantity(2 ** 50) }, 'latest', funds]],
+    eth_createAccessList: [[{ ...PROBE, gasPrice: quantityText(2 ** 50) }, 'latest', funds]],
     eth_fillTransaction: [
       [{ from, to: PROBE.from, nonce: '0x0', gas: PROBE.gas, maxPriorityFeePerGas: '0x1' }],
     ],

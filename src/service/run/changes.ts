@@ -1,6 +1,6 @@
 /** Decides which changes of the cluster file restart a process, and which of those may interrupt the run of a scheduled job. */
 import type { ClusterFile } from '#cluster-file/cluster-file.ts'
-import { contentsOf } from '#cluster-file/inputs.ts'
+import { tryReadText } from '#io/node/memory/cgroup.ts'
 import { type Process, snapshotOptions } from '#cluster-file/processes.ts'
 import { methodListOptions } from '#gateway/forward/options.ts'
 
@@ -31,7 +31,7 @@ export function fingerprintOf({ role, machine, args, options }: Process): string
   const values = Object.entries(options).flatMap(([flag, { text }]) =>
     WITHOUT_RESTART.includes(flag) || UNUSED[role].test(flag)
       ? []
-      : `${flag}=${text} ${CREDENTIAL_FILES.test(flag) ? contentsOf(text) : ''}`,
+      : `${flag}=${text} ${CREDENTIAL_FILES.test(flag) ? tryReadText(text) : ''}`,
   )
   return JSON.stringify([role, machine, args, values.sort()])
 }

@@ -5,6 +5,7 @@
  */
 import { getHeapStatistics } from 'node:v8'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
+import { shareFreshRead } from '#lib/fresh-read.ts'
 import { messageOf } from '#lib/fault.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { Clock } from '#io/clock.ts'
@@ -57,7 +58,7 @@ export function createProcessMeter({
   const threads = new ThreadCollector(clock)
   const collected = new Map<string, CollectedCounter>()
   let renderer: PrometheusRenderer | undefined
-  const render = coalesce(async () => {
+  const render = shareFreshRead(async () => {
     try {
       await threads.refresh()
       renderer ??= loadPrometheusRenderer()
@@ -136,7 +137,7 @@ export function createThreadMeter(port: MessagePort, kind: ThreadKind, scope: Sc
     postSnapshot()
     port.close()
   })
-  return { ...own, render: coalesce(() => main.request('scrape', undefined)) }
+  return { ...own, render: shareFreshRead(() => main.request('scrape', undefined)) }
 }
 
 /** Declares the load and heap metrics of a worker thread, because the `nodejs_*` series cover only the main thread. */
@@ -158,24 +159,5 @@ export function declareThreadMetrics(meter: Meter, thread: ThreadKind): () => vo
     busy.add((activeMs - countedMs) / 1_000, labels)
     countedMs = activeMs
     heap.set(getHeapStatistics().used_heap_size, labels)
-  }
-}
-
-/**
- * Runs `task` one call at a time. Calls that arrive during a run share the next run, so the work is bounded and no
- * caller receives a result from before its call.
- */
-export function coalesce<T>(task: () => Promise<T>): () => Promise<T> {
-  let previous: Promise<unknown> = Promise.resolve()
-  let next: Promise<T> | undefined
-  return () => {
-    if (next === undefined) {
-      next = previous.then(() => {
-        next = undefined
-        return task()
-      })
-      previous = Promise.allSettled([next])
-    }
-    return next
   }
 }

@@ -9,15 +9,12 @@ import { openHardState } from '#gateway/group/hard-state.ts'
 import { silent } from '#io/logger.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
 import { readCheckedFile } from '#io/node/disk/small-file.ts'
-import { utf8 } from '#lib/bytes.ts'
-import { Fault, faultCode } from '#lib/fault.ts'
+import { faultCode } from '#lib/fault.ts'
 import { createPrng } from '#lib/prng.ts'
 import { openScope } from '#lib/scope.ts'
 import { resolveId } from '#runtime/member-id.ts'
 import { loadOrCreateNodeKey } from '#devp2p/rlpx/node-key.ts'
 import { KINDS } from './kinds.ts'
-
-const withdrawn = 'g1/0123456789abcdef.1'
 
 async function create(t: TestContext, kind: string) {
   const dir = fs.mkdtempSync(join(tmpdir(), 'drover-files-'))
@@ -53,22 +50,7 @@ test('the caches and the node key of an earlier release are converted', async (t
   assert.equal(fs.statSync(find('node.key*')).mode & 0o777, 0o600)
 })
 
-for (const failing of [undefined, 'hard-state', 'withdrawal'])
-  test(`the withdrawal of an earlier release is kept if ${failing ?? 'no file'} fails to be written`, async (t) => {
-    const { deps } = await create(t, 'stale lock')
-    const json = JSON.stringify({ id: 'a', starts: 1, store: 'store', state: { term: 4, peers: [] } })
-    await deps.disk.replace('hard-state', utf8(`${withdrawn}\n${json}`))
-    const replace: typeof deps.disk.replace = (name, bytes) =>
-      name === failing ? Promise.reject(new Fault('disk/full', 'full')) : deps.disk.replace(name, bytes)
-    await openHardState('store', { ...deps, disk: { ...deps.disk, replace } })
-    assert.deepEqual((await openHardState('store', deps)).restored, {
-      term: failing ? 0 : 4,
-      peers: [],
-      withdrawn,
-    })
-  })
-
-test('no flipped bit or truncation makes a hard state pass for that of an earlier release', async (t) => {
+test('no flipped bit or truncation of a hard state loses its withdrawal', async (t) => {
   const { deps, find } = await create(t, 'gateway hard state')
   const [bytes, copy] = [fs.readFileSync(find('hard-state')), fs.readFileSync(find('withdrawal'))]
   for (const [at, byte] of bytes.entries())

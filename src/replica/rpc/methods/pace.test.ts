@@ -29,7 +29,7 @@ import { createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { SEEKS_MAX } from '#replica/rpc/view/rpc-context.ts'
 import { SCAN_TURN_MS } from '#replica/rpc/batch/batch-execution.ts'
-import { mailboxPair } from '#io/mailbox.ts'
+import { mailboxPair } from '#io/testing/mailbox-pair.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import {
   CANCELLED_BYTES,

@@ -23,7 +23,7 @@ import { type Arrival, handleOf } from '#io/node/net/preamble.ts'
 import { assert } from '#lib/assert.ts'
 import { toHex } from '#lib/bytes.ts'
 import { urlOf } from '#lib/url-format.ts'
-import { coalesce } from '#telemetry/node/process-meter.ts'
+import { shareFreshRead } from '#lib/fresh-read.ts'
 import { Acceptor } from './acceptor.ts'
 import { unlessClosed } from '#io/channel.ts'
 import type { LiveSettings, PrimaryMethods, WorkerMethods } from './protocol.ts'
@@ -77,7 +77,7 @@ class Primary {
   readonly #subscribers = new Set<Worker>()
   /** For each worker, the functions that give up the filter calls which wait for it. */
   readonly #relayed = new Map<Worker, Set<() => void>>()
-  readonly #gather = coalesce(() => this.#askAll(GATHER_MS, (worker) => this.#requestReport(worker)))
+  readonly #gather = shareFreshRead(() => this.#askAll(GATHER_MS, (worker) => this.#requestReport(worker)))
   #values: GatewayValues & { readonly control?: string }
   #settings: LiveSettings = { members: { replica: [], master: [] } }
   #access: Access | undefined

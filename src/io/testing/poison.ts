@@ -1,0 +1,13 @@
+/** Catches a handler that keeps a borrowed message. */
+const POISON_BYTE = 0xdb
+
+/**
+ * Wraps a handler so that each message is overwritten after the handler returns. Transports without a
+ * reusable buffer use it, so that tests catch a handler that retains a borrowed message.
+ */
+export function poisonAfterUse(handler: (message: Uint8Array) => void): (message: Uint8Array) => void {
+  return (message) => {
+    handler(message)
+    message.fill(POISON_BYTE)
+  }
+}
