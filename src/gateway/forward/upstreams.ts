@@ -152,7 +152,8 @@ export class Upstream {
       : this.#call(method, params, { ...limits, mayStream }))
     if (response === undefined) return 'no response'
     if (response.errorKind === 'unsupported') {
-      info.unknownMethods.add(method)
+      // A server may refuse only these parameters, such as one tracer. That must not cost other callers the method.
+      if ((await this.#call(method, [], limits))?.errorKind === 'unsupported') info.unknownMethods.add(method)
       return 'lacks the method'
     }
     // A pruned node returns null too, so null does not prove that an object is absent.

@@ -324,6 +324,21 @@ test('a call that no node can serve goes to the first capable upstream, and the 
   assert.deepEqual((await stage.post(rpc('eth_getBalance', ['0x1', 'pending']))).json.error, pruned.error)
 })
 
+test("an upstream is spared a method that it lacks, but not one that it refuses only for one caller's parameters", async () => {
+  const refusal = { error: { code: -32603, message: 'unimplemented' } }
+  const lacking = mock.fn<StubHandler>(() => refusal)
+  await using stage = await openHarness({
+    replicas: [cannot],
+    upstream: [
+      ofChain('0x539', lacking),
+      ofChain('0x539', (_, [address]) => (address === '0x2' ? refusal : { result: 'old' })),
+    ],
+  })
+  assert.ok((await stage.post(rpc('eth_getBalance', ['0x2', '0x7']))).json.error)
+  lacking.mock.resetCalls()
+  assert.deepEqual([(await stage.post(OLD_BALANCE)).json.result, lacking.mock.callCount()], ['old', 0])
+})
+
 test('a forwarded response that is dropped under memory pressure is a retryable error, and no upstream is queried', async () => {
   let isShort = false
   const respond = mock.fn(() => ({ result: 'old' }))
