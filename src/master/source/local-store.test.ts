@@ -23,6 +23,9 @@ async function countsFor(behaviour: {
   readonly free?: number
   readonly hasFallback?: boolean
   readonly isFromGenesis?: boolean
+  /** Keeps the store from being filled. */
+  readonly problem?: string
+  readonly onCondition?: (isActive: boolean) => void
 }) {
   await using scope = openScope('test')
   const clock = createVirtualClock()
@@ -40,7 +43,11 @@ async function countsFor(behaviour: {
       if (behaviour.error) throw behaviour.error
       const status = { isOpen: true, isCaughtUp: true, isHalted: behaviour.isHalted ?? false, filled: 1 }
       return {
-        poll: () => ({ ...status, progress: behaviour.isProgressing ? clock.nowMs() : 7 }),
+        poll: () => ({
+          ...status,
+          problem: behaviour.problem,
+          progress: behaviour.isProgressing ? clock.nowMs() : 7,
+        }),
         async stop() {
           if (behaviour.isBlocked) await aborted(scope.signal)
           counts.stops++
@@ -48,10 +55,12 @@ async function countsFor(behaviour: {
       }
     },
   }
-  const obstacle = behaviour.isBehind ? { obstacle: 'distant', reason: 'it lacks blocks' } : undefined
+  const obstacle = behaviour.isBehind
+    ? { obstacle: behaviour.problem ? 'unproven' : 'distant', reason: 'it lacks blocks' }
+    : undefined
   const deps = {
     executor: { request: async () => obstacle },
-    conditions: { set() {} },
+    conditions: { set: (_: string, isActive: boolean) => behaviour.onCondition?.(isActive) },
     metrics: createMasterMetrics(createMeterRegistry()),
     isDevNode: false,
     onSwitch() {},
@@ -83,6 +92,24 @@ test('LocalStore leaves a store running that is slow, or that has nothing to do'
       stops: 0,
       removals: 0,
     })
+})
+
+test('LocalStore reports a missing source of state only if the master cannot do without the store', async () => {
+  for (const [problem, hasFallback, isReported] of [
+    ['state-sync/no-source', true, false],
+    ['state-sync/no-source', false, true],
+    ['state-sync/stalled', true, true],
+  ] as const) {
+    const seen = new Set<boolean>()
+    await countsFor({
+      isBehind: true,
+      isProgressing: true,
+      problem,
+      hasFallback,
+      onCondition: (is) => seen.add(is),
+    })
+    assert.deepEqual([...seen], [isReported], problem)
+  }
 })
 
 test('LocalStore never starts beside a blocked thread, and ends the master only if that has no fallback', async () => {

@@ -294,7 +294,9 @@ export class LocalStore {
         throw new Fault('master/local-store', 'the store has stopped following the feed')
       const lag = behindMs > BEHIND_MS_MAX ? this.#reason : undefined
       const reason = this.#phase === 'filling' || problem === 'store/damaged' ? problem : lag
-      deps.conditions.set('master/local-store', reason !== undefined, reason ? { reason } : {})
+      // The replicas report that themselves, with the remedy, and it may last for months.
+      const isAwaited = reason === 'state-sync/no-source' && !this.isRequired()
+      deps.conditions.set('master/local-store', reason !== undefined && !isAwaited, reason ? { reason } : {})
     }
   }
 
