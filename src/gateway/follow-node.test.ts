@@ -241,3 +241,28 @@ test('a node that has forked below the finalized block holds up no call', async 
     assert.deepEqual([json.error, ms < 50], [retryError('no_master'), true], call.method)
   }
 })
+
+test('a node on an invalid branch serves until the feed has another block at that height', async () => {
+  const [invalid, valid] = ['0xbad', '0x1'].map(
+    (result): StubHandler =>
+      () => ({ result }),
+  )
+  await using stage = await openHarness({
+    replicas: [{ respond: () => undefined }],
+    masters: [invalid as StubHandler, valid as StubHandler],
+  })
+  const [first, second] = stage.masters as [StubMaster, StubMaster]
+  const report = async (head: number, fork: number) => {
+    const chain = chainAt(110, { fork, veto: 'disproved', provenNumber: 105 })
+    first.client = { ...first.client, number: 110, chain }
+    second.client = { ...second.client, number: head }
+    stage.replicas[0]?.apply((first.head = headAt(head - 100)))
+    await stage.clock.advance(1_000)
+    return (await stage.post(rpc('txpool_status'))).json.result
+  }
+  assert.equal(await report(105, 106), '0xbad', "the master's rules may be what is wrong")
+  assert.equal(await report(106, Infinity), '0xbad', 'another master has proven its block')
+  assert.equal(await report(107, 106), '0x1')
+  await stage.clock.advance(20_000)
+  assert.equal((await stage.post(rpc('eth_syncing'))).json.result, false)
+})

@@ -1,4 +1,5 @@
 /** Reads the statuses of replicas and masters: whether a member is responsive, and which blocks exist. */
+import { hasBlock } from '#chain/block/client-chain.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { feedPositionOf } from '#gateway/head/leases/messages.ts'
 import { STATUS_TIMEOUT_MS } from '#gateway/head/machine/liveness.ts'
@@ -15,12 +16,17 @@ export function clientOf(link: Link | undefined): ClientStatus | undefined {
 }
 
 /**
- * Returns true if a master's node is on a branch that the served head can never follow. A dev node is exempt, because
- * its users may revert any block, and it then serves reads at its own head.
+ * Returns true if a master's node is on a branch that the served head can never follow: one that forks below the
+ * finalized block, or an invalid one that the feed has passed by. A dev node is exempt, because its users may revert
+ * any block, and it then serves reads at its own head.
  */
 export function hasForked(link: Link): boolean {
-  const { conditions } = link.lastStatus()?.status ?? {}
-  return conditions?.includes('master/reorg-too-deep') === true && !link.member.isDevNode
+  const status = link.lastStatus()?.status
+  if (status?.kind !== 'masterStatus' || link.member.isDevNode) return false
+  if (status.conditions?.includes('master/reorg-too-deep')) return true
+  const [{ chain, number }, decided] = [status.client, status.head?.head]
+  if (chain?.veto !== 'disproved' || decided === undefined) return false
+  return decided.number > chain.provenNumber && decided.number <= number && hasBlock(chain, decided) !== true
 }
 
 /**
