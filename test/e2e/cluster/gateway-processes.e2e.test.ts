@@ -349,7 +349,9 @@ test('a worker is replaced while the TLS key is invalid', async () => {
   await gateway.start()
   await using _ = { [Symbol.asyncDispose]: async () => void (await gateway.kill('SIGINT')) }
   const started = async () =>
-    (await workersAt(`http://127.0.0.1:${port}`)).flatMap(({ pid, state }) => (state === 'unready' ? pid : []))
+    (await workersAt(`http://127.0.0.1:${port}`)).flatMap(({ pid, state }) =>
+      state === 'unready' ? pid : [],
+    )
   const [killed = assert.fail()] = await started()
   writeFileSync(join(dir.path, 'key'), 'invalid')
   process.kill(killed, 'SIGKILL')
