@@ -44,6 +44,8 @@ gateway: { upstreams: ["\${ARCHIVE}"] }
 dashboard: { dashboardTokenFile: token }
 snapshots: { url: s3://backups/eu, every: 6h }
 `
+const ENODE =
+  '"enode://79be667ef9dcbbac55a06295ce870b07029bfcdb2dce28d959f2815b16f81798483ada7726a3c4655da4fbfc0e1108a8fd17b448a68554199c47d08ffb10d4b8@10.0.0.1:30303"'
 const commands = await loadCommands(registry)
 const read = (text: string, environment: Environment = { ARCHIVE: 'https://archive.example/key' }) =>
   parseClusterFile(text, { path: '/etc/drover/drover.yaml', environment })
@@ -284,11 +286,35 @@ test('each kind of mistake is reported with its line, whichever machine it conce
     [/$/, 'join: [a:1]', /^15: join follows from machines/],
     ['upstreams:', 'httpsCert: a, upstreams:', /^12: httpsCert requires httpsKey$/],
     ['upstreams:', 'maxLag: soon, upstreams:', /^12: maxLag must be/],
+    ['upstreams:', 'group: a b, upstreams:', /^12: group must consist of/],
+    ['upstreams:', 'controlPort: 8670, upstreams:', /^12: controlPort requires controlTokenFile$/],
+    ['stateHistory: 256', 'masters: [nowhere]', /^11: masters: /],
+    ['stateHistory: 256', 'stateFrom: ["http://a:1"]', /^11: stateFrom: .* is a URL/],
+    ['advertise:', 'serve: index, trie: true, advertise:', /^8: trie cannot be used with serve index/],
+    [
+      'stateHistory: 256',
+      `state: on-demand, stateSyncEnode: [${ENODE}]`,
+      /^11: stateSyncEnode requires state sync/,
+    ],
+    [
+      'client: geth.ipc',
+      `client: geth.ipc, stateSyncEnode: [${ENODE}]`,
+      /^10: stateSyncEnode requires state sync/,
+    ],
     ['dashboardTokenFile: token', 'host: 0.0.0.0', /^13: a dashboard that other machines can reach needs/],
     ['gateway, dashboard]', 'dashboard]', /^6: the dashboard on a cannot reach/],
     ['s3://backups/eu', 'gs://backups', /^14: snapshots\.url must be/],
   ]
   for (const [from, to, expected] of cases) assert.match(mistakesIn(FILE.replace(from, () => to)), expected)
+  const ownRules = FILE.replace('mainnet', './a.json').replace(
+    /kafka: .*]/,
+    'embedded: a, trimSecretFile: trim',
+  )
+  assert.equal(mistakesIn(ownRules), '')
+  assert.match(
+    mistakesIn(ownRules.replace('geth.ipc', 'geth.ipc, genesis: a.json')),
+    /^10: genesis has the chain's/,
+  )
   assert.match(
     mistakesIn(FILE.replace('256', 'x').replace('6h', 'y')),
     /^the cluster file has 2 mistakes:\n11: .*\n14: /,
@@ -579,6 +605,8 @@ test('after any rejected edit, services and commands use the last accepted file,
     writeFileSync(path, `${good}${mistake}\n`)
     assert.equal(await textFor('run'), good, mistake)
   }
+  writeFileSync(path, `${good.replace('mainnet', './short')}datadir: .\n`)
+  assert.equal(await textFor('run'), good, 'a chain file that is not JSON')
   writeFileSync(path, `${good}datadir: .\n`)
   assert.notEqual(await textFor('run'), good)
 })

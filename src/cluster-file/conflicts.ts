@@ -1,7 +1,9 @@
 /** Checks the derived options of all processes: each process's own, and those that must differ between processes. */
 import { type FileOption, type FileOptions, resolveOptions } from '#options/parse.ts'
 import { checkProcesses } from '#options/roles/gateway-workers.ts'
-import { parseEnode } from '#devp2p/enode.ts'
+import { parseGroupName } from '#options/roles/control.ts'
+import { checkEnodes, checkServeMode } from '#options/roles/replica.ts'
+import { checkLinkAddress } from '#runtime/members.ts'
 import { checkRetention } from '#feed/server/retention.ts'
 import { checkForwardLists } from '#gateway/forward/policy.ts'
 import { MAX_LAG_FORMS, parseMaxLag } from '#gateway/group/freshness.ts'
@@ -83,6 +85,17 @@ function checkProcess(process: Process, report: Report): void {
     report(at('advertise'), `${role}.advertise must be a HOST or HOST:PORT that others can reach`)
   for (const [flag, needed] of NEEDS)
     if (options[flag] && !options[needed]) report(at(flag), `${keyOf(flag)} requires ${keyOf(needed)}`)
+  if (
+    options['control-port'] &&
+    !options['control-token-file'] &&
+    (options['secret'] ?? options['secret-file'])
+  )
+    report(at('control-port'), 'controlPort requires controlTokenFile')
+  if (role === 'master' && options['genesis'] && /[/\\]/.test(topology.chain))
+    report(
+      at('genesis'),
+      "genesis has the chain's rules already: set chain to the chain ID instead of a file",
+    )
   if (host.name !== undefined && role === 'master') {
     const masters = topology.hosts.filter(({ roles }) => roles.includes('master')).length
     if (!options['client'])
@@ -131,12 +144,14 @@ function checksOf({ role, options }: Process): Record<string, () => unknown> {
       [values.acceptHistoryLoss ? 'retention-size' : 'accept-history-loss']: () => checkRetention(values),
     }
   }
-  if (role === 'master')
-    return { 'state-sync-enode': () => valuesOf(PROCESS_OPTIONS.master).stateSyncEnodes.map(parseEnode) }
+  if (role === 'master') return { 'state-sync-enode': () => checkEnodes(valuesOf(PROCESS_OPTIONS.master)) }
   if (role === 'replica') {
     const values = valuesOf(PROCESS_OPTIONS.replica)
     return {
-      'state-sync-enode': () => values.stateSyncEnodes.map(parseEnode),
+      'state-sync-enode': () => checkEnodes(values),
+      serve: () => checkServeMode(values),
+      masters: () => values.masters.map((address) => checkLinkAddress(address, '--masters')),
+      'state-from': () => values.stateFrom.map((address) => checkLinkAddress(address, '--state-from')),
       'trusted-proxies': () => checkProxies(values),
     }
   }
@@ -154,6 +169,7 @@ function checksOf({ role, options }: Process): Record<string, () => unknown> {
     costs: () => parseCosts(values.costs, values.forwardMethods),
     [values.consistency === 'session' ? 'consistency' : 'max-memory']: () => checkProcesses(values),
     'trusted-proxies': () => checkProxies(values),
+    group: () => parseGroupName(values.group),
     'cors-origins': () => parseCorsOrigins(values),
   }
 }

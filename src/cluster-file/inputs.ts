@@ -11,10 +11,16 @@ import { type Machine, mistakesFault } from './cluster-file.ts'
 import { type ClusterContext, requireMachine } from './machine.ts'
 import type { Process } from './processes.ts'
 import { whyUnwritable } from '#io/node/disk/permissions.ts'
+import { readChainId } from '#runtime/expected-chain.ts'
 import { readChainConfig } from '#runtime/genesis-file.ts'
 
 /** The files that a process reads at its start. */
 const INPUT_FILES = /^(.*-(file|cert|key|ca)|genesis|engine-jwt|keys)$/
+/** The options that may name a file with the chain's rules, and their readers. */
+const RULES = {
+  genesis: (genesisPath: string) => readChainConfig({ genesisPath }),
+  chain: readChainId,
+}
 /** The options that name what a role writes, where that is not just its `datadir`. */
 const OUTPUTS: Partial<Record<Process['role'], readonly string[]>> = {
   gateway: ['control-datadir', 'control-cache-dir', 'audit-log'],
@@ -65,7 +71,7 @@ export function outputsOf({ role, options }: Pick<Process, 'role' | 'options'>) 
 }
 
 /**
- * Checks the directories and the genesis of a file that would replace an accepted one. At a first start, only the role
+ * Checks the directories and the chain's rules of a file that would replace an accepted one. At a first start, only the role
  * that needs them fails.
  *
  * @throws Fault options/config-file
@@ -76,13 +82,14 @@ export function checkReplacement(processes: readonly Pick<Process, 'role' | 'opt
     const error = whyUnwritable(path, { contents: 'none' })
     if (error !== undefined) mistakes.add(`${source}: cannot write to ${path}: ${error}`)
   }
-  for (const { text, source } of new Set(processes.flatMap(({ options }) => options['genesis'] ?? [])))
-    try {
-      readChainConfig({ genesisPath: process.env[environmentName('genesis')] ?? text })
-    } catch (error) {
-      if (!(error instanceof Fault)) throw error
-      mistakes.add(`${source}: ${error.message}`)
-    }
+  for (const [flag, read] of Object.entries(RULES))
+    for (const { text, source } of new Set(processes.flatMap(({ options }) => options[flag] ?? [])))
+      try {
+        read(process.env[environmentName(flag)] ?? text)
+      } catch (error) {
+        if (!(error instanceof Fault)) throw error
+        mistakes.add(`${source}: ${error.message}`)
+      }
   if (mistakes.size > 0) throw mistakesFault([...mistakes])
 }
 

@@ -57,7 +57,10 @@ for (const spec of Object.values<OptionSpec>(roleOptions))
     const text =
       EXAMPLES[spec.flag] ?? spec.choices?.findLast((one) => one !== spec.default) ?? EXAMPLES[spec.type]
     const args = [spec.type === 'switch' ? `--${spec.flag}` : `--${spec.flag}=${text}`]
-    const file = await write(args, { genesisPath: 'genesis.json' })
+    const file = await write(
+      args,
+      spec === roleOptions.stateSyncEnodes ? {} : { genesisPath: 'genesis.json' },
+    )
     const roles = ROLES.filter((role) =>
       Object.values({ ...PROCESS_OPTIONS[role], ...logOptions }).some(({ flag }) => flag === spec.flag),
     )

@@ -1,11 +1,14 @@
-/** Options of a replica process. */
+/** Options of a replica process, and the checks that it shares with the cluster file. */
+import { parseEnode } from '#devp2p/enode.ts'
+import { Fault } from '#lib/fault.ts'
+import type { OptionValues } from '#lib/options.ts'
 import { feedOptions } from '#runtime/feed.ts'
 import { logOptions } from '#runtime/logging.ts'
 import { traceOptions } from '#runtime/traces.ts'
 import { listenOptionsOf } from '#net/options.ts'
 import { backfillOptions } from '#replica/sync/backfill/options.ts'
 import { replicaOptions } from '#replica/rpc/options.ts'
-import { stateSyncOptions } from '#replica/state-sync/options.ts'
+import { type StateSyncOptions, stateSyncOptions, syncsFromNode } from '#replica/state-sync/options.ts'
 import { gossipOptions } from '#gossip/options.ts'
 import { baseOptions } from '#snapshot/options.ts'
 
@@ -20,4 +23,25 @@ export const replicaCommandOptions = {
   ...traceOptions,
   ...feedOptions,
   ...logOptions,
+}
+
+/** Rejects options that need data that the `--serve` mode does not store. @throws Fault options/invalid */
+export function checkServeMode(values: OptionValues<typeof replicaCommandOptions>): void {
+  const { serve: holds, trie, stateMode, stateFrom } = values
+  if (holds !== 'index') return
+  const conflicts = {
+    trie,
+    [`state ${stateMode}`]: syncsFromNode(values),
+    'state-from': stateFrom.length > 0,
+  }
+  const [flag] = Object.entries(conflicts).find(([, isSet]) => isSet) ?? []
+  if (flag !== undefined)
+    throw new Fault('options/invalid', `--${flag} cannot be used with --serve ${holds}: remove one of them`)
+}
+
+/** Checks the enodes of a replica, or of a master's local store. @throws Fault options/invalid, peer/address */
+export function checkEnodes(values: Pick<StateSyncOptions, 'stateMode' | 'stateSyncEnodes'>): void {
+  if (values.stateSyncEnodes.length > 0 && !syncsFromNode(values))
+    throw new Fault('options/invalid', '--state-sync-enode requires --state sync or from-node')
+  for (const enode of values.stateSyncEnodes) parseEnode(enode)
 }

@@ -28,12 +28,12 @@ import { readShared, SHARED_MEMORY_BYTES, shareMemory } from '#io/node/memory/sh
 import { lowerPriority, V8_HELPERS } from '#io/node/thread/priority.ts'
 import { sampleIntervalMs } from '#io/memory-guard.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
-import { type StateSyncOptions, syncsFromNode } from '#replica/state-sync/options.ts'
+import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import { lockLocalChunks, locationKind, usesSnapshots } from '#service/snapshot/locations.ts'
 import { GOSSIP_LOCATION } from '#snapshot/options.ts'
 import { createSharedStatus, describeReplica, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import { clientVersionOf } from '#rpc/dialect/geth-version.ts'
-import { replicaCommandOptions } from '#options/roles/replica.ts'
+import { checkServeMode, replicaCommandOptions } from '#options/roles/replica.ts'
 import type { Invocation } from '#cluster-file/machine.ts'
 import { exitOnDamage } from '#service/repair/open-refillable.ts'
 import { startRepair } from '#service/repair/repair.ts'
@@ -56,7 +56,7 @@ export async function runReplica({
 }: Invocation<typeof replicaCommandOptions>): Promise<void> {
   const isUnlisted = given.serve === 'none'
   const values = { ...given, serve: isUnlisted ? 'all' : given.serve, id: await resolveId('replica', given) }
-  checkServeMode(values)
+  checkServeMode(given)
   const sharedStatus = new SharedArrayBuffer(SHARED_STATUS_BYTES)
   const runtime = createRuntime(values.id, values)
   const { log, scope } = runtime
@@ -139,20 +139,6 @@ export async function runReplica({
     return { address: port.address }
   }
   await runService(runtime, start, { stopMs: STOP_MS })
-}
-
-/** Rejects options that need data that the `--serve` mode does not store. @throws Fault options/invalid */
-function checkServeMode(values: ReplicaOptions & StateSyncOptions): void {
-  const { serve: holds, trie, stateMode, stateFrom } = values
-  if (holds !== 'index') return
-  const conflicts = {
-    trie,
-    [`state ${stateMode}`]: syncsFromNode(values),
-    'state-from': stateFrom.length > 0,
-  }
-  const [flag] = Object.entries(conflicts).find(([, isSet]) => isSet) ?? []
-  if (flag !== undefined)
-    throw new Fault('options/invalid', `--${flag} cannot be used with --serve ${holds}: remove one of them`)
 }
 
 /**

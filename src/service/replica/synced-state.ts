@@ -13,7 +13,7 @@ import { type KeyValue, reading } from '#io/storage/key-value.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { VerifiedDump } from '#replica/state-sync/import/import-source.ts'
 import { type StateSyncOptions, syncsFromNode } from '#replica/state-sync/options.ts'
-import { parseEnode } from '#devp2p/enode.ts'
+import { checkEnodes } from '#options/roles/replica.ts'
 import { readSyncMarker } from '#store/base-state/sync-marker.ts'
 
 type DataDirOptions = Pick<ReplicaOptions, 'dataPath'>
@@ -69,9 +69,7 @@ export function verifiedDump(options: DataDirOptions): VerifiedDump {
 export function isStateSyncEnabled(options: StateSyncOptions & ReplicaOptions): boolean {
   const { stateMode, stateSyncEnodes, stateFrom, masters } = options
   const usesNode = syncsFromNode(options)
-  if (stateSyncEnodes.length > 0 && !usesNode)
-    throw new Fault('options/invalid', '--state-sync-enode requires --state sync or from-node')
-  for (const enode of stateSyncEnodes) parseEnode(enode)
+  checkEnodes(options)
   if (usesNode && stateSyncEnodes.length === 0 && masters.length === 0)
     throw new Fault(
       'options/invalid',
