@@ -6,7 +6,7 @@
 import { concatBytes, utf8 } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { HttpClient, HttpServer } from '#io/net/http.ts'
-import type { ExchangeRequest, HttpExchange } from '#io/testing/http-exchange.ts'
+import type { ExchangeRequest, HttpExchange } from '#io/testing/exchange.ts'
 import type { Incarnation } from '#sim/world/incarnation.ts'
 import { sendResponse, type ActiveResponse } from './http-response.ts'
 import { type ResponseReader, HEAD_BYTES, type Message, readResponse } from './http-message.ts'

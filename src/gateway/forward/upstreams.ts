@@ -151,17 +151,19 @@ export class Upstream {
       ? this.#accountInfo(params, limits)
       : this.#call(method, params, { ...limits, mayStream }))
     if (response === undefined) return 'no response'
-    if (response.errorKind === 'unsupported') {
-      // A server may refuse only these parameters, such as one tracer. That must not cost other callers the method.
-      if ((await this.#call(method, [], limits))?.errorKind === 'unsupported') info.unknownMethods.add(method)
-      return 'lacks the method'
-    }
+    if (response.errorKind === 'unsupported') return this.#noteRefusal(method, info, limits)
     // A pruned node returns null too, so null does not prove that an object is absent.
     const isAbsent = response.json === 'null' || (response.json === '"0x"' && hasTrait(method, 'raw'))
     if (isMissingData(response.errorKind) || isAbsent) return 'lacks the data'
     if (at && (await this.#check(at, limits, place))) return 'lacks the served head'
     if (from === undefined) return response
     return (await this.endpoint.withHead({ method, params, from }, response, limits)) ?? 'no response'
+  }
+
+  /** A server may have refused only a call's parameters, such as one tracer. That must not cost other callers the method. */
+  async #noteRefusal(method: string, info: UpstreamInfo, limits: CallLimits): Promise<Failure> {
+    if ((await this.#call(method, [], limits))?.errorKind === 'unsupported') info.unknownMethods.add(method)
+    return 'lacks the method'
   }
 
   async #call(

@@ -12,7 +12,7 @@ import {
   type HttpUpgrade,
   offersUpgrade,
 } from './http.ts'
-import type { ExchangeRequest, HttpExchange } from '#io/testing/http-exchange.ts'
+import type { ExchangeRequest, HttpExchange } from '#io/testing/exchange.ts'
 import type { SocketOwner, UpgradedSocket } from './upgraded-socket.ts'
 
 /** A server and a client, in real or simulated time. */

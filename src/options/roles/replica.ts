@@ -26,7 +26,9 @@ export const replicaCommandOptions = {
 }
 
 /** Rejects options that need data that the `--serve` mode does not store. @throws Fault options/invalid */
-export function checkServeMode(values: OptionValues<typeof replicaCommandOptions>): void {
+export function checkServeMode(
+  values: Pick<OptionValues<typeof replicaCommandOptions>, 'serve' | 'trie' | 'stateMode' | 'stateFrom'>,
+): void {
   const { serve: holds, trie, stateMode, stateFrom } = values
   if (holds !== 'index') return
   const conflicts = {

@@ -1,8 +1,10 @@
 /** Promise P9 under faults, with real processes: callers are served while only a gateway, a master and geth run. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { keccak256 } from 'viem'
 import { startProxy } from '#test/e2e/geth/dishonest/proxy.ts'
 import { LIES, PAYER, startWorld } from '#test/e2e/geth/dishonest/world.ts'
+import { Wallet } from '#test/e2e/geth/wallet.ts'
 import { startCluster } from '#test/support/cluster.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
@@ -75,8 +77,16 @@ test(
         method,
       )
 
+    const raw = await new Wallet('double').sign({ to: PAYER })
+    const sending = result(gateway.url, 'eth_sendRawTransactionSync', [raw, 60_000])
+    await waitFor('the transaction at the node', WAIT_MS, async () =>
+      (await result(client, 'eth_getTransactionByHash', [keccak256(raw)])) ? true : undefined,
+    )
+    await net.produce({ txs: [raw] })
+    assert.deepEqual(await sending, await result(client, 'eth_getTransactionReceipt', [keccak256(raw)]))
+
     await Promise.all([feed, ...others].map((process) => process.start()))
-    assert.equal(await served(gateway.url, 3, 'replica'), 3)
+    assert.equal(await served(gateway.url, 4, 'replica'), 4)
   },
 )
 
