@@ -1,4 +1,5 @@
 /** Reads the statuses of replicas and masters: whether a member is responsive, and which blocks exist. */
+import { hasBlock } from '#chain/block/client-chain.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { feedPositionOf } from '#gateway/head/leases/messages.ts'
 import { STATUS_TIMEOUT_MS } from '#gateway/head/machine/liveness.ts'
@@ -15,13 +16,30 @@ export function clientOf(link: Link | undefined): ClientStatus | undefined {
 }
 
 /**
+ * Returns true if a master's node is on a branch that the served head can never follow: one that forks below the
+ * finalized block, or an invalid one that the feed has passed by. A dev node is exempt, because its users may revert
+ * any block, and it then serves reads at its own head.
+ */
+export function hasForked(link: Link): boolean {
+  const status = link.lastStatus()?.status
+  if (status?.kind !== 'masterStatus' || link.member.isDevNode) return false
+  if (status.conditions?.includes('master/reorg-too-deep')) return true
+  const [{ chain, number }, decided] = [status.client, status.head?.head]
+  if (chain?.veto !== 'disproved' || decided === undefined) return false
+  return decided.number > chain.provenNumber && decided.number <= number && hasBlock(chain, decided) !== true
+}
+
+/**
  * Returns the highest block of the nodes, or undefined without a master. A stalled master or node may
- * have missed a reorg to a shorter branch, so its block counts only while no other has the served head.
+ * have missed a reorg to a shorter branch, so its block counts only while no other has the served head. The same
+ * holds for a node that has forked.
  */
 export function highestAtClients(members: readonly Link[], served: number, clock: Clock): number | undefined {
   const numbersOf = (links: readonly Link[]): number[] =>
     links.flatMap((link) => clientOf(link)?.number ?? [])
-  const current = members.filter((link) => clientOf(link)?.state === 'connected' && isResponsive(link, clock))
+  const current = members.filter(
+    (link) => clientOf(link)?.state === 'connected' && isResponsive(link, clock) && !hasForked(link),
+  )
   const numbers = numbersOf(numbersOf(current).some((number) => number >= served) ? current : members)
   return numbers.length === 0 ? undefined : Math.max(...numbers)
 }

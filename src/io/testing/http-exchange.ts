@@ -1,7 +1,7 @@
 /** The HttpExchange implementation on node:http, for tests against a real server. */
 import { request } from 'node:http'
 import type { Readable } from 'node:stream'
-import type { ExchangeRequest, HttpExchange } from '#io/net/http-exchange.ts'
+import type { ExchangeRequest, HttpExchange } from './exchange.ts'
 
 export function openExchange(port: number, options: ExchangeRequest): Promise<HttpExchange> {
   const { method = 'GET', target = '/', headers = {} } = options
