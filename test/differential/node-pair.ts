@@ -24,6 +24,7 @@ const RETRIES_MAX = 100
 /** Differences in a result, or in the state root that geth's error for a proof at `pending` names. */
 const OF_PENDING_BLOCK = /^result.*, got (?!nothing)|"missing trie node .*, got "missing trie node /
 const HEAD: Request = { method: 'eth_getBlockByNumber', params: ['latest', false] }
+const PENDING: Request = { method: 'eth_getBlockByNumber', params: ['pending', false] }
 
 export interface NodePair {
   compare(request: Request, by: By): Promise<Outcome>
@@ -111,22 +112,24 @@ export function createNodePair(
       await sleep(RETRY_DELAY_MS)
     }
   }
-  const heads = async (): Promise<string> => {
+  /** Identifies the blocks that a request may read. The result is empty if the heads differ. */
+  const heads = async (text: string): Promise<string> => {
     const texts = await Promise.all(Object.values(endpoints).map((each) => each.send(requestText(HEAD))))
     const hashes = new Set(
       texts.map((text) => (JSON.parse(text) as { result?: { hash: string } }).result?.hash),
     )
-    return hashes.size === 1 ? String([...hashes][0]) : ''
+    const pending = text.includes('"pending"') ? await endpoints.geth.send(requestText(PENDING)) : ''
+    return hashes.size === 1 ? `${[...hashes][0]}${pending}` : ''
   }
-  /** Even on a chain that stands still, geth rebuilds its pending block with a new timestamp. */
+  /** Even on a chain that stands still, geth rebuilds its pending block with a new timestamp every 2 s. */
   const mayRepeat = (text: string, { what }: { readonly what: string }): boolean =>
     attached === undefined || (text.includes('"pending"') && OF_PENDING_BLOCK.test(what))
   const steady = async (requests: readonly Request[], text: string, by: By): Promise<Outcome> => {
     let outcome = await once(requests, text, by)
     for (let tries = 1; outcome.kind === 'different' && mayRepeat(text, outcome) && tries < TRIES; tries++) {
-      const before = await heads()
+      const before = await heads(text)
       outcome = await once(requests, text, by)
-      if (before !== '' && before === (await heads())) break
+      if (before !== '' && before === (await heads(text))) break
     }
     return outcome
   }
