@@ -27,7 +27,7 @@ export type { RpcReply }
 
 /** Replaces geth's response if there was none. */
 export const NO_RESPONSE: RpcReply = { error: { message: 'no response within a minute' } }
-const TOO_LONG = /^(execution aborted \(timeout|request timed out|no response within a minute)/
+const TOO_LONG = /^(execution (aborted \()?timeout|request timed out|no response within a minute)/
 
 const INVALID_ACCOUNT =
   /^invalid argument 0: .*( in state override for |BlockStateCalls(\.(nonce|code|balance|state|move)| of type override\.OverrideAccount)|has length \d+, want)/

@@ -58,6 +58,11 @@ test('judge tells differences from refusals, known differences and replies that 
     ['eth_getTransactionReceipt', { result: {} }, { result: null }, 'different'],
     ['eth_call', one, error(-32005, 'too many requests, try again'), 'refused'],
     ['eth_call', one, error(-32002, 'request timed out'), 'refused'],
+    ['debug_traceTransaction', one, error(-32000, 'execution timeout'), 'refused'],
+    ['debug_traceTransaction', error(-32000, 'execution timeout'), one, 'skipped'],
+    ['debug_traceBlockByHash', { result: [one, { error: 'execution timeout' }] }, { result: [] }, 'skipped'],
+    ['debug_traceBlockByHash', { result: [one] }, { result: [{ error: 'execution timeout' }] }, 'skipped'],
+    ['debug_traceBlockByHash', { result: [{ error: 'out of gas' }] }, { result: [one] }, 'different'],
     ['eth_call', one, error(NO_RESPONSE, 'HTTP 502: Bad Gateway'), 'refused'],
     [
       'eth_gasPrice',

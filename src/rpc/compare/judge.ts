@@ -37,7 +37,8 @@ const UNKNOWN_TRACER = /Tracer is not (defined|enabled)|unsupported tracer/
 /** Returns the verdict on a node's and a gateway's replies to one call at the same block. */
 export function judge(call: Call, client: Reply, gateway: Reply): Verdict {
   const theirs = kindOf(client.error)
-  if (theirs !== undefined && TRANSIENT.includes(theirs)) return { kind: 'skipped', reason: CLIENT_FAILED }
+  if ((theirs !== undefined && TRANSIENT.includes(theirs)) || [client, gateway].some(hasTimedOutTrace))
+    return { kind: 'skipped', reason: CLIENT_FAILED }
   const ours = kindOf(gateway.error)
   if (theirs === 'unsupported' && ours === theirs)
     return { kind: 'skipped', reason: 'neither side offers it' }
@@ -79,6 +80,11 @@ export function judgeResults(call: Call, client: Reply, gateway: Reply): Verdict
   if (verdict.kind !== 'different' && !isAboutWording) return verdict
   const difference = firstDifference(client, gateway, isWording)
   return difference === undefined ? { kind: 'same' } : { kind: 'different', ...difference }
+}
+
+/** In a block's trace, geth reports a transaction's timeout inside the result. A gateway may have forwarded it. */
+function hasTimedOutTrace({ result }: Reply): boolean {
+  return Array.isArray(result) && result.some((trace) => trace?.error === 'execution timeout')
 }
 
 function isWording({ path, client, gateway }: Difference): boolean {

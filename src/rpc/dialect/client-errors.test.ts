@@ -77,6 +77,7 @@ const CASES: Readonly<Record<Exclude<ErrorKind, 'reverted'>, readonly (readonly 
   timeout: [
     ['-32002 request timed out', '-32603 Timeout expired', '-32016 Request was canceled'],
     ['execution aborted (timeout = 5s)'],
+    ['execution timeout'],
   ],
   unbounded: [], // only Drover reports it
   tooLarge: [['-32003 response too large', '-32008 Response is too big']],

@@ -114,7 +114,7 @@ function translate(method: string, error: RpcError, params: unknown): RpcError {
     case 'tooLarge':
       return { code: CODE.tooLarge, message }
     case 'timeout':
-      return message.startsWith('execution aborted')
+      return message.startsWith('execution ')
         ? { code: CODE.server, message }
         : { code: CODE.timeout, message: 'request timed out' }
     case 'other':

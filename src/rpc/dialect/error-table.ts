@@ -65,7 +65,7 @@ const SERVER: readonly Row[] = [
   [/^data did not match any variant of untagged enum EthRpcCall/, 'unsupported'], // anvil
   [/^response (too large|is too big)$/i, 'tooLarge', 'response too large'],
   [/^(request timed out|timeout expired)$/i, 'timeout', 'request timed out'],
-  [/^execution aborted \(timeout/, 'timeout'],
+  [/^execution (aborted \()?timeout/, 'timeout'],
   [/^server is busy|^too many requests|^(request )?limit exceeded$/i, 'overloaded'],
   [/^[\w ,/]{0,40}\brate.?(limit|exceeded)/i, 'overloaded'], // proxies
   [/^node is syncing|^syncing$/i, 'unavailable'],
