@@ -106,6 +106,26 @@ test('ResponseCache stores only responses that depend on the head alone', async 
   assert.equal(await stage.askedOf(rpc('eth_getBalance')), 5)
 })
 
+test('ResponseCache neither stores nor shares a trace of the pending block, which changes at one head', async () => {
+  await using stage = await rig(() => ({ result: [] }))
+  const callsAt = (tag: string) => [
+    rpc('trace_block', [tag]),
+    rpc('trace_replayBlockTransactions', [tag, ['trace']]),
+    rpc('trace_call', [{}, ['trace'], tag]),
+    rpc('trace_call', [{}, ['trace'], { blockNumber: tag }]),
+    rpc('trace_callMany', [[], tag]),
+    rpc('trace_filter', [{ fromBlock: '0x68', toBlock: tag }]),
+  ]
+  for (const call of callsAt('latest')) assert.equal(await stage.askedOf(call), 2, JSON.stringify(call))
+  for (const call of callsAt('pending')) {
+    assert.equal(await stage.askedOf(call), 5, JSON.stringify(call))
+    const responses = Promise.all([stage.begin(call), stage.begin(call)])
+    await stage.clock.advance(5)
+    await responses
+    assert.equal(stage.replica.received.length, 7, JSON.stringify(call))
+  }
+})
+
 test('ResponseCache evicts unused entries when it exceeds its size limit', async () => {
   await using stage = await rig(() => ({ result: 'x'.repeat(10_000) }), 70_000)
   await stage.askedOf(rpc('eth_call', ['hot']))

@@ -10,6 +10,7 @@ import type { ForwardItem, ResponseItem } from '#rpc/response.ts'
 import { readBody } from '#rpc/envelope.ts'
 import { CODE } from '#rpc/errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
+import { needOf } from '#rpc/need.ts'
 import type { ReplicaStatus } from '#link/codec/link.ts'
 import { errorCodeIn, hasNullResult } from '#rpc/response-error.ts'
 
@@ -43,7 +44,8 @@ const TRANSIENT: readonly unknown[] = [CODE.limit, CODE.timeout, CODE.internal]
 
 /**
  * Computes the cache key of a body, or returns undefined unless it is a single chain read. Methods that are
- * never forwarded describe the replica itself, so they are excluded.
+ * never forwarded describe the replica itself, so they are excluded. So is a read of the pending block, which
+ * changes while the head stays the same.
  */
 export function keyedCall(body: Uint8Array): KeyedCall | undefined {
   const read = readBody(body)
@@ -52,6 +54,7 @@ export function keyedCall(body: Uint8Array): KeyedCall | undefined {
   const { method, params, idText } = item.call
   const known = methodOf(method)
   if (known?.where !== 'replica' || !known.forwarded || !isExact(params)) return undefined
+  if (needOf(item.call).isPending) return undefined
   return { method, key: `${method} ${JSON.stringify(params)}`, start: `{"jsonrpc":"2.0","id":${idText}` }
 }
 
