@@ -21,8 +21,8 @@ const TRIES = 5
 const TRY_AGAIN = -32_005
 const RETRY_DELAY_MS = 250
 const RETRIES_MAX = 100
-/** Differences in a result, or in the state root that geth's error for a proof at `pending` names. */
-const OF_PENDING_BLOCK = /^result.*, got (?!nothing)|"missing trie node .*, got "missing trie node /
+/** Differences in a result, or in the pending block's state root or hash, which some of geth's errors name. */
+const OF_PENDING_BLOCK = /^result.*, got (?!nothing)|"(missing trie node |header #\[|block #\[).*, got "\1/
 const HEAD: Request = { method: 'eth_getBlockByNumber', params: ['latest', false] }
 const PENDING: Request = { method: 'eth_getBlockByNumber', params: ['pending', false] }
 
