@@ -50,8 +50,8 @@ const STALE_PIVOT_FACTOR = 1.5
 const DUTY_CYCLE_PERCENT = 50
 /** Blocks in one step, after which the master attends to fences and to its peers again. */
 const STEP_BLOCKS_MAX = 128
-/** Where to look for a block that a store has in common with the feed and the node. */
-const ANCESTOR_DEPTHS = [0, 1, 2, 4, 16, 64]
+/** How far to look for a block that a store has in common with the feed and the node. A new trie may have only one. */
+const ANCESTOR_DEPTH_MAX = 64
 const READ_BACK = { intervalMs: 5, pollsMax: 2_000 }
 
 export interface HealerDeps {
@@ -153,8 +153,8 @@ export class Healer {
       if (!hasStore && !WAITS_FOR_STATE.includes(faultCode(error) ?? '')) throw error
       const parent = (await this.#locate(feedHead).catch(ignoreFault))?.parent ?? feedHead
       for (const block of readBack.canonical().toReversed()) {
-        if (block.number >= feedHead.number || !ANCESTOR_DEPTHS.includes(parent.number - block.number))
-          continue
+        if (block.number >= feedHead.number || block.number > parent.number) continue
+        if (parent.number - block.number > ANCESTOR_DEPTH_MAX) break
         const found = await read(block).catch(ignoreFault)
         if (found === undefined) continue
         if (found.head > feedHead.number) return found
