@@ -199,7 +199,9 @@ test('checkStore marks every damaged store of a directory, and no other', async 
   const dataPath = newDirectory(t)
   const stores = await Promise.all(storesIn({ dataPath }).map(fill))
   for (const path of stores.slice(1)) flipBit(path, 'receipts')
-  await assert.rejects(checkStore({ dataPath, freeDiskBytesMin: 0 }), { code: 'store/damaged' })
+  await assert.rejects(checkStore({ dataPath, mapBytes: undefined, freeDiskBytesMin: 0 }), {
+    code: 'store/damaged',
+  })
   assert.deepEqual(stores.map(isMarked), [false, true, true, true])
 })
 
