@@ -88,6 +88,7 @@ function paramsOf(method: Method, subjects: Subjects, form: Form): unknown {
     quantity: quantity(1),
     slot: slot(26),
     stateContext: { blockNumber: number, transactionIndex: -1 },
+    stateFilter: { fromBlock: number, toBlock: tag, address, slots: [slot(26)] },
     text: 'trace',
     traceFilter: { fromBlock: number, toBlock: tag, toAddress: [address] },
     // Parameters of the type `object`, by name.
