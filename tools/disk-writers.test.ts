@@ -47,6 +47,7 @@ const DIRECT = {
     'io/node/disk/readable-file.ts',
     'store/lmdb/data-file.ts',
     'store/lmdb/key-value.ts',
+    'store/lmdb/add-checksums.ts',
     'store/lmdb/page-loader.ts',
   ],
 }

@@ -20,6 +20,7 @@ import type { Logger } from '#io/logger.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import type { Scope } from '#lib/scope.ts'
 import { openRefillable } from '#service/repair/open-refillable.ts'
+import { addChecksums } from '#store/lmdb/add-checksums.ts'
 import { openStore } from '#store/open-store.ts'
 
 const SENDER_THREADS_MAX = 8
@@ -50,6 +51,7 @@ export async function runImport(
   const file = await openReadable(settings.path)
   scope.defer(() => file.close())
   const [path, floorBytes] = [join(settings.dataPath, 'store'), floorOf('blocks', settings)]
+  await addChecksums({ path, floorBytes }, log, stop)
   const kv = openRefillable({ path, mode: 'writer', durable: false, access: 'random', floorBytes })
   scope.defer(() => kv.close())
   const compress = createZstd()

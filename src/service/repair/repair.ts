@@ -30,6 +30,8 @@ import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { createConditions } from '#telemetry/conditions.ts'
 import { ifPossible } from '#io/node/disk/if-possible.ts'
 import type { ScrubThreadData } from './workers/scrub.ts'
+import { floorOf, type FloorOptions } from '#io/storage/disk-floor.ts'
+import { addChecksums } from '#store/lmdb/add-checksums.ts'
 import { waitForTick } from '#io/ticks.ts'
 
 const POLL_INTERVAL_MS = 1_000
@@ -39,7 +41,7 @@ const REPORTED_MS = 30_000
 const SCRUB_DELAY_MS = 20_000
 
 type Directory = { readonly dataPath: string }
-type RepairOptions = Omit<ScrubThreadData, 'stores'> & Pick<ReplicaOptions, 'horizon'>
+type RepairOptions = Omit<ScrubThreadData, 'stores'> & Pick<ReplicaOptions, 'horizon'> & Partial<FloorOptions>
 
 interface RepairDeps extends Pick<Runtime, 'log' | 'clock' | 'meter' | 'scope'> {
   readonly status: SharedStatus
@@ -48,18 +50,22 @@ interface RepairDeps extends Pick<Runtime, 'log' | 'clock' | 'meter' | 'scope'> 
 }
 
 /**
- * Sets damaged stores aside, and watches the directory until the scope closes. Call it before opening a store.
+ * Converts stores without checksums, sets damaged ones aside, and watches the directory until the scope closes.
+ * Await it before opening a store.
  *
- * @throws Fault store/locked
+ * @throws Fault store/locked, store/disk-low
  */
-export function startRepair(options: RepairOptions, deps: RepairDeps): void {
+export async function startRepair(options: RepairOptions, deps: RepairDeps): Promise<void> {
   const directory = { ...options, stores: storesIn(options) }
   for (const path of directory.stores) {
     markIfTruncated(path)
     markIfUnreadable(path)
     markIfCrashing(path)
+    if (repairReason(path, 'damaged') === undefined)
+      await addChecksums({ path, floorBytes: floorOf('blocks', options) }, deps.log, deps.scope.signal)
     setAsideIfDamaged(path)
   }
+  deps.scope.signal.throwIfAborted()
   deps.scope.spawn('watch for damage', (signal) => watch(options, deps, signal))
   deps.scope.spawn('scrub', (signal) => runScrub(directory, deps, signal))
 }

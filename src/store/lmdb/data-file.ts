@@ -82,12 +82,16 @@ export function readAt(file: number, position: number, length: number): Buffer {
 export function checkFormat(path: string, file: number): void {
   const { at, bytes } = SIGNATURE
   if (META_PAGES.every((page) => readAt(file, page + at, bytes.length).equals(bytes))) return
-  const isOfOtherBuild = readAt(file, OTHER_HEADER_BYTES, 4).readUInt32LE() === MAGIC
-  if (!isOfOtherBuild) throw damaged(path, 'its first pages are missing or corrupt')
+  if (!isOfOtherBuild(file)) throw damaged(path, 'its first pages are missing or corrupt')
   const problem = isPatched
-    ? 'has no page checksums, because release 0.1.0 or a process without the native module wrote it: delete that directory to have it filled again'
+    ? 'has no page checksums: start its replica or master, which adds them, or remove that directory'
     : 'has page checksums, but the native module for them has not loaded: run drover doctor to see why'
   throw new Fault('store/schema', `the store in ${path} ${problem}`, { path })
+}
+
+/** Reports whether the file has page checksums while this build has none, or the reverse. */
+export function isOfOtherBuild(file: number): boolean {
+  return readAt(file, OTHER_HEADER_BYTES, 4).readUInt32LE() === MAGIC
 }
 
 /**

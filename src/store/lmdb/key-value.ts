@@ -380,10 +380,7 @@ const skipTimer = (() => true) as unknown as typeof setTimeout
 
 /**
  * Starts a read transaction, which the caller must reset when it is done. lmdb would set a timer for that, and so wake
- * the thread once more for each snapshot. It has no option against it, and gives no handle with which to cancel it.
- *
- * No other code sees the replaced global: the call is synchronous, and each thread has its own. Creating native
- * transactions here instead would be unsafe, because lmdb keeps a pointer to the newest one for its own reads.
+ * the thread once more for each snapshot. It has no option against it, and runs no other code during this call.
  */
 function useWithoutTimer(root: RootDatabase): ReturnType<RootDatabase['useReadTransaction']> {
   const original = globalThis.setTimeout

@@ -6,7 +6,7 @@ import { basename } from 'node:path'
 const BOOT_ID = '/proc/sys/kernel/random/boot_id'
 
 /** Returns the ID of this boot, or undefined if the system has none. */
-function bootId(): string | undefined {
+export function bootId(): string | undefined {
   if (process.platform === 'darwin')
     return execFileSync('/usr/sbin/sysctl', ['-n', 'kern.bootsessionuuid'], { encoding: 'utf8' })
   return existsSync(BOOT_ID) ? readFileSync(BOOT_ID, 'utf8').trim() : undefined
