@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { addressKey, wordKey } from './map-key.ts'
+import '#test/support/wasm.ts'
+import { addressKey, textKey, wordKey } from './map-key.ts'
 
 for (const [what, keyOf, length] of [
   ['an address', addressKey, 20],
@@ -15,3 +16,9 @@ for (const [what, keyOf, length] of [
     }
     assert.equal(keys.size, 1 + 8 * length)
   })
+
+test('textKey keeps long texts apart in keys that V8 hashes by their content', () => {
+  const keys = ['a', 'b', 'a'].map((last) => textKey(`${'0'.repeat(16_384)}${last}`))
+  assert.ok(keys.every(({ length }) => length < 16_384))
+  assert.deepEqual([keys[0] === keys[1], keys[0] === keys[2]], [false, true])
+})

@@ -3,6 +3,19 @@
  * which is several times cheaper to build and hash than hex. The string is built in a single call, because V8
  * would flatten a concatenated string on its first lookup.
  */
+import { toHex, utf8 } from '#lib/bytes.ts'
+import { transientKeccak256 } from '#wasm/keccak.ts'
+
+/** V8 hashes a string of 16,384 characters or more by its length alone. A lower limit also saves memory. */
+const TEXT_CHARACTERS_MAX = 4_096
+
+/**
+ * Returns the map key for JSON text that a caller has chosen, which is its hash if it is long. Otherwise a lookup would
+ * compare it with every key of the same length.
+ */
+export function textKey(json: string): string {
+  return json.length > TEXT_CHARACTERS_MAX ? toHex(transientKeccak256(utf8(json))) : json
+}
 
 /** Returns the map key for the 20 bytes at offset `at`. */
 export function addressKey(b: Uint8Array, at = 0): string {

@@ -26,7 +26,7 @@ import {
 const FINGERPRINTS = 16_384
 /** Longer parameters are sampled at even intervals. */
 const FINGERPRINT_BYTES_MAX = 512
-/** A longer call is neither shared nor cached, because its key would be as long. */
+/** A longer call is neither shared nor cached, because it would have to be parsed for its key. */
 const CALL_BYTES_MAX = 64 * 1024
 
 interface InFlightCall {

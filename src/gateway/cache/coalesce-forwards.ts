@@ -2,6 +2,7 @@
  * Coalesces identical concurrent calls to masters and upstreams. Their responses are unproven, so they are cached
  * only for blocks without trusted rules, where a node serves every call, and only until the head moves.
  */
+import { textKey } from '#chain/codec/map-key.ts'
 import type { Ask, ForwardRequest, ForwardResponse } from '#gateway/forward/master-request.ts'
 import { SingleFlight } from '#link/single-flight.ts'
 import type { CallLimits, Reply } from '#gateway/routing/route-loop.ts'
@@ -30,7 +31,7 @@ export function coalesceForwards(responses: Responses, clock: Clock): (source: s
       // Coalesce only calls that are pinned to a block: a later read of the pool must see later transactions.
       if ((at ?? held) === undefined || call.reportHeadFrom !== undefined || hasTrait(method, 'readsPool'))
         return ask(call, limits)
-      const key = JSON.stringify([method, params, at, call.isTrusted, call.mayStream])
+      const key = textKey(JSON.stringify([method, params, at, call.isTrusted, call.mayStream]))
       if (call.isCacheable && head !== undefined) moveTo(head)
       const cached = call.isCacheable ? responses.get(key) : undefined
       if (cached !== undefined && !('rest' in cached)) {

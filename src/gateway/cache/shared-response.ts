@@ -2,6 +2,7 @@
  * Cache keys and cache entries: decides which calls are identical, and extracts the part of a response that
  * they can share, which is everything but the id.
  */
+import { textKey } from '#chain/codec/map-key.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { type ByteParts, fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
 import type { Link } from '#link/client.ts'
@@ -55,7 +56,11 @@ export function keyedCall(body: Uint8Array): KeyedCall | undefined {
   const known = methodOf(method)
   if (known?.where !== 'replica' || !known.forwarded || !isExact(params)) return undefined
   if (needOf(item.call).isPending) return undefined
-  return { method, key: `${method} ${JSON.stringify(params)}`, start: `{"jsonrpc":"2.0","id":${idText}` }
+  return {
+    method,
+    key: textKey(`${method} ${JSON.stringify(params)}`),
+    start: `{"jsonrpc":"2.0","id":${idText}`,
+  }
 }
 
 /**

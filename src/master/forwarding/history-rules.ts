@@ -5,14 +5,13 @@
  * Nodes report pruned blocks and state with an error, but reth leaves out the logs and receipts that it has pruned.
  * So a result from receipts, and any empty one, counts only if the node's profile says that it has the data.
  */
-import { toHex, utf8 } from '#lib/bytes.ts'
+import { textKey } from '#chain/codec/map-key.ts'
 import { isPlainObject } from '#rpc/decode/go-struct.ts'
 import { classifyError } from '#rpc/dialect/client-errors.ts'
 import type { Need } from '#rpc/need.ts'
 import { CLIENT_TRACERS, PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import { clientTracersOf } from '#rpc/pass-through/tracers.ts'
 import type { Outcome } from '#rpc/revealed-head.ts'
-import { keccak256 } from '#wasm/keccak.ts'
 import { oldestAt } from '#master/profile/profile.ts'
 import { hasTrait, methodOf } from '#rpc/method-table.ts'
 import type { MasterStatusSnapshot } from './status-tracker.ts'
@@ -28,8 +27,6 @@ const EMPTY = /^0x0*$/
 const INTERRUPTED = /timeout|timed out|abort|cancel|interrupt/i
 /** The node may prune for a new head before the master has seen it. */
 const HEAD_LEAD_BLOCKS = 2
-/** V8 hashes only the length of a string of 16,384 characters or more. */
-const KEY_CHARACTERS_MAX = 4_096
 
 /** Returns true for the result of a lookup that has found nothing. */
 export function isAbsent(method: string, result: unknown): boolean {
@@ -108,7 +105,7 @@ export function keyOf({ method, params }: HistoryCall, number?: number): string 
     number !== undefined && only?.by === 'block' && only.field === undefined && !PASS_THROUGH.has(method)
   if (isRenamed) given[only.index] = `0x${number.toString(16)}`
   const key = `${isRenamed ? method.replace('Hash', 'Number') : method} ${JSON.stringify(given, normalize)}`
-  return key.length > KEY_CHARACTERS_MAX ? toHex(keccak256(utf8(key))) : key
+  return textKey(key)
 }
 
 function normalize(_: string, value: unknown): unknown {

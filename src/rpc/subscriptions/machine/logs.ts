@@ -4,6 +4,7 @@
  * Consumers with equal criteria form a group. Each log is compared only with the groups that filter by its
  * address or by no address, so many subscribers to a few contracts are cheap.
  */
+import { textKey } from '#chain/codec/map-key.ts'
 import type { EventResult, Matcher } from './event-queue.ts'
 
 /** The filter of a log consumer. Hex is in lower case. */
@@ -61,7 +62,7 @@ export function createLogMatcher(): Matcher<LogCriteria> {
   return {
     add(id, { addresses, topics, fromBlock, toBlock }) {
       const criteria = { addresses: [...new Set(addresses)], topics, fromBlock, toBlock }
-      const key = JSON.stringify(criteria)
+      const key = textKey(JSON.stringify(criteria))
       const group = groups.get(key) ?? createGroup(criteria)
       group.ids.add(id)
       groups.set(key, group)

@@ -7,10 +7,11 @@
  *
  * Invariant: a subscriber gets the events of consecutive pages, each of which starts at the block of its last event.
  */
+import { textKey } from '#chain/codec/map-key.ts'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { isNodeHead } from '#chain/block/decided-head.ts'
 import type { Clock } from '#io/clock.ts'
-import { equalBytes, toHex, utf8 } from '#lib/bytes.ts'
+import { equalBytes, utf8 } from '#lib/bytes.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { Scope } from '#lib/scope.ts'
 import { Semaphore } from '#lib/semaphore.ts'
@@ -24,7 +25,6 @@ import type { ServedPosition } from '#rpc/subscriptions/machine/served-move.ts'
 import type { EventMetrics } from '#rpc/subscriptions/metrics.ts'
 import { type BlockReader, type BodyRequester, responseOf } from '#rpc/subscriptions/read-block.ts'
 import { type Cursor, cursorAt, cursorText, parseCursor } from '#rpc/subscriptions/resume/cursor.ts'
-import { transientKeccak256 } from '#wasm/keccak.ts'
 import { matcherOf, narrow, type StateChange, type StateMatcher, type StatePage } from './change.ts'
 
 const BACKLOG_BYTES_MAX = subscriptionLimits.stateBacklogBytesMax.value
@@ -62,7 +62,7 @@ export interface StateStreamDeps {
 interface Subscriber extends StateConsumer {
   readonly id: string
   readonly filter: StateFilter
-  /** The hash of `filter`. Its JSON would be a slow key, because V8 hashes a long string by its length alone. */
+  /** Equal filters have the same key. */
   readonly filterKey: string
   /** Undefined once the subscriber is closed. */
   queue: OwnerQueue<Subscriber, Cursor | RpcError> | undefined
@@ -174,7 +174,7 @@ export class StateStream {
 
   #register(id: string, filter: StateFilter, consumer: StateConsumer): Subscriber {
     const queue = this.#broadcast.queueOf(consumer.owner ?? consumer)
-    const filterKey = toHex(transientKeccak256(utf8(JSON.stringify(filter))))
+    const filterKey = textKey(JSON.stringify(filter))
     const subscriber = { ...consumer, id, filter, filterKey, queue }
     this.#subscribers.set(id, subscriber)
     this.#deps.onCountChange()
