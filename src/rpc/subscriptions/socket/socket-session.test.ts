@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import '#test/support/wasm.ts'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'
