@@ -280,6 +280,7 @@ test('each kind of mistake is reported with its line, whichever machine it conce
     ['kafka: [k1:9092, k2:9092]', 'embedded: a', /^14: trimming the embedded feed needs/],
     ['kafka: [k1:9092, k2:9092]', '', /^9: the cluster needs a feed/],
     ['k2:9092]', 'k2:9092], embedded: a', /^9: feed\.embedded cannot be combined with feed\.kafka$/],
+    ['k2:9092]', 'k2:9092], kafkaSasl: plain', /^9: kafkaSasl requires kafkaUser$/],
     ['k2:9092]', 'k2:9092], kafkaUser: me, kafkaSasl: plain', /^9: kafkaUser requires kafkaPassword$/],
     ['k2:9092', 'k2', /^9: each address in feed\.kafka must be HOST:PORT$/],
     [/$/, 'control: { etcd: [http://a:1, https://b:1] }', /^15: control\.etcd must be/],

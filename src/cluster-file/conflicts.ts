@@ -85,6 +85,8 @@ function checkProcess(process: Process, report: Report): void {
     report(at('advertise'), `${role}.advertise must be a HOST or HOST:PORT that others can reach`)
   for (const [flag, needed] of NEEDS)
     if (options[flag] && !options[needed]) report(at(flag), `${keyOf(flag)} requires ${keyOf(needed)}`)
+  if ((options['kafka-sasl']?.text ?? 'none') !== 'none' && !options['kafka-user'])
+    report(at('kafka-sasl'), 'kafkaSasl requires kafkaUser')
   if (
     options['control-port'] &&
     !options['control-token-file'] &&
