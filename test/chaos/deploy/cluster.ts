@@ -43,6 +43,6 @@ export async function checkCluster(
 
   const output = dev.output()
   const missing = output.matchAll(/native module is not available.*"module":"(\w+)"/g)
-  assert.deepEqual([...new Set(Array.from(missing, ([, name]) => name))].sort(), fallbacks, output)
+  assert.deepEqual([...new Set(Array.from(missing, ([, name = '']) => name))].sort(), fallbacks, output)
   assert.doesNotMatch(output, /\(node:\d+\)|"level":"error"|exited/)
 }
