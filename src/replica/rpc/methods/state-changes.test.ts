@@ -408,6 +408,7 @@ test('a bad filter or cursor gets an error that says what to do', async () => {
     (await replica.call({ fromBlock: '0x3' })).error.message,
     /fromBlock is after toBlock.*at most 2/,
   )
+  assert.match((await replica.call({}, true)).error.message, /pass null for the first page/)
   assert.match((await replica.call({}, null, '0x0')).error.message, /limit must be between/)
 })
 

@@ -10,15 +10,7 @@ import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { toHex } from '#lib/bytes.ts'
 import type { Steps } from '#lib/steps.ts'
 import { invalidArgument } from '#rpc/decode/geth-hex.ts'
-import {
-  hexUint,
-  LATEST,
-  type NumberSelector,
-  optional,
-  readParams,
-  required,
-  string,
-} from '#rpc/decode/params.ts'
+import { hexUint, LATEST, type NumberSelector, optional, readParams, required } from '#rpc/decode/params.ts'
 import { checkStateFilter, stateQuery } from '#rpc/decode/state-filter.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { CODE, failed } from '#rpc/errors.ts'
@@ -52,7 +44,7 @@ const PAGE_KEYS_MAX = replicaRpcLimits.statePageKeysMax.value
 const SCANNED_KEYS_MAX = 500_000
 const SHAPE = [
   required(stateQuery),
-  optional<Cursor | undefined>((value, index) => stateCursorParam(string(value, index), index), undefined),
+  optional<Cursor | undefined>(pageCursor, undefined),
   optional(hexUint, PAGE_LENGTH_MAX),
 ] as const
 
@@ -103,6 +95,12 @@ export function* stateChanges(params: unknown, context: RpcContext): Steps<State
   }
   const reached = { number: at, hash: hashAt(context, at) as BlockHash }
   return { changes, cursor: cursorText(cursorAt({ position: head.position, head: reached })), more: at < end }
+}
+
+function pageCursor(value: unknown, index: number): Cursor {
+  if (typeof value !== 'string')
+    throw invalidArgument(index, 'pass null for the first page, and then its cursor')
+  return stateCursorParam(value, index)
 }
 
 /** The block need not be stored: a store that starts at a snapshot or after a gap has only its head's state. */
