@@ -11,12 +11,13 @@ import { globSync, mkdtempSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { messageOf } from '#lib/fault.ts'
+import { CODE } from '#rpc/errors.ts'
 import { Clients } from '#test/consistency/clients.ts'
 import { waitForNewBlocks } from '#test/e2e/cluster/assertions.ts'
 import { type AttachedRig, startAttachedRig } from '#test/e2e/geth/attached/rig.ts'
 import { Wallet } from '#test/e2e/geth/wallet.ts'
 import { untilLogged } from '#test/e2e/snapshot/commands.ts'
-import { result } from '#test/support/json-rpc.ts'
+import { result, rpcCall } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { untilLinked } from '#test/support/wait-for-links.ts'
@@ -238,12 +239,18 @@ class Trial {
         ['eth_getStorageAt', world.storageContract(0), world.storageSlot(3), at],
         ['eth_getBlockByNumber', at, true],
         ['eth_getBlockReceipts', at],
-      ] as const)
+      ] as const) {
+        // On its own port, a replica asks for a retry while it fetches a key on demand.
+        const response = await waitFor(`${method} at ${id}`, WAIT_MS, async () => {
+          const one = await rpcCall(url, method, params)
+          return one.error?.code === CODE.limit ? undefined : one
+        })
         assert.deepEqual(
-          await result(url, method, params),
+          response.error ?? response.result,
           await result(twin, method, params),
           `${method} at ${id}`,
         )
+      }
     }
   }
 }
