@@ -73,6 +73,9 @@ export function createCheckers(
   const [exact, neverInvented] = [createExactChecker(deps), createNeverInventedChecker(deps)]
   const nothingLost = createNothingLostChecker(deps, genesis)
   const subscribed = cluster.isProduction ? cluster.gateways : cluster.gateways.slice(0, 1)
+  const named = { address: [toHex(contractAddress), toHex(sender(0))] }
+  // Without a quorum, the forged account is served until its master is fenced. Like the users, no subscriber reads it.
+  const stateFilters = cluster.dishonesty?.quorum === 1 ? [named] : [{}, named]
   const checkers: readonly Checker[] = [
     createAtomicChecker(deps),
     createOneHeadChecker(deps, followsNode(scenario)),
@@ -87,7 +90,7 @@ export function createCheckers(
     createPublishedOnceChecker(deps),
     createBoundedChecker(deps),
     ...subscribed.map((_, i) => createSubscriptionChecker(deps, i, !followsNode(scenario))),
-    ...[{}, { address: [toHex(contractAddress), toHex(sender(0))] }].map((filter) =>
+    ...stateFilters.map((filter) =>
       createStateSubscriptionChecker(deps, {
         filter,
         mayLoseBranches: scenario !== 'calm' && scenario !== 'reorgs',
