@@ -7,6 +7,7 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { environmentFor } from '#test/bench/workload/other-checkout.ts'
 import { EtcdProcess } from '#test/e2e/control/rig.ts'
+import { DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { makeBrokers } from '#test/support/kafka-broker.ts'
@@ -86,7 +87,7 @@ export class MixedCluster {
 
   /** Starts a replica with a trie. It takes no part in gossip, so `source` is its only way to the full state. */
   addLoneReplica(build: string, source: string): Promise<Member> {
-    const peers = [`--feed=${this.#feed}`, `--masters=${this.linkOf('m1')}`]
+    const peers = [`--feed=${this.#feed}`, `--chain=${DEVNET_CHAIN_ID}`, `--masters=${this.linkOf('m1')}`]
     return this.#addReplica(build, `lone${this.members.length}`, ...peers, '--trie', source)
   }
 
