@@ -70,6 +70,8 @@ function runHandshake<Other, T>(
 ): Promise<T> {
   const { promise, resolve, reject } = Promise.withResolvers<T>()
   let isDone = false
+  /** A server that has the caller's proof may be done, and would read a rejection as a message of its service. */
+  let hasSentProof = false
   const end = (): void => {
     isDone = true
     timer.cancel()
@@ -77,7 +79,8 @@ function runHandshake<Other, T>(
   const abort = (fault: Fault): void => {
     end()
     reject(fault)
-    connection.send(encodeHandshake({ kind: 'rejected', code: fault.code, message: fault.message }))
+    if (!hasSentProof)
+      connection.send(encodeHandshake({ kind: 'rejected', code: fault.code, message: fault.message }))
     connection.close()
   }
   const timeMaxMs = HANDSHAKE_TIMEOUT_MS
@@ -93,6 +96,7 @@ function runHandshake<Other, T>(
     try {
       const { reply, other } = machine.take(bytes)
       if (reply !== undefined) connection.send(reply)
+      hasSentProof ||= reply !== undefined && machine.first !== undefined
       if (other === undefined) return
       end()
       resolve(take(other))
