@@ -15,7 +15,8 @@ class Cluster {
   faults: CutCluster = {}
   cpuSeconds = 0
   leader = 'm1'
-  readonly #model = new ViewModel()
+  stampedMs = 2_000
+  #model = new ViewModel()
   readonly #blocks: { number: number; hash: string; parent: string; at: number; isPublished: boolean }[] = []
 
   constructor() {
@@ -32,6 +33,10 @@ class Cluster {
   produce(hash: string, parent: string, fate?: 'withheld'): void {
     this.at += 1_000
     this.#blocks.push({ number: Number(hash.slice(1)), hash, parent, at: this.at, isPublished: !fate })
+  }
+
+  restartDashboard(): void {
+    this.#model = new ViewModel()
   }
 
   collect(afterMs: number): ClusterStatus {
@@ -64,7 +69,7 @@ class Cluster {
       .map(({ at, isPublished, ...block }) => ({
         ...block,
         transactions: 3,
-        timestampMs: 2_000 * block.number,
+        timestampMs: this.stampedMs * block.number,
         seenAt: at + skew,
         ...(isPublished && report.name === 'm1' && { published: { at: at + skew + 20, bytes: 900 } }),
       }))
@@ -95,6 +100,17 @@ test('the view model tracks a block from the node to the served head, whatever t
     replaced: false,
   })
   assert.deepEqual([verdict.title, chain.blockTimeMs, served?.number, events], ['Healthy', 2_000, 5, []])
+})
+
+test('blocks that arrive together do not make the block time zero', () => {
+  const cluster = new Cluster()
+  cluster.stampedMs = 0
+  cluster.restartDashboard()
+  for (let n = 6; n <= 14; n++) {
+    cluster.at -= 1_000
+    cluster.produce(`a${n}`, `a${n - 1}`)
+  }
+  assert.notEqual(cluster.collect(0).chain.blockTimeMs, 0)
 })
 
 test('a lost replica is shown as down from its last message until it recovers', () => {

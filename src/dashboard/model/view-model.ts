@@ -225,7 +225,8 @@ export class ViewModel {
     const seenMs = medianGapMs(
       this.#timelines.list().flatMap(({ replaced, firstSeenAt }) => (replaced ? [] : firstSeenAt)),
     )
-    return seenMs ?? (this.#last === undefined ? null : meanBlockTimeMs(this.#last))
+    // A master that has just started sees many blocks at once.
+    return seenMs || (this.#last === undefined ? null : meanBlockTimeMs(this.#last))
   }
 }
 
