@@ -7,6 +7,7 @@ import { serveExchange } from '#net/exchange.ts'
 import { listenForServices } from '#net/listen.ts'
 import type { Prestate } from '#evm/stateless/prestate.ts'
 import { fromHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
 import { createPrng } from '#lib/prng.ts'
 import { silent } from '#io/logger.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
@@ -69,6 +70,22 @@ test('each block waits a limited time for an unreachable replica', async () => {
   await clock.advance(WAIT_MS)
   assert.equal(await request(first, 0), undefined)
   await assert.rejects(request(second, 0), { code: 'master/no-replica' })
+})
+
+test('calls in a row wait only once for each replica whose dial times out', async () => {
+  const { request, clock, transport } = await withReplicas('unreachable', 'unreachable', 'unreachable')
+  let dials = 0
+  transport.connect = async () => {
+    dials++
+    await clock.advance(1_000)
+    throw new Fault('net/timeout', 'no response')
+  }
+  const call = () => assert.rejects(request(first, 0), { code: 'master/no-replica', message: /no response/ })
+  for (let i = 0; i < 10; i++) await call()
+  assert.equal(dials, 3)
+  await clock.advance(3_000)
+  await call()
+  assert.equal(dials, 6)
 })
 
 test('replicaProver recovers the senders from signatures instead of trusting the node', async () => {

@@ -7,7 +7,7 @@
 import { encodeBlock } from '#chain/block/block-rlp.ts'
 import type { Block } from '#chain/block/frame.ts'
 import { recoverSender } from '#chain/transaction/sender.ts'
-import { openExchange } from '#net/exchange.ts'
+import { type Exchange, openExchange } from '#net/exchange.ts'
 import type { UnprovenState } from '#evm/stateless/derive-unproven.ts'
 import { decodePrestate } from '#evm/stateless/prestate.ts'
 import { Fault } from '#lib/fault.ts'
@@ -159,18 +159,29 @@ function createReplicaCaller(
 ) {
   /** The replica that responded last is tried first, because it has the preceding blocks. */
   let last: string | undefined
+  /** A healer makes dozens of calls in a row, which must not each wait for the same dial to time out. */
+  const unreachable = new Map<string, { readonly error: unknown; readonly untilMs: number }>()
+  const connect = async (address: string, replicas: number, done: AbortSignal): Promise<Exchange> => {
+    const startedMs = deps.clock.nowMs()
+    for (const [other, { untilMs }] of unreachable) if (untilMs <= startedMs) unreachable.delete(other)
+    const failure = unreachable.get(address)
+    if (failure !== undefined) throw failure.error
+    try {
+      return await openExchange({ address, role: 'master', name, secret }, deps, anySignal(signal, done))
+    } catch (error) {
+      const nowMs = deps.clock.nowMs()
+      // The backoff outlasts the dials of all other replicas, if they fail as slowly.
+      unreachable.set(address, { error, untilMs: nowMs + replicas * (nowMs - startedMs) })
+      throw error
+    }
+  }
   return async <T>(read: (request: StateRequester) => Promise<T | undefined>) => {
     const reasons: string[] = []
     const addresses = stateFrom.length > 0 ? stateFrom : ((await findStateServers?.()) ?? [])
     for (const address of addresses.toSorted((a, b) => Number(b === last) - Number(a === last))) {
       const done = new AbortController()
       try {
-        const exchange = await openExchange(
-          { address, role: 'master', name, secret },
-          deps,
-          anySignal(signal, done.signal),
-        )
-        const found = await read(createStateRequester(exchange))
+        const found = await read(createStateRequester(await connect(address, addresses.length, done.signal)))
         if (found === undefined) continue
         last = address
         return { found, reasons }
