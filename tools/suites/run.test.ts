@@ -3,6 +3,7 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
+import { waitFor } from '#test/support/wait.ts'
 import { lineOf, runSuites, type Suite } from './run.ts'
 
 const suite = (name: string, script = '', estimatedSeconds = 0): Suite => ({
@@ -15,13 +16,16 @@ function setUp(t: TestContext) {
   const dir = mkdtempSync(join(tmpdir(), 'drover-suites-'))
   t.after(() => rmSync(dir, { recursive: true }))
   /** Returns the names of the suites that started, in order. */
-  const run = async (suites: Suite[], { budgetSeconds = Infinity, commit = 'abc' } = {}) => {
+  const run = async (
+    suites: Suite[],
+    { budgetSeconds = Infinity, commit = 'abc', signal = t.signal } = {},
+  ) => {
     const lines: string[] = []
     await runSuites(suites, {
       dir,
       commit,
       budgetSeconds,
-      signal: t.signal,
+      signal,
       print: (line) => lines.push(line),
     })
     return lines.flatMap((line) => /^running (\S+),/.exec(line)?.[1] ?? [])
@@ -72,3 +76,25 @@ test('runSuites stops a suite at the end of the budget, and does not retry it wi
   assert.equal(line('endless'), 'endless: stopped: ')
   assert.deepEqual(await run(endless, { budgetSeconds: 1 }), [])
 })
+
+for (const [output, outcome] of [
+  ['FAILED src/lib/a.test.ts: carry', 'FAILED'],
+  ['SURVIVED  a vote is not synced', 'FAILED'],
+  ['seed 7 failed. Replay it', 'FAILED'],
+  ['--node default --setup default: 5000 requests, 10 differences', 'FAILED'],
+  ['  12:00:00 kafka bridge: FAILED; 3 reads', 'FAILED'],
+  ['  12:00:00 kafka feed-paused: worse; 3 reads', 'FAILED'],
+  ['--node default --setup default: 5000 requests, 0 differences', 'stopped'],
+])
+  test(`runSuites counts a suite that is interrupted after "${output}" as ${outcome}`, async (t) => {
+    const { dir, run, line } = setUp(t)
+    const interrupt = new AbortController()
+    const script = `process.on('SIGINT', () => process.exit(console.log('FAILED by the signal')))
+      setInterval(() => {}, 1_000)
+      console.log('${output}')`
+    const running = run([suite('long', script)], { signal: interrupt.signal })
+    await waitFor('its output', 30_000, () => readFileSync(join(dir, 'long.1.log'), 'utf8') || undefined)
+    interrupt.abort()
+    await running
+    assert.equal(line('long').split(': ')[1], outcome)
+  })

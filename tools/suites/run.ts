@@ -17,7 +17,10 @@ export interface Suite {
 }
 
 export interface Verdict {
-  /** A suite is `not run` if it needs a missing program, and `stopped` by the end of the budget or a signal. */
+  /**
+   * A suite is `not run` if it needs a missing program, and `stopped` by the end of the budget or a signal, unless it
+   * has already reported a failure.
+   */
   readonly outcome: 'passed' | 'FAILED' | 'not run' | 'stopped'
   readonly commit: string
   readonly endedMs: number
@@ -47,6 +50,9 @@ const SUMMARY = { lines: 3, lineLength: 300 }
 const SUMMARY_LINE = /^(?!Node\.js v|.* min left;)[\w|]|^ +(violated|missing here):/
 /** Matches the last line of a chaos scenario or a test file that needs a missing program. */
 const NOT_RUN = /^chaos \S+: not run|^0 passed, 0 failed/
+/** Matches a failed test, mutant, seed, cell of a differential run, or fault of a chaos scenario. */
+const FAILURE =
+  /^(?:FAIL|SURVIVED|MISTAKEN|STALE|seed \d+ failed)|, [1-9]\d* differences|: (?:FAILED|worse|both failed);/m
 
 /** Runs each suite that is expected to fit into the rest of the budget, and returns the new verdicts. */
 export async function runSuites(suites: readonly Suite[], options: RunOptions): Promise<Verdict[]> {
@@ -115,7 +121,9 @@ async function run(
   let forced: Verdict['outcome'] | undefined
   let timer = setTimeout(stop, Math.min(leftMs, TIMEOUT_MS))
   function stop(): void {
-    forced ??= signal.aborted || leftMs < TIMEOUT_MS ? 'stopped' : 'FAILED'
+    // The log is read before the signal, which causes failures of its own.
+    const hangs = !signal.aborted && leftMs >= TIMEOUT_MS
+    forced ??= hangs || FAILURE.test(readFileSync(log, 'utf8')) ? 'FAILED' : 'stopped'
     const group = -(child.pid as number)
     process.kill(group, 'SIGINT')
     clearTimeout(timer)
