@@ -63,14 +63,15 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}, source?: C
         onBroken: onBroken ?? (() => {}),
         onHeld(changeBytes) {
           heldBytes += changeBytes
-          if (changeBytes > 0 && heldBytes > all.heldBytesMax) largestHolder(connections, 'heldBytes')?.drop()
+          if (changeBytes > 0 && heldBytes > all.heldBytesMax)
+            largestHolder(connections.all, 'heldBytes')?.drop()
         },
         onUnread(changeBytes) {
           unreadBytes += changeBytes
           if (changeBytes <= 0) return
           const isScarce = unreadBytes > all.scarceUnreadBytesMax && gate?.isShort?.(changeBytes) !== false
           if (isScarce || unreadBytes > all.unreadBytesMax)
-            largestHolder(connections, 'unreadBytes')?.dropUnread()
+            largestHolder(connections.all, 'unreadBytes')?.dropUnread()
         },
       }
       const blockList = new SilentClients(connections, newConnections, all)
@@ -103,7 +104,7 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}, source?: C
         server.emit('connection', socket)
       }
       const bound = source?.(address, adopt) ?? (await listenAt(server, address))
-      const sweepAll = createSweeper(connections, (connection) => connection.sweep())
+      const sweepAll = createSweeper(connections.all, (connection) => connection.sweep())
       const sweep = everyTick(SWEEP_MS, () => {
         sharedState.nowMs = performance.now()
         sharedState.dateSeconds = Math.floor(Date.now() / 1_000)
@@ -113,7 +114,7 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}, source?: C
         )
         blockList.sweep(sharedState.nowMs)
         sweepAll()
-        if (unreadBytes > all.stalledBytesMax) dropStalled(connections, sharedState)
+        if (unreadBytes > all.stalledBytesMax) dropStalled(connections.all, sharedState)
       })
 
       const listener: HttpListener = {
@@ -125,14 +126,14 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}, source?: C
           if (source === undefined) server.close(() => closed.resolve())
           else if (open === 0) closed.resolve()
           sharedState.draining = true
-          for (const connection of connections) connection.drain()
+          for (const connection of connections.all) connection.drain()
           const endIdle = (): void => {
-            for (const connection of connections) if (connection.idle) connection.end()
+            for (const connection of connections.all) if (connection.idle) connection.end()
           }
           const idle = setTimeout(endIdle, Math.min(idleGraceMs, graceMs))
           if (idleGraceMs === 0) endIdle()
           const cut = setTimeout(() => {
-            for (const connection of connections) connection.cut()
+            for (const connection of connections.all) connection.cut()
           }, graceMs)
           await closed.promise
           clearTimeout(idle)

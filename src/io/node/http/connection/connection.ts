@@ -15,7 +15,7 @@
 import type { Socket } from 'node:net'
 import type { ByteStream } from '#lib/byte-stream.ts'
 import type { ByteParts } from '#lib/bytes.ts'
-import { viewOf } from '#io/node/http/message/retained-bytes.ts'
+import { releaseRead, viewOf } from '#io/node/http/message/retained-bytes.ts'
 import type { Request } from '#io/node/http/message/request.ts'
 import type { RequestHead } from '#io/node/http/message/request-head.ts'
 import {
@@ -193,7 +193,7 @@ export class HttpConnection implements BatchedConnection {
       // Lingering close: discard input for a while, because a reset could destroy the error response.
       if (!this.#outbox.blocked) this.#deadline.forClose(this.#endedMs)
       if ((this.#host.droppableBytes -= bytes.length) < 0) this.#socket.pause()
-      return
+      return releaseRead(bytes)
     }
     if (this.#phase === 'upgraded') return this.#upgraded?.receive(viewOf(bytes))
     if (this.#droppedRest) return this.#ahead.count()

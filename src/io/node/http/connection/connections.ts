@@ -14,11 +14,11 @@ type ClientConnections = Set<HttpConnection>
 
 export class Connections {
   readonly #connectionsMax: number
+  readonly #all = new Set<HttpConnection>()
   readonly #byClient = new Map<string, ClientConnections>()
   /** Clients indexed by their number of connections. `#most` is the highest such number. */
   readonly #bySize = new Map<number, Set<ClientConnections>>()
   #most = 0
-  #count = 0
 
   constructor(connectionsMax: number) {
     this.#connectionsMax = connectionsMax
@@ -29,7 +29,7 @@ export class Connections {
     const own = this.#byClient.get(client) ?? new Set()
     this.#byClient.set(client, own.add(connection))
     this.#resized(own, own.size - 1)
-    if (++this.#count <= this.#connectionsMax) return
+    if (this.#all.add(connection).size <= this.#connectionsMax) return
     const idlest = this.#candidates().reduce((a, b) => (b.idleSinceMs < a.idleSinceMs ? b : a))
     // A connection with a request in progress is evicted only for a client with fewer connections.
     const victim = Number.isFinite(idlest.idleSinceMs) || own.size + 1 < this.#most ? idlest : connection
@@ -39,10 +39,10 @@ export class Connections {
   }
 
   delete(connection: HttpConnection): void {
+    if (!this.#all.delete(connection)) return
     const client = callerAddress(connection.remote)
-    const own = this.#byClient.get(client)
-    if (own?.delete(connection) !== true) return
-    this.#count--
+    const own = this.#byClient.get(client) as ClientConnections
+    own.delete(connection)
     this.#resized(own, own.size + 1)
     if (own.size === 0) this.#byClient.delete(client)
   }
@@ -56,8 +56,9 @@ export class Connections {
     return this.#byClient.get(client)?.values().next().value?.openedMs ?? Infinity
   }
 
-  *[Symbol.iterator](): Generator<HttpConnection, void> {
-    for (const own of this.#byClient.values()) yield* own
+  /** Returns a live view. V8 copies a plain set many times faster than it runs an iterator. */
+  get all(): ReadonlySet<HttpConnection> {
+    return this.#all
   }
 
   /**

@@ -4,7 +4,7 @@
  */
 import type { HttpLimits } from '#io/node/http/limits.ts'
 import type { HeadReader } from './head-reader.ts'
-import { concatUnpooled, retain, viewOf } from './retained-bytes.ts'
+import { copyUnpooled, releaseRead, retain, viewOf } from './retained-bytes.ts'
 import { type BodyReader, createChunkedBody, createSizedBody } from './request-body.ts'
 import type { RequestHead } from './request-head.ts'
 import { phraseOf } from './response-head.ts'
@@ -48,6 +48,8 @@ export class RequestReader {
   readonly #limits: ReaderLimits
   readonly #readHead: HeadReader
   #unparsed: Buffer = EMPTY
+  /** Room for further reads behind the unparsed bytes, in their buffer. */
+  #spareBytes = 0
   /** How many unparsed bytes have been searched for the end of a head. */
   #searchedBytes = 0
   /** The reader of a body that did not arrive together with its head. */
@@ -76,13 +78,26 @@ export class RequestReader {
     return unparsedBytes + (this.#body?.heldBytes ?? 0)
   }
 
+  /** Takes ownership of a read. The buffer grows geometrically, or each byte of a slow head would copy all before it. */
   add(bytes: Buffer): void {
-    this.#unparsed = this.#unparsed.length === 0 ? bytes : concatUnpooled(this.#unparsed, bytes)
+    const kept = this.#unparsed.length
+    if (kept === 0) return this.#replace(bytes)
+    const length = kept + bytes.length
+    if (bytes.length > this.#spareBytes) {
+      const capacity = length + (length >> 1)
+      this.#replace(copyUnpooled(this.#unparsed, capacity), capacity - kept)
+    }
+    const { buffer, byteOffset } = this.#unparsed
+    this.#replace(Buffer.from(buffer, byteOffset, length), this.#spareBytes - bytes.length)
+    bytes.copy(this.#unparsed, kept)
+    releaseRead(bytes)
   }
 
   /** Call this before leaving unparsed bytes for a later turn. */
   keep(): void {
-    if (this.#unparsed.length > 0) this.#unparsed = retain(this.#unparsed)
+    if (this.#unparsed.length === 0) return
+    const retained = retain(this.#unparsed)
+    if (retained !== this.#unparsed) this.#replace(retained)
   }
 
   /** Removes and returns the buffered bytes. */
@@ -102,8 +117,11 @@ export class RequestReader {
     if (bytes.length === from) return undefined
     const end = bytes.indexOf(HEAD_END, Math.max(from, this.#searchedBytes - HEAD_END.length + 1))
     if (end < 0 || end - from > headBytesMax) {
-      if (bytes.length - from > headBytesMax)
+      if (bytes.length - from > headBytesMax) {
+        // An earlier request may have its body in the same buffer.
+        if (this.#isFirstHead) releaseRead(Buffer.from(this.clear().buffer))
         return new Rejection(431, `request head exceeds ${headBytesMax} bytes`)
+      }
       this.#searchedBytes = bytes.length
       return undefined
     }
@@ -149,6 +167,11 @@ export class RequestReader {
     if (reader.state !== 'complete') return new Rejection(reader.state, 'malformed chunked body')
     this.#body = undefined
     return reader.body
+  }
+
+  #replace(unparsed: Buffer, spareBytes = 0): void {
+    this.#unparsed = unparsed
+    this.#spareBytes = spareBytes
   }
 
   #advance(by: number): void {
