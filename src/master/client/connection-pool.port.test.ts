@@ -8,11 +8,13 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { WebSocketServer } from 'ws'
+import { createSpools } from '#io/node/disk/spools.ts'
 import { createHttpClient } from '#io/node/http/client.ts'
 import { createIpcClient } from '#io/node/net/ipc-client.ts'
 import { createWebSocketClient } from '#io/node/web-socket/client.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { ResponseMemory } from '#master/forwarding/response-memory.ts'
+import { ResponseSpool } from '#master/forwarding/response-spool.ts'
 import { STREAMED_BYTES_MIN } from '#rpc/large-responses.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { ConnectionPool } from './connection-pool.ts'
@@ -130,6 +132,23 @@ for (const scheme of ['ipc', 'ws', 'http'] as const) {
     assert.ok(received < STREAMED_BYTES_MIN + MIB, `${received} bytes were read`)
     caughtUp.resolve()
     assert.deepEqual(await outcome, { result: 'ended' })
+  })
+
+  test(`over ${scheme}, a response whose spool cannot be created fails only its call`, async () => {
+    using node = await open(scheme)
+    const limits = {
+      responseBytesMax: 1e9,
+      bytesMax: 1e9,
+      clientBytesMax: 1e9,
+      freeBytesMin: 0,
+      ageMaxMs: 1e9,
+    }
+    const spool = new ResponseSpool(createSpools('/dev/null/spool', limits), 1, () => {})
+    const call = { overflow: spool.open, drained: spool.drained }
+    await assert.rejects(node.pool.request('txpool_content', [STREAMED_BYTES_MIN + 8 * MIB], call), {
+      code: 'ENOTDIR',
+    })
+    assert.deepEqual(await node.pool.request('txpool_content', [1]), { result: 'x' })
   })
 
   test(`over ${scheme}, a response that is paused for too long fails its call`, async () => {

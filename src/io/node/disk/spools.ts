@@ -70,8 +70,10 @@ export function createSpools(
     }
     return Math.min(all, ofCaller)
   }
-  const hasRoom = ({ name }: Spool, { length }: Uint8Array): boolean =>
-    length <= sweep(name) && freeDiskBytes(dir) - length >= freeBytesMin
+  const hasRoom = (spool: Spool, { length }: Uint8Array): boolean => {
+    if (spool.length === 0) makeDirectory(dir)
+    return length <= sweep(spool.name) && freeDiskBytes(dir) - length >= freeBytesMin
+  }
   const readAt: Spools['readAt'] = (spool, offset, length) => {
     const [path, from] = [join(dir, spool.name), offset - (offset % PAGE_BYTES)]
     const to = Math.min(Math.ceil((offset + length) / PAGE_BYTES) * PAGE_BYTES, spool.length)
@@ -88,10 +90,7 @@ export function createSpools(
     readAt,
     readAll: (spool) => checkedRange(spool, { path: join(dir, spool.name), from: 0, to: spool.length }),
     drop: ({ name }) => drop(name),
-    create(client) {
-      makeDirectory(dir)
-      return { name: `${randomUUID()}.${client ?? 'own'}`, length: 0, checksums: [] }
-    },
+    create: (client) => ({ name: `${randomUUID()}.${client ?? 'own'}`, length: 0, checksums: [] }),
     append(spool, bytes) {
       if (!hasRoom(spool, bytes)) return false
       appendFileSync(join(dir, spool.name), bytes)
