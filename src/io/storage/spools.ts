@@ -32,6 +32,7 @@ export interface Spools {
   truncate(spool: Spool, length: number): void
   /** Streams a spool, and deletes it when the stream ends, fails or is cancelled. */
   read(spool: Spool): ByteStream
+  /** Deletes a spool. If the disk fails, the file stays until it expires or the process restarts. */
   drop(spool: Spool): void
 }
 

@@ -87,7 +87,7 @@ export class ResponseSpool {
     const drop = (): void => this.#spools.drop(file.spool)
     // A write that is in flight could create the file again.
     if (file.writing === undefined) drop()
-    else file.writing.then(drop).catch(() => {}) // it expires in any case
+    else void file.writing.then(drop)
   }
 
   /** Writes until fewer than `bytesMin` are held, or the file has been dropped. */

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
-import { mkdtempSync, readdirSync, rmSync, utimesSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, utimesSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
@@ -54,4 +54,14 @@ test('a caller that never reads its spools leaves capacity for others', (t) => {
   const { spools } = rig(t, { clientBytesMax: 10 })
   const fits = [1, 1, 2].map((client) => spools.append(spools.create(client), new Uint8Array(6)))
   assert.deepEqual(fits, [true, false, true])
+})
+
+test('a spool that cannot be deleted fails neither its owner nor later spools', (t) => {
+  const { folder, spools } = rig(t)
+  const spool = spools.create()
+  mkdirSync(join(folder, spool.name)) // not even root can unlink it
+  spools.drop(spool)
+  spools.read(spool).cancel()
+  utimesSync(join(folder, spool.name), 0, 0)
+  assert.ok(spools.append(spools.create(), new Uint8Array(1)))
 })

@@ -12,9 +12,9 @@ import {
   openSync,
   readdirSync,
   readSync,
-  rmSync,
   statSync,
   truncateSync,
+  unlinkSync,
 } from 'node:fs'
 import { appendFile } from 'node:fs/promises'
 import { extname, join } from 'node:path'
@@ -50,11 +50,8 @@ export function createSpools(
   const drop = (name: string): void => {
     // Freeing a large file's pages is slow. While it is open, that is left to `close`, which runs in the background.
     const file = ifPossible(() => openSync(join(dir, name), 'r'))
-    try {
-      rmSync(join(dir, name), { force: true })
-    } finally {
-      if (file !== undefined) close(file, () => {})
-    }
+    ifPossible(() => unlinkSync(join(dir, name)))
+    if (file !== undefined) close(file, () => {})
   }
   /** Deletes expired files and returns the bytes that this spool may still use. */
   const sweep = (own: string): number => {
