@@ -15,7 +15,7 @@ import { loadCommands, readSources } from '#cli/command.ts'
 import { type Environment, environmentName, parseOptions } from '#options/parse.ts'
 import { ACCEPTED_CREDENTIALS, credentialVariables } from '#runtime/accepted-credentials.ts'
 import { type FeedSettings, securityOf } from '#runtime/feed.ts'
-import { loadJwtSecret, loadSecretFile } from '#runtime/secret.ts'
+import { loadJwtSecret, loadSecretFile, resolveTrimSecret } from '#runtime/secret.ts'
 import { loadCertificate, loadIdentity } from '#runtime/tls.ts'
 import { silent } from '#io/logger.ts'
 import { Fault } from '#lib/fault.ts'
@@ -23,7 +23,7 @@ import { acceptedName } from './accepted.ts'
 import { createCertificates } from './certificates.ts'
 import { parseClusterFile } from './cluster-file.ts'
 import { renderClusterFile } from '#cli/cluster-file/init.ts'
-import { checkInputs } from './inputs.ts'
+import { checkInputs, checkMachine } from './inputs.ts'
 import { keyOf, ROLES, SECTIONS, TOP_KEYS } from './layout.ts'
 import { findMachine, optionsFor } from './machine.ts'
 import { renderSchema } from './schema.ts'
@@ -666,4 +666,43 @@ test('a role restarts with the accepted credentials while one is invalid, and ot
   assert.equal(load()[0], 'n'.repeat(16))
   writeFileSync(at('secret-file'), 'invalid')
   assert.equal(load()[0], 'n'.repeat(16), 'a superseded secret does not return')
+})
+
+test('a reload rejects the secrets with which a role would not start, and keeps the accepted ones', (t) => {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-secrets-'))
+  t.after(() => rmSync(dir, { recursive: true }))
+  t.after(() => delete process.env[ACCEPTED_CREDENTIALS])
+  const secretOf = (name: string) => name.repeat(4)
+  for (const name of ['main', 'trim', 'token']) writeFileSync(join(dir, name), secretOf(name))
+  writeFileSync(join(dir, 'rotating'), `${secretOf('main')}\n${secretOf('trim')}`)
+  const good = `secretFile: main
+feed: { trimSecretFile: trim }
+gateway: { controlTokenFile: token }
+cluster: eu
+chain: mainnet
+master: { client: geth.ipc }
+machines: { a: { address: 127.0.0.1, roles: [${ROLES}] } }`
+  const check = (text: string) => {
+    const file = parseClusterFile(text, { path: join(dir, 'drover.yaml'), environment: {} })
+    checkMachine({ file, machine: file.machines[0] })
+  }
+  for (const [from, to, message] of [
+    ['File: trim', 'File: main', /^\S+:2: .*must differ/],
+    ['File: trim', `: ${secretOf('main')}`, /^\S+:2: .*must differ/],
+    ['File: main', 'File: rotating', /^\S+:2: .*must differ/],
+    ['File: token', 'File: main', /^\S+:3: .*must differ/],
+    ['File: main', `: ${secretOf('token')}`, /^\S+:3: .*must differ/],
+    ['File: main', ': short', /^\S+:1: .*only 5 characters/],
+    ['File: trim', ': short', /^\S+:2: .*only 5 characters/],
+    ['File: trim', `File: trim, trimSecret: ${secretOf('trim')}`, /^\S+:2: .*mutually exclusive/],
+  ] as const)
+    assert.throws(() => check(good.replace(from, to)), { code: 'options/config-file', message }, to)
+  check(good)
+  writeFileSync(join(dir, 'trim'), secretOf('main'))
+  assert.throws(() => check(good), /must differ/)
+  Object.assign(
+    process.env,
+    credentialVariables(silent, (path) => path.startsWith(dir)),
+  )
+  assert.equal(resolveTrimSecret({ trimSecretPath: join(dir, 'trim') }, secretOf('main')), secretOf('trim'))
 })

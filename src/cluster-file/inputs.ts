@@ -4,11 +4,19 @@ import { accessSync, constants } from 'node:fs'
 import { dirname } from 'node:path'
 import { hasAcceptedVersion, loadCredentials } from '#runtime/accepted-credentials.ts'
 import { environmentName, type FileOptions } from '#options/parse.ts'
-import { loadJwtSecret, loadSecretFile } from '#runtime/secret.ts'
+import { loadControlToken } from '#options/roles/control.ts'
+import {
+  loadJwtSecret,
+  loadSecretFile,
+  resolveSecret,
+  resolveTrimSecret,
+  type SecretSettings,
+} from '#runtime/secret.ts'
 import { loadCertificate, loadIdentity } from '#runtime/tls.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { type Machine, mistakesFault } from './cluster-file.ts'
 import { type ClusterContext, requireMachine } from './machine.ts'
+import { withoutOverridden } from './overrides.ts'
 import type { Process } from './processes.ts'
 import { whyUnwritable } from '#io/node/disk/permissions.ts'
 import { readChainId } from '#runtime/expected-chain.ts'
@@ -45,12 +53,12 @@ export function checkMachine(cluster: ClusterContext, roles = 'all'): Machine {
 /** Checks that processes with these options have what they need to start. @throws Fault options/config-file */
 export function checkInputs(processes: readonly FileOptions[]): void {
   const mistakes = new Set<string>()
-  for (const options of processes)
+  for (const options of processes.map((all) => withoutOverridden(all, variableOf)))
     for (const [flag, { source, unset }] of Object.entries(options)) {
-      if (process.env[environmentName(flag)] !== undefined) continue
+      if (variableOf(flag) !== undefined) continue
       try {
         if (unset !== undefined) mistakes.add(`${source}: the variable ${unset} is not set`)
-        else checkFile(flag, options)
+        else checkInput(flag, options)
       } catch (error) {
         mistakes.add(
           `${source}: ${error instanceof Fault ? '' : 'cannot read this file: '}${messageOf(error)}`,
@@ -63,7 +71,7 @@ export function checkInputs(processes: readonly FileOptions[]): void {
 /** Lists the directories that a process writes to. `isOwn` is false if other programs may have files there. */
 export function outputsOf({ role, options }: Pick<Process, 'role' | 'options'>) {
   return (OUTPUTS[role] ?? ['datadir']).flatMap((flag) => {
-    const text = process.env[environmentName(flag)] ?? options[flag]?.text
+    const text = variableOf(flag) ?? options[flag]?.text
     const isOwn = flag !== 'audit-log'
     if (text?.startsWith('/dev/') && !isOwn) return []
     return text ? { path: isOwn ? text : dirname(text), isOwn, source: options[flag]?.source ?? flag } : []
@@ -85,7 +93,7 @@ export function checkReplacement(processes: readonly Pick<Process, 'role' | 'opt
   for (const [flag, read] of Object.entries(RULES))
     for (const { text, source } of new Set(processes.flatMap(({ options }) => options[flag] ?? [])))
       try {
-        read(process.env[environmentName(flag)] ?? text)
+        read(variableOf(flag) ?? text)
       } catch (error) {
         if (!(error instanceof Fault)) throw error
         mistakes.add(`${source}: ${error.message}`)
@@ -101,7 +109,7 @@ export function checkReplacement(processes: readonly Pick<Process, 'role' | 'opt
 export async function checkReload({ processes }: Machine): Promise<void> {
   checkReplacement(processes)
   const path = processes.find(({ role }) => role === 'gateway')?.options['keys']?.text ?? 'control'
-  if (path === 'control' || process.env[environmentName('keys')] !== undefined) return
+  if (path === 'control' || variableOf('keys') !== undefined) return
   const [{ installCommittedWasm }, { readKeys }] = await Promise.all([
     import('#runtime/wasm.ts'),
     import('#options/key-file.ts'),
@@ -110,21 +118,39 @@ export async function checkReload({ processes }: Machine): Promise<void> {
   readKeys(path)
 }
 
-function checkFile(flag: string, options: FileOptions): void {
-  const pathOf = (one: string) => process.env[environmentName(one)] ?? options[one]?.text
-  const path = pathOf(flag) ?? ''
-  if (
-    !INPUT_FILES.test(flag) ||
-    path === 'control' ||
-    process.env[environmentName(flag.replace(/-file$/, ''))]
-  )
-    return
-  if (!hasAcceptedVersion(path)) accessSync(path, constants.R_OK)
-  if (/(secret|token)-file$/.test(flag)) loadSecretFile(flag, path)
+/** Loads an option's secret or file with the function that its role uses. */
+function checkInput(flag: string, options: FileOptions): void {
+  const textOf = (one: string) => variableOf(one) ?? options[one]?.text
+  const path = textOf(flag) ?? ''
+  const secret = { secret: textOf('secret'), secretPath: textOf('secret-file') }
+  if (INPUT_FILES.test(flag) && path !== 'control' && !hasAcceptedVersion(path))
+    accessSync(path, constants.R_OK)
+  if (/^secret(-file)?$/.test(flag)) resolveSecret(secret)
+  else if (flag.startsWith('trim-secret'))
+    resolveTrimSecret(
+      { trimSecret: textOf('trim-secret'), trimSecretPath: textOf('trim-secret-file') },
+      tryResolveSecret(secret),
+    )
+  else if (flag === 'control-token-file') loadControlToken(path, tryResolveSecret(secret))
+  else if (flag.endsWith('token-file')) loadSecretFile(flag, path)
   if (flag === 'tls-key')
-    loadIdentity({ tlsCertPath: pathOf('tls-cert'), tlsKeyPath: path, tlsCaPath: pathOf('tls-ca') })
-  if (flag === 'https-key') loadCertificate(pathOf('https-cert'), path)
+    loadIdentity({ tlsCertPath: textOf('tls-cert'), tlsKeyPath: path, tlsCaPath: textOf('tls-ca') })
+  if (flag === 'https-key') loadCertificate(textOf('https-cert'), path)
   if (/^(etcd|kafka)-(ca|cert)$/.test(flag)) loadCredentials((read) => new X509Certificate(read(path)))
   if (flag === 'etcd-key') loadCredentials((read) => createPrivateKey(read(path)))
   if (flag === 'engine-jwt') loadJwtSecret(path)
+}
+
+/** Returns undefined for an invalid secret, which is reported at its own line. */
+function tryResolveSecret(settings: SecretSettings): string | undefined {
+  try {
+    return resolveSecret(settings)
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
+    return undefined
+  }
+}
+
+function variableOf(flag: string): string | undefined {
+  return process.env[environmentName(flag)]
 }

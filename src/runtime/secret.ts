@@ -59,14 +59,33 @@ export interface TrimSecretSettings {
   readonly trimSecretPath?: string | undefined
 }
 
+/** Throws to reject a secret. It runs as part of the load, so that a rejected file never becomes the accepted one. */
+type Check = (secret: string) => void
+
 /** Returns the cluster secret, or undefined if none is configured. @throws Fault options/secret */
 export function resolveSecret({ secret, secretPath }: SecretSettings): string | undefined {
-  return loadSecret('secret', secret, secretPath)
+  return loadSecret('secret', { value: secret, path: secretPath })
 }
 
-/** Returns the trim secret, or undefined if none is configured. @throws Fault options/secret */
-export function resolveTrimSecret({ trimSecret, trimSecretPath }: TrimSecretSettings): string | undefined {
-  return loadSecret('trim-secret', trimSecret, trimSecretPath)
+/**
+ * Returns the trim secret, or undefined if none is configured.
+ *
+ * @param clusterSecret the secret from which it must differ
+ * @throws Fault options/secret
+ */
+export function resolveTrimSecret(
+  { trimSecret, trimSecretPath }: TrimSecretSettings,
+  clusterSecret?: string,
+): string | undefined {
+  return loadSecret('trim-secret', { value: trimSecret, path: trimSecretPath }, (secret) => {
+    if (
+      clusterSecret !== undefined &&
+      secretsIn(clusterSecret).some((one) => secretsIn(secret).includes(one))
+    )
+      throw secretFault(
+        '--trim-secret must differ from --secret, or every process of the cluster could trim the feed',
+      )
+  })
 }
 
 /**
@@ -74,10 +93,14 @@ export function resolveTrimSecret({ trimSecret, trimSecretPath }: TrimSecretSett
  *
  * @throws Fault options/secret if both are set, the file cannot be read, or the secret is too short
  */
-function loadSecret(flag: string, value: string | undefined, path: string | undefined): string | undefined {
+function loadSecret(
+  flag: string,
+  { value, path }: Record<'value' | 'path', string | undefined>,
+  check?: Check,
+): string | undefined {
   if (value !== undefined && path !== undefined)
     throw secretFault(`--${flag} and --${flag}-file are mutually exclusive: set only one`)
-  return loadSecretFile(`${flag}-file`, path) ?? (value === undefined ? undefined : checkLength(flag, value))
+  return value === undefined ? loadSecretFile(`${flag}-file`, path, check) : checkSecret(flag, value, check)
 }
 
 /**
@@ -85,10 +108,10 @@ function loadSecret(flag: string, value: string | undefined, path: string | unde
  *
  * @throws Fault options/secret if the file cannot be read, or the secret is too short
  */
-export function loadSecretFile(flag: string, path: string | undefined): string | undefined {
+export function loadSecretFile(flag: string, path: string | undefined, check?: Check): string | undefined {
   return path === undefined
     ? undefined
-    : loadCredentials((read) => checkLength(flag, readSecret(flag, path, read)))
+    : loadCredentials((read) => checkSecret(flag, readSecret(flag, path, read), check))
 }
 
 /** Reads the secret of a node's Engine API. @throws Fault master/engine-secret, options/secret */
@@ -105,7 +128,8 @@ export function loadJwtSecret(path: string | undefined): Uint8Array {
   })
 }
 
-function checkLength(flag: string, secret: string): string {
+function checkSecret(flag: string, secret: string, check: Check | undefined): string {
+  check?.(secret)
   const length = Math.min(...secretsIn(secret).map((one) => one.length))
   if (length >= SECRET_CHARACTERS_MIN) return secret
   throw secretFault(

@@ -4,7 +4,8 @@ import { Fault } from '#lib/fault.ts'
 import type { OptionTable } from '#lib/options.ts'
 import { addressShape, type MemberAddress } from '#control/codec/raft-messages.ts'
 import { logOptions } from '#runtime/logging.ts'
-import { secretOptions } from '#runtime/secret.ts'
+import { secretsIn } from '#net/handshake-codec.ts'
+import { loadSecretFile, secretOptions } from '#runtime/secret.ts'
 import { tlsOptions } from '#runtime/tls.ts'
 import { listenOptions } from '#net/options.ts'
 import { memoryOptions } from '#io/memory-guard.ts'
@@ -98,6 +99,16 @@ export function parseGroupName(text: string): string {
   if (!/^[\w.-]{1,64}$/.test(text))
     throw controlOptionError('--group must consist of 1 to 64 letters, digits, dots, dashes or underscores')
   return text
+}
+
+/** Reads the token of the control store's HTTP port, if there is a path. @throws Fault options/secret, options/control */
+export function loadControlToken(path: string | undefined, secret: string | undefined): string | undefined {
+  return loadSecretFile('control-token-file', path, (token) => {
+    if (secret !== undefined && secretsIn(secret).includes(token))
+      throw controlOptionError(
+        'the token in --control-token-file must differ from the cluster secret, because it is sent over plain HTTP',
+      )
+  })
 }
 
 export const runtimeOptions = { ...secretOptions, ...tlsOptions, ...logOptions }

@@ -1,8 +1,6 @@
 /** Starts a member of the control store, either for `drover control serve` or embedded in another process. */
-import { secretsIn } from '#net/handshake-codec.ts'
 import { flushCompileCache } from 'node:module'
 import { createRuntime, type Runtime } from '#runtime/runtime.ts'
-import { loadSecretFile } from '#runtime/secret.ts'
 import { controlLimits } from '#control/client/limits.ts'
 import { urlOf } from '#lib/url-format.ts'
 import { floorOf } from '#io/storage/disk-floor.ts'
@@ -27,7 +25,7 @@ import type { DiskDeps } from '#control/server/disk/metadata-file.ts'
 import { defaultSettings, type MemberSettings } from '#control/server/settings.ts'
 import type { ProcessPort } from '#runtime/port.ts'
 import type { ListenOptions } from '#net/options.ts'
-import { controlOptionError } from '#options/roles/control.ts'
+import { controlOptionError, loadControlToken } from '#options/roles/control.ts'
 import { DamageMonitor } from '#service/damage.ts'
 import { type BootstrapDeps, canRejoin, drawMemberId } from '#control/client/bootstrap.ts'
 import { ConnectionPool } from '#control/client/connections.ts'
@@ -153,11 +151,7 @@ function readControlToken(
   { controlTokenPath, controlHost, controlPort }: MemberValues,
   secret: string | undefined,
 ): string | undefined {
-  const token = loadSecretFile('control-token-file', controlTokenPath)
-  if (token !== undefined && secretsIn(secret).includes(token))
-    throw controlOptionError(
-      'the token in --control-token-file must differ from the cluster secret, because it is sent over plain HTTP',
-    )
+  const token = loadControlToken(controlTokenPath, secret)
   if (
     token === undefined &&
     controlPort !== undefined &&

@@ -1,5 +1,4 @@
 /** Wires up the process that hosts the embedded feed: its log on disk, its server and its retention. */
-import { secretsIn } from '#net/handshake-codec.ts'
 import { generationName } from '#runtime/feed.ts'
 import { createRuntime } from '#runtime/runtime.ts'
 import { runService } from '#runtime/service.ts'
@@ -7,7 +6,6 @@ import { serveReports } from '#service/reports.ts'
 import { preparePort } from '#runtime/port.ts'
 import { prepareJoin } from '#service/gossip/join.ts'
 import { resolveTrimSecret } from '#runtime/secret.ts'
-import { Fault } from '#lib/fault.ts'
 import { floorOf } from '#io/storage/disk-floor.ts'
 import { urlOf } from '#lib/url-format.ts'
 import { checksum } from '#io/node/checksum/crc32c.ts'
@@ -30,12 +28,7 @@ export async function runFeedHost({ values, cluster }: Invocation<typeof feedCom
   const { log, clock, random, transport, meter, secret, scope } = runtime
   const join = prepareJoin(values, runtime)
   const openPort = preparePort({ kind: 'feed', name: 'the feed host', services: ['feed'] }, values, runtime)
-  const trimSecret = resolveTrimSecret(values)
-  if (secret !== undefined && secretsIn(secret).some((one) => secretsIn(trimSecret).includes(one)))
-    throw new Fault(
-      'options/secret',
-      '--trim-secret must differ from --secret, or every process of the cluster could trim the feed',
-    )
+  const trimSecret = resolveTrimSecret(values, secret)
   const canBeTrimmed = hasRetention(values) || trimSecret !== undefined
   const sizes = {
     segmentBytesMin: canBeTrimmed ? SEGMENT_BYTES_MIN : undefined,
