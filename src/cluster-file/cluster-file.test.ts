@@ -322,6 +322,29 @@ test('each kind of mistake is reported with its line, whichever machine it conce
   )
 })
 
+test('a file is rejected for the addresses and combinations with which a role would not start', () => {
+  const open = `cluster: eu\nchain: mainnet\nmaster: { client: geth.ipc }\nmachines: { a: { address: 127.0.0.1, roles: [${ROLES}] } }\n`
+  const withKey = (section: string, key: string) => FILE.replace(`\n${section}: {`, `$& ${key},`)
+  for (const [text, expected] of [
+    [withKey('gateway', 'replicas: ["http://a:1"]'), /^12: replicas: .* is a URL/],
+    [withKey('gateway', 'masters: [nowhere]'), /^12: masters: /],
+    [withKey('master', 'stateFrom: [nowhere]'), /^10: stateFrom: /],
+    [withKey('master', 'snapshots: [gossip]'), /^10: snapshots gossip is only valid/],
+    [withKey('replica', 'snapshots: ["gs://backups"]'), /^11: snapshots: .* is not a directory/],
+    [withKey('replica', 'snapshots: [gossip, "peer:a:8556"]'), /^$/],
+    [FILE.replace('s3://backups/eu', 'gossip'), /^14: snapshots\.url must be/],
+    [FILE.replace(':18556', ':0'), /^8: replica\.advertise must be/],
+    [withKey('feed', 'kafkaCa: ca, kafkaTls: false'), /^9: kafkaCa requires kafkaTls/],
+    [withKey('feed', 'kafkaUser: u, kafkaPassword: p, kafkaSasl: none'), /^9: kafkaUser requires kafkaSasl/],
+    [`${withKey('gateway', 'controlDatadir: c')}control: { etcd: [e:2379] }`, /^12: controlDatadir cannot/],
+    [`${open}replica: { listen: "0.0.0.0:8556" }`, /needs a shared secret/],
+    [`${open}replica: { advertise: 10.0.0.1 }`, /needs a shared secret/],
+    [`${open}gateway: { controlPort: 8671, controlHost: 0.0.0.0 }`, /requires controlTokenFile/],
+    [`${open}gateway: { controlPort: 8671 }`, /^$/],
+  ] as const)
+    assert.match(mistakesIn(text), expected)
+})
+
 test('a variable that is not set fails only the command that uses it, unless a flag replaces its key', () => {
   const file = read(FILE, {})
   const start = (name: string, ...args: string[]) =>

@@ -3,7 +3,9 @@ import { type FileOption, type FileOptions, resolveOptions } from '#options/pars
 import { checkProcesses } from '#options/roles/gateway-workers.ts'
 import { parseGroupName } from '#options/roles/control.ts'
 import { checkEnodes, checkServeMode } from '#options/roles/replica.ts'
+import { locationKind } from '#options/roles/snapshot.ts'
 import { checkLinkAddress } from '#runtime/members.ts'
+import { GOSSIP_LOCATION } from '#snapshot/options.ts'
 import { checkRetention } from '#feed/server/retention.ts'
 import { checkForwardLists } from '#gateway/forward/policy.ts'
 import { MAX_LAG_FORMS, parseMaxLag } from '#gateway/group/freshness.ts'
@@ -47,6 +49,8 @@ const NEEDS = [
   ['kafka-password', 'kafka-user'],
   ['client-datadir', 'snapshots'],
 ] as const
+/** The values with which a needed key counts as absent. */
+const OFF: Readonly<Record<string, string>> = { 'kafka-tls': 'false', 'kafka-sasl': 'none' }
 
 /** Reports the mistakes that show only once the options of every process are known. */
 export function checkConflicts(topology: Topology, report: Report): void {
@@ -81,18 +85,29 @@ function checkProcess(process: Process, report: Report): void {
   const { listen, advertise } = options
   if (listen && !listen.unset && !splitAddress(listen.text)?.port)
     report(at('listen'), `${role}.listen must be HOST:PORT`)
-  if (advertise && !advertise.unset && !parseHost(splitAddress(advertise.text)?.host ?? advertise.text))
+  const advertised = splitAddress(advertise?.text ?? '')
+  if (
+    advertise &&
+    !advertise.unset &&
+    (advertised?.port === 0 || !parseHost(advertised?.host ?? advertise.text))
+  )
     report(at('advertise'), `${role}.advertise must be a HOST or HOST:PORT that others can reach`)
   for (const [flag, needed] of NEEDS)
-    if (options[flag] && !options[needed]) report(at(flag), `${keyOf(flag)} requires ${keyOf(needed)}`)
+    if (options[flag] && (!options[needed] || options[needed].text === OFF[needed]))
+      report(at(flag), `${keyOf(flag)} requires ${keyOf(needed)}`)
   if ((options['kafka-sasl']?.text ?? 'none') !== 'none' && !options['kafka-user'])
     report(at('kafka-sasl'), 'kafkaSasl requires kafkaUser')
+  const isExposed = (address: string | undefined): boolean => !!address && !isLocal(address)
+  if (!topology.hasSecret && (isExposed(listen?.text) || isExposed(addressOf(topology, host, role))))
+    report(at('listen'), `a ${role} that other machines can reach needs a shared secret: set secretFile`)
   if (
     options['control-port'] &&
     !options['control-token-file'] &&
-    (options['secret'] ?? options['secret-file'])
+    (topology.hasSecret || isExposed(`${options['control-host']?.text || 'localhost'}:0`))
   )
     report(at('control-port'), 'controlPort requires controlTokenFile')
+  if (options['control-datadir'] && topology.control.kind === 'etcd')
+    report(at('control-datadir'), 'controlDatadir cannot be combined with control.etcd')
   if (role === 'master' && options['genesis'] && /[/\\]/.test(topology.chain))
     report(
       at('genesis'),
@@ -136,21 +151,32 @@ function checkProcess(process: Process, report: Report): void {
 }
 
 /** Returns a role's checks of values that are plain text in its table, by the flag at fault. None of them is secret. */
-function checksOf({ role, options }: Process): Record<string, () => unknown> {
+function checksOf({ topology, role, options }: Process): Record<string, () => unknown> {
   const file = Object.fromEntries(Object.entries(options).filter(([, { unset }]) => unset === undefined))
   const valuesOf = <T extends OptionTable>(table: T): OptionValues<T> =>
     resolveOptions(table, { args: [], environment: {}, file }).values
+  // `checkSnapshots` has stricter rules for the cluster's own location.
+  const shared = optionsIn(topology.document, 'snapshots')['snapshots']
+  const checkLocations = (all: readonly string[]) => options['snapshots'] === shared || all.map(locationKind)
   if (role === 'feed') {
     const values = valuesOf(PROCESS_OPTIONS.feed)
     return {
       [values.acceptHistoryLoss ? 'retention-size' : 'accept-history-loss']: () => checkRetention(values),
     }
   }
-  if (role === 'master') return { 'state-sync-enode': () => checkEnodes(valuesOf(PROCESS_OPTIONS.master)) }
+  if (role === 'master') {
+    const values = valuesOf(PROCESS_OPTIONS.master)
+    return {
+      'state-sync-enode': () => checkEnodes(values),
+      'state-from': () => values.stateFrom.map((address) => checkLinkAddress(address, '--state-from')),
+      snapshots: () => checkLocations(values.snapshots),
+    }
+  }
   if (role === 'replica') {
     const values = valuesOf(PROCESS_OPTIONS.replica)
     return {
       'state-sync-enode': () => checkEnodes(values),
+      snapshots: () => checkLocations(values.snapshots.filter((one) => one !== GOSSIP_LOCATION)),
       serve: () => checkServeMode(values),
       masters: () => values.masters.map((address) => checkLinkAddress(address, '--masters')),
       'state-from': () => values.stateFrom.map((address) => checkLinkAddress(address, '--state-from')),
@@ -164,6 +190,8 @@ function checksOf({ role, options }: Process): Record<string, () => unknown> {
       if (values.maxLagText !== undefined && parseMaxLag(values.maxLagText) === undefined)
         throw new Fault('options/invalid', `--max-lag must be ${MAX_LAG_FORMS}`)
     },
+    replicas: () => values.replicas.map((address) => checkLinkAddress(address, '--replicas')),
+    masters: () => values.masters.map((address) => checkLinkAddress(address, '--masters')),
     'forward-methods': () => checkForwardLists({ forwardMethods: values.forwardMethods }),
     'deny-methods': () => checkForwardLists(values),
     'prefer-node': () => checkMethodLists({ preferNode: values.preferNode }),
@@ -233,7 +261,7 @@ function overlap(a = '', b = ''): boolean {
 function checkSnapshots({ document, feed }: Topology, report: Report): void {
   const { snapshots: url, trim } = optionsIn(document, 'snapshots')
   if (url === undefined) return
-  if (!url.unset && !/^(s3:\/\/[^/,]|[^:,]+$)/.test(url.text))
+  if (!url.unset && (url.text === GOSSIP_LOCATION || !/^(s3:\/\/[^/,]|[^:,]+$)/.test(url.text)))
     report(url.source, 'snapshots.url must be s3://BUCKET/PREFIX or a directory')
   const hasTrimSecret = Object.keys(optionsIn(document, 'feed')).some((flag) =>
     flag.startsWith('trim-secret'),

@@ -15,6 +15,8 @@ export interface Topology {
   readonly chain: string
   /** Known only for a Kafka feed, whose topic contains it. */
   readonly chainId: string | undefined
+  /** True if the file or a variable sets the cluster's secret. */
+  readonly hasSecret: boolean
   /** The machines. A file without any has one host without a name, which stands for every process. */
   readonly hosts: readonly Host[]
   readonly feed:
@@ -70,6 +72,7 @@ export function readTopology(
       cluster: cluster.text,
       chain: chain.text,
       chainId: checkChain(chain, feed, report),
+      hasSecret: Boolean(hasSecret),
       hosts,
       feed,
       control: readControl(document, { hosts, cluster: cluster.text }, report),

@@ -1,9 +1,8 @@
 /** `drover snapshot list`, `verify` and `prune`: the commands that need only a repository. */
 import { existsSync } from 'node:fs'
-import { keepOption } from '#options/roles/snapshot.ts'
+import { keepOption, locationKind } from '#options/roles/snapshot.ts'
 import { defineCommand } from '#cli/command.ts'
 import { formatColumns } from '#options/format.ts'
-import { locationKind } from '#service/snapshot/locations.ts'
 import { printLine, formatSize, formatDuration } from '#service/snapshot/progress.ts'
 import { Fault } from '#lib/fault.ts'
 import { joinCheckFromRecords } from '#snapshot/repository/feed-coverage.ts'

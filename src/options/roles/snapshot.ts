@@ -1,5 +1,8 @@
 /** The options of `drover snapshot create` and `drover snapshot retain` that the cluster file also sets. */
+import { Fault } from '#lib/fault.ts'
 import type { OptionTable } from '#lib/options.ts'
+import { checkLinkAddress } from '#runtime/members.ts'
+import { GOSSIP_LOCATION } from '#snapshot/options.ts'
 
 export const keepOption = { flag: 'keep', type: 'integer', min: 1 } as const
 
@@ -34,3 +37,26 @@ export const scheduleOptions = {
     help: 'Always keep records younger than this, for stopped members and other readers',
   },
 } as const satisfies OptionTable
+
+/**
+ * Validates and classifies a `--snapshots` location. `gossip` is rejected, so callers that support it must
+ * check for it first.
+ *
+ * @throws Fault options/*
+ */
+export function locationKind(location: string): 'folder' | 's3' | 'peer' {
+  if (location === GOSSIP_LOCATION)
+    throw new Fault(
+      'options/invalid',
+      '--snapshots gossip is only valid for a replica with --join; for a directory of that name, use ./gossip',
+    )
+  if (/^s3:\/\/[^/]/.test(location)) return 's3'
+  if (/^\w+:\/\/|^unix:|^[^/:]+:\d+$/.test(location))
+    throw new Fault(
+      'options/invalid',
+      `--snapshots: ${location} is not a directory, s3://BUCKET/PREFIX or peer:ADDRESS`,
+    )
+  if (!location.startsWith('peer:')) return 'folder'
+  checkLinkAddress(location.slice('peer:'.length), '--snapshots')
+  return 'peer'
+}

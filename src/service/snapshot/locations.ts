@@ -6,7 +6,7 @@ import { existsSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join, resolve, sep } from 'node:path'
 import { BroadcastChannel } from 'node:worker_threads'
-import { checkLinkAddress } from '#runtime/members.ts'
+import { locationKind } from '#options/roles/snapshot.ts'
 import { resolveSecret, type SecretSettings } from '#runtime/secret.ts'
 import { type TlsSettings, transportFor } from '#runtime/tls.ts'
 import { openExchange } from '#net/exchange.ts'
@@ -46,29 +46,6 @@ export type LocationSettings = RepositoryOptions &
     readonly retry?: Retry
   }
 type Owner = { readonly dataPath: string }
-
-/**
- * Validates and classifies a `--snapshots` location. `gossip` is rejected, so callers that support it must
- * check for it first.
- *
- * @throws Fault options/*
- */
-export function locationKind(location: string): 'folder' | 's3' | 'peer' {
-  if (location === GOSSIP_LOCATION)
-    throw new Fault(
-      'options/invalid',
-      '--snapshots gossip is only valid for a replica with --join; for a directory of that name, use ./gossip',
-    )
-  if (/^s3:\/\/[^/]/.test(location)) return 's3'
-  if (/^\w+:\/\/|^unix:|^[^/:]+:\d+$/.test(location))
-    throw new Fault(
-      'options/invalid',
-      `--snapshots: ${location} is not a directory, s3://BUCKET/PREFIX or peer:ADDRESS`,
-    )
-  if (!location.startsWith('peer:')) return 'folder'
-  checkLinkAddress(location.slice('peer:'.length), '--snapshots')
-  return 'peer'
-}
 
 /**
  * Opens a repository over all `--snapshots` locations. The signal closes its connections. @throws Fault

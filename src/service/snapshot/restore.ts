@@ -1,6 +1,7 @@
 /** Restores a whole snapshot into a store that no replica is using. */
 import { join } from 'node:path'
-import { locationKind, lockLocalChunks, openLocalChunks } from './locations.ts'
+import { locationKind } from '#options/roles/snapshot.ts'
+import { lockLocalChunks, openLocalChunks } from './locations.ts'
 import { printLine } from './progress.ts'
 import { Fault } from '#lib/fault.ts'
 import { floorOf, floorOptions } from '#io/storage/disk-floor.ts'

@@ -1,7 +1,8 @@
 /** Starts the exchange of old blocks with other replicas and snapshots, in a replica's state sync thread. */
 import type { MessagePort } from 'node:worker_threads'
 import { resolveSecret } from '#runtime/secret.ts'
-import { locationKind, openRepository } from '#service/snapshot/locations.ts'
+import { locationKind } from '#options/roles/snapshot.ts'
+import { openRepository } from '#service/snapshot/locations.ts'
 import type { Logger } from '#io/logger.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import type { Scope } from '#lib/scope.ts'
