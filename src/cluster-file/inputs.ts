@@ -90,6 +90,10 @@ export function checkReplacement(processes: readonly Pick<Process, 'role' | 'opt
     const error = whyUnwritable(path, { contents: 'none' })
     if (error !== undefined) mistakes.add(`${source}: cannot write to ${path}: ${error}`)
   }
+  checkRules(processes, mistakes)
+}
+
+function checkRules(processes: readonly Pick<Process, 'options'>[], mistakes = new Set<string>()): void {
   for (const [flag, read] of Object.entries(RULES))
     for (const { text, source } of new Set(processes.flatMap(({ options }) => options[flag] ?? [])))
       try {
@@ -108,6 +112,16 @@ export function checkReplacement(processes: readonly Pick<Process, 'role' | 'opt
  */
 export async function checkReload({ processes }: Machine): Promise<void> {
   checkReplacement(processes)
+  await checkKeys(processes)
+}
+
+/** Checks the files that `checkReload` does, but not the directories. @throws Fault options/config-file, options/keys */
+export async function checkContents({ processes }: Machine): Promise<void> {
+  checkRules(processes)
+  await checkKeys(processes)
+}
+
+async function checkKeys(processes: readonly Process[]): Promise<void> {
   const path = processes.find(({ role }) => role === 'gateway')?.options['keys']?.text ?? 'control'
   if (path === 'control' || variableOf('keys') !== undefined) return
   const [{ installCommittedWasm }, { readKeys }] = await Promise.all([

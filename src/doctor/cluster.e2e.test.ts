@@ -73,6 +73,8 @@ test('doctor finds each mistake that only the machine can show', async () => {
     ['File: secret', 'File: absent', /^failed files: .*:4: cannot read/m],
     ['File: secret', 'File: short', /^failed peers: .*only 5 characters/m],
     ['File: secret', 'File: public', /^limited files: every user .*public/m],
+    ['feed:', 'gateway: { keys: short }\nfeed:', /^failed files: .*short is not JSON/m],
+    ['feed:', 'replica: { genesis: short }\nfeed:', /^failed files: .*:10: .*short/m],
     ['datadir: data', 'datadir: secret/data', /^failed disk: cannot write/m],
     ['minFreeDisk: 0', 'minFreeDisk: 900000GB', /^failed disk: .*no blocks are stored/m],
     ['good.ca', 'other.ca', /^failed tls: .*not signed/m],

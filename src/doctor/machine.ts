@@ -4,7 +4,7 @@ import { totalmem } from 'node:os'
 import { dirname } from 'node:path'
 import type { ClusterFile, Machine } from '#cluster-file/cluster-file.ts'
 import type { Process } from '#cluster-file/processes.ts'
-import { checkMachine, outputsOf } from '#cluster-file/inputs.ts'
+import { checkContents, checkMachine, outputsOf } from '#cluster-file/inputs.ts'
 import { isLoopback } from '#cluster-file/topology.ts'
 import { environmentName } from '#options/parse.ts'
 import { parseBytes } from '#lib/units.ts'
@@ -57,8 +57,9 @@ async function describeMachine(machine: Machine): Promise<Finding> {
   return { topic: 'machine', status: 'ok', text: `${name}, at ${address}, runs ${roles.join(', ')}${note}` }
 }
 
-function checkFiles({ processes }: Machine): Finding[] {
-  const paths = processes.flatMap((one) =>
+async function checkFiles(machine: Machine): Promise<Finding[]> {
+  await checkContents(machine)
+  const paths = machine.processes.flatMap((one) =>
     Object.keys(one.options).flatMap((flag) => (SECRET_FILES.test(flag) && textOf(one, flag)) || []),
   )
   const exposed = [...new Set(paths)].filter(
