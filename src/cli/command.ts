@@ -111,11 +111,11 @@ export async function readSources(
   registry: Registry,
 ): Promise<OptionSources & Pick<Invocation<OptionTable>, 'cluster'>> {
   const { flags, operands } = parseCommandLine(command.options, args)
-  if (command.operands === undefined && operands.length > 0)
-    throw new Fault(
-      'options/unknown',
-      `unexpected argument '${operands[0]}'; see drover ${command.name} --help`,
-    )
+  // A command with other operands checks their number itself.
+  const extra =
+    command.operands === undefined ? operands[0] : command.operands === '[id]' ? operands[1] : undefined
+  if (extra !== undefined)
+    throw new Fault('options/unknown', `unexpected argument '${extra}'; see drover ${command.name} --help`)
   await rejectUnknownVariables(command, environment, registry)
   const usual = readsDefaultFile(command.name) && existsSync(defaultPath) ? defaultPath : undefined
   const path = flags['config'] ?? environment['DROVER_CONFIG'] ?? usual

@@ -171,3 +171,13 @@ test('the simulator and fixtures get the same defaults as the roles', () => {
     assert.deepEqual(defaultsOf(table), resolveOptions(table, { args: [], environment: {} }).values, name)
   }
 })
+
+test('a command that takes one snapshot rejects a second one', async () => {
+  for (const name of ['snapshot verify', 'snapshot restore']) {
+    const command = commands.find((one) => one.name === name) ?? assert.fail(name)
+    const read = (...args: string[]) =>
+      readSources(command, { args, environment: {}, defaultPath: '' }, registry)
+    await read('aa')
+    await assert.rejects(read('aa', 'bb'), /unexpected argument 'bb'/)
+  }
+})
