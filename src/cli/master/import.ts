@@ -99,6 +99,11 @@ export const importCommand = defineCommand({
         blocks: last?.blocks ?? 0,
         ...(last && rates(last, elapsedMs)),
       })
+      if (stop.aborted)
+        throw new Fault(
+          'import/stopped',
+          `interrupted at block ${head.number}: run the same command again to resume`,
+        )
     })
   },
 })

@@ -142,3 +142,11 @@ test('a killed import resumes, and a file that is truncated within a block is re
     assert.match(checked.output, /^block 54: \d+ accounts and \d+ slots match the header's state root 0x/m)
   }),
 )
+
+test('an import that a signal interrupts exits with 1', options, () =>
+  withTempDir(async (dir) => {
+    const stopped = new DroverProcess('import', CHAIN, '--genesis', GENESIS, '--datadir', dir)
+    await stopped.start()
+    assert.equal(await stopped.kill('SIGTERM'), 1)
+  }),
+)
