@@ -96,3 +96,8 @@ test('a provider URL with neither scheme nor port is rejected without showing it
   const spec = { flag: 'upstreams', type: 'list', address: 'json-rpc', secret: 'url', help: '' } as const
   assert.throws(() => parse(spec, 'node.example/KEY'), { message: /^(?!.*KEY).*not a valid URL/ })
 })
+
+test("a node's address with a password but no scheme is rejected without showing it", () => {
+  const spec = { flag: 'client', type: 'text', address: 'client', secret: 'url', help: '' } as const
+  assert.throws(() => parse(spec, 'user:KEY@node:8545'), { message: /^(?!.*KEY).*not a valid URL/ })
+})

@@ -44,7 +44,9 @@ function toUrl(text: string, schemes: readonly string[]): string | undefined {
   if (ipcPath !== undefined) return takesIpc ? toIpc(ipcPath) : undefined
   const [, host, port, path = ''] = HOST_AND_PORT.exec(text) ?? []
   const scheme = SCHEME.exec(text)?.[1]?.toLowerCase()
-  if (port === undefined && scheme === undefined) return takesIpc ? toIpc(text) : undefined
+  // A path is never redacted, so USER:PASSWORD@HOST must not pass for one.
+  if (port === undefined && scheme === undefined)
+    return takesIpc && !/^[^/]*:[^/]*@/.test(text) ? toIpc(text) : undefined
   if (scheme !== undefined && !schemes.includes(scheme)) return undefined
   const url =
     scheme === undefined
