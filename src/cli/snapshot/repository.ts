@@ -37,12 +37,7 @@ export const listCommand = defineCommand({
         await repository.list('clients'),
       ]
       const { feed } = values
-      const { address } = repository.first
-      if (locationKind(address) === 'folder' && !existsSync(address))
-        throw new Fault(
-          'snapshot/none',
-          `directory ${address} does not exist: check --snapshots, or create a first snapshot`,
-        )
+      requireDirectory(repository.first.address)
       const rejectionReason =
         feed !== undefined && found[0]
           ? await joinCheckFromRecords(await openFeed({ ...values, feed }, found[0], scope), found)
@@ -151,5 +146,18 @@ export const pruneCommand = defineCommand({
     },
     ...commonOptions,
   },
-  run: ({ values }) => runOnce(values, (task) => pruneAndReport(values, task)),
+  run: ({ values }) =>
+    runOnce(values, (task) => {
+      requireDirectory(task.repository.first.address)
+      return pruneAndReport(values, task)
+    }),
 })
+
+/** Rejects a mistyped or unmounted directory, which would look like an empty repository. */
+function requireDirectory(address: string): void {
+  if (locationKind(address) === 'folder' && !existsSync(address))
+    throw new Fault(
+      'snapshot/none',
+      `directory ${address} does not exist: check --snapshots, or create a first snapshot`,
+    )
+}
