@@ -13,3 +13,9 @@ test('snapshot prune fails on a directory that does not exist, and does not crea
   assert.match(output, /does not exist/)
   assert.deepEqual([code, existsSync(path)], [1, false])
 })
+
+test('a path that cannot be opened is reported without a stack trace', async () => {
+  const { code, output } = await DroverProcess.run('drain', '--datadir', import.meta.filename)
+  assert.match(output, /^.*replica\.lock.*disk\/inaccessible.*\n?$/)
+  assert.equal(code, 1)
+})

@@ -59,6 +59,12 @@ export function reportFatal(error: unknown): void {
 
 function describe(error: unknown): { message: string; code: string; stack?: string | undefined } {
   if (error instanceof Fault) return { message: error.message, code: error.code }
+  const { code, path } = (error ?? {}) as NodeJS.ErrnoException
+  if (path !== undefined && (code === 'EACCES' || code === 'ENOTDIR'))
+    return {
+      message: `${messageOf(error)}; check the path, and run this command as its owner`,
+      code: 'disk/inaccessible',
+    }
   const stack = error instanceof Error ? error.stack : undefined
   const message = `unexpected error: ${messageOf(error)}; please report it with this stack trace`
   return { message, code: 'process/bug', stack }
