@@ -59,6 +59,15 @@ export function numberNamedBy(method: string, result: unknown): number | undefin
   return hasTrait(method, 'namesBlock') ? numberIn(result) : undefined
 }
 
+/** Returns the newest block up to `head` whose hash is in a method's result. For a pending block, that is its parent. */
+export function blockNamedBy(method: string, result: unknown, head: number): BlockRef | undefined {
+  const number = numberNamedBy(method, result)
+  if (number === undefined) return undefined
+  const { hash, blockHash = hash, parentHash } = Array.isArray(result) ? result[0] : result
+  if (blockHash && number <= head) return { number, hash: blockHash }
+  return parentHash && number > 0 ? { number: number - 1, hash: parentHash } : undefined
+}
+
 /**
  * Asks a server for the number of the block with this hash, or with this transaction.
  *

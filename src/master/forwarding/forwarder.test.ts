@@ -82,6 +82,25 @@ for (const [name, heads, expected] of [
     assert.deepEqual([kind, reads], expected)
   })
 
+for (const [name, method, resultOf] of [
+  ['its head', 'eth_getBlockByNumber', (hash: string) => ({ number: 124, hash })],
+  ['a block without a hash', 'eth_getHeaderByNumber', (parentHash: string) => ({ number: 125, parentHash })],
+  ['a block with a hash', 'eth_getBlockByNumber', (parentHash: string) => ({ ...block(125), parentHash })],
+  ['receipts', 'eth_getBlockReceipts', (blockHash: string) => [{ blockNumber: 124, blockHash }]],
+] as const)
+  test(`a read of pending is repeated if the node returns ${name} and then replaces its new head`, async () => {
+    for (const branch of [0, 1]) {
+      let reads = 0
+      const send = forwarderTo(async (_, [tag]) => {
+        if (tag === 'pending') return { result: resultOf(block(124, reads++ === 0 ? branch : 0).hash) }
+        return { result: block(tag === 'latest' ? 124 : Number(tag)) }
+      })
+      const { result } = await send({ ...call(method, ['pending']), reportHeadFrom: 0 })
+      assert.ok(JSON.stringify(result).includes(block(124).hash))
+      assert.equal(reads, 1 + branch)
+    }
+  })
+
 test('a node without eth_getHeaderBy* is asked for the block', async () => {
   const send = forwarderTo(async (method) =>
     method.includes('Header')

@@ -23,7 +23,7 @@ import { CODE, errorText, RpcFailure } from '#rpc/errors.ts'
 import { isSend, methodOf } from '#rpc/method-table.ts'
 import { hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
 import { type NamedHash, needOf } from '#rpc/need.ts'
-import { lookUp, mayRevealBlock, type Outcome, requestHead } from '#rpc/revealed-head.ts'
+import { blockNamedBy, lookUp, mayRevealBlock, type Outcome, requestHead } from '#rpc/revealed-head.ts'
 import { CLIENT_HEAD, type ClientState } from '#link/codec/master-status.ts'
 import type { ConnectionPool, PooledCall } from '#master/client/connection-pool.ts'
 import { type RpcError, type RpcOutcome } from '#master/client/calls.ts'
@@ -239,7 +239,7 @@ export function createForwarder(
     if (!(await isOnChain(client, at))) return retryLater('left')
     if (typeof from !== 'number' || !(await mayRevealBlock({ method, params, from }, outcome, request)))
       return response()
-    return withHead(call, { response, before }, signal)
+    return withHead(call, { response, result: outcome.result, before }, signal)
   }
 
   /**
@@ -248,7 +248,11 @@ export function createForwarder(
    */
   const withHead = async (
     call: Call,
-    { response, before }: { readonly response: () => RpcResponse; readonly before: BlockRef | undefined },
+    {
+      response,
+      result,
+      before,
+    }: Outcome & { readonly response: () => RpcResponse; readonly before: BlockRef | undefined },
     signal: AbortSignal,
   ): Promise<RpcResponse> => {
     const block = await readHead()
@@ -258,8 +262,12 @@ export function createForwarder(
     const hasMoved = before !== undefined && before.hash !== block.hash
     if (!hasMoved || !method?.repeatable || !needOf(call).isOpen) return { ...response(), block }
     if (call.repeatedAt !== undefined) return retryLater('deferred', 'it is in a reorg')
-    const at = { ...before, number: quantityText(before.number) }
-    if (block.number > before.number && (await isOnChain(client, at))) return { ...response(), block }
+    const isKept = async ({ number, hash }: BlockRef) =>
+      hash === block.hash || isOnChain(client, { number: quantityText(number), hash })
+    // The node may also have added a block and replaced it, in which case the feed need never carry that one.
+    const named = blockNamedBy(call.method, result, block.number) ?? block
+    if (block.number > before.number && (await isKept(before)) && (await isKept(named)))
+      return { ...response(), block }
     if (call.weight > 0) return retryLater('deferred', 'it has had a reorg')
     return respond({ ...call, repeatedAt: block }, signal, undefined)
   }
