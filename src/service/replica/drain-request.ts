@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { lockHolderPid, lockFile } from '#io/node/disk/directory-lock.ts'
+import { ifPossible } from '#io/node/disk/if-possible.ts'
 import type { Logger } from '#io/logger.ts'
 import { replaceFile } from '#io/node/disk/small-file.ts'
 
@@ -24,7 +25,7 @@ export function listenForDrain(dataPath: string, drain: () => Promise<void>, log
   const file = commandFile(dataPath)
   let last = Promise.resolve()
   const handlePending = async (): Promise<void> => {
-    if (readCommand(file) !== COMMAND)
+    if (ifPossible(() => readCommand(file)) !== COMMAND)
       return log.warn('ignoring signal: no drain was requested', { signal: SIGNAL, file })
     log.info('drain requested')
     try {
@@ -32,7 +33,7 @@ export function listenForDrain(dataPath: string, drain: () => Promise<void>, log
       rmSync(file, { force: true })
     } catch (error) {
       log.error('drain failed', { error: messageOf(error) })
-      replaceFile(file, FAILED + messageOf(error))
+      ifPossible(() => replaceFile(file, FAILED + messageOf(error)))
     }
   }
   rmSync(file, { force: true }) // discards a command that was meant for an earlier process
