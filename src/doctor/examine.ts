@@ -5,6 +5,7 @@
 import type { GenesisBlock } from '#chain/fork/genesis.ts'
 import { describeFork } from '#chain/fork/rules.ts'
 import { presetNameOf } from '#chain/fork/presets.ts'
+import type { ClusterFile } from '#cluster-file/cluster-file.ts'
 import { createSocketClient } from '#runtime/client-address.ts'
 import { aborted, anySignal } from '#lib/abort.ts'
 import { estimateStore } from '#store/size-estimate.ts'
@@ -46,6 +47,7 @@ export interface ExamineOptions {
   readonly checksPeerPort: boolean
   /** The volume to check, except beside a dev node. */
   readonly disk?: DiskPlan | undefined
+  readonly file?: ClusterFile | undefined
 }
 
 export interface Examination {
@@ -61,7 +63,7 @@ export interface Examination {
  *   ExecutionClient.call
  */
 export async function examineClient(options: ExamineOptions): Promise<Examination> {
-  const { clientUrl: url, clientTimeoutMs: timeoutMs, genesis } = options
+  const { clientUrl: url, clientTimeoutMs: timeoutMs, genesis, file } = options
   await requireClient(url)
   const scope = openScope('examine node')
   try {
@@ -108,7 +110,7 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
         ? [checkDiskSpace(options.disk, estimateStore(genesisHash).stateBytes)]
         : []),
       ...(needsPeer && genesisHash ? [describeLocalProving(genesisHash, profile)] : []),
-      ...(needsPeer ? [await checkPeerPort(client, { url, profile, clock }, scope.signal)] : []),
+      ...(needsPeer ? [await checkPeerPort(client, { url, profile, clock, file }, scope.signal)] : []),
     ]
     return { profile, findings }
   } finally {

@@ -1,5 +1,6 @@
 /** Checks whether replicas can sync the state from a node, by reading the greeting of its P2P port. */
 import { randomBytes } from 'node:crypto'
+import type { ClusterFile } from '#cluster-file/cluster-file.ts'
 import { clientHostOf } from '#runtime/client-address.ts'
 import { KeccakStream } from '#wasm/keccak-stream.ts'
 import { Fault } from '#lib/fault.ts'
@@ -15,12 +16,22 @@ import { readPeerHello } from '#devp2p/peer.ts'
 const topic = 'state sync'
 const OTHER_SOURCES = 'name a node that serves snap/1 with --state-sync-enode, or use drover state import'
 
+interface PeerPortDeps {
+  readonly url: string
+  readonly profile: ClientProfile
+  readonly clock: Clock
+  readonly file: ClusterFile | undefined
+}
+
 /** Returns the finding on state sync. Without a source, replicas still work, so it never fails. */
 export async function checkPeerPort(
   client: ExecutionClient,
-  { url, profile, clock }: { readonly url: string; readonly profile: ClientProfile; readonly clock: Clock },
+  { url, profile, clock, file }: PeerPortDeps,
   signal: AbortSignal,
 ): Promise<Finding> {
+  const processes = file?.machines.flatMap((machine) => machine.processes)
+  if (processes?.some(({ role, options }) => role === 'replica' && options['state-sync-enode']?.text))
+    return { topic, status: 'ok', text: 'from the nodes in stateSyncEnode, which doctor does not contact' }
   const onDemand = (why: string, own?: string): Finding => ({
     topic,
     status: 'limited',

@@ -153,6 +153,7 @@ async function examine(
     expected: readExpectedChain(values),
     checksPeerPort: true,
     disk,
+    file: cluster?.file,
   })
   return { profile, findings: [...findings, ...checkBlockHistory(profile, cluster?.file)] }
 }
