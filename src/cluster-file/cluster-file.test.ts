@@ -729,3 +729,11 @@ machines: { a: { address: 127.0.0.1, roles: [${ROLES}] } }`
   )
   assert.equal(resolveTrimSecret({ trimSecretPath: join(dir, 'trim') }, secretOf('main')), secretOf('trim'))
 })
+
+test('renderClusterFile preserves dollar signs', () => {
+  const clientUrl = 'ws://user:a$$b$c$$$@127.0.0.1:8546/${'
+  const base = { cluster: 'eu', chain: 'mainnet', dataPath: '/data', snapshots: undefined }
+  const { machines } = read(renderClusterFile({ ...base, clientUrl, machines: [], kafka: [], etcd: [] }))
+  const master = machines[0]?.processes.find(({ role }) => role === 'master')
+  assert.equal(master?.options['client']?.text, clientUrl)
+})

@@ -61,12 +61,15 @@ export function requireAbsent(path: string): void {
   )
 }
 
-/** Renders a value on one line, in quotes only where YAML needs them. */
+/** Renders a value on one line, in quotes only where YAML needs them. Escapes each `$` that starts no variable. */
 export function inline(value: unknown): string {
   const asText = (_: unknown, one: unknown) => (typeof one === 'number' ? String(one) : one)
   const text = new Document(value, asText, { schema: 'failsafe' }).toString({
     collectionStyle: 'flow',
     lineWidth: 0,
   })
-  return text.trimEnd().replaceAll(/(?<=\[) | (?=\])/g, '')
+  return text
+    .trimEnd()
+    .replaceAll(/(?<=\[) | (?=\])/g, '')
+    .replaceAll(/\$(?!\{[A-Za-z_]\w*(:-[^}]*)?\})/g, () => '$$')
 }
