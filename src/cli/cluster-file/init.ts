@@ -6,6 +6,7 @@ import { fetchChainId } from '#doctor/require-client.ts'
 import { DEFAULT_CLUSTER_FILE, defineCommand } from '#cli/command.ts'
 import { wrap } from '#cli/help.ts'
 import { PRESET_NAMES, presetConfig } from '#chain/fork/presets.ts'
+import { readChainId } from '#runtime/expected-chain.ts'
 import { isLocal } from '#io/net/transport.ts'
 import { Fault } from '#lib/fault.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
@@ -87,6 +88,7 @@ export const initCommand = defineCommand({
     requireAbsent(path)
     const text = renderClusterFile({ ...values, chain: values.chain ?? (await fetchChain(values.clientUrl)) })
     const file = checkRendered(text, { path, environment: {} })
+    if (values.chain !== undefined) readChainId(values.chain) // fails if it names an unusable file
     const hosts = file.machines.flatMap(({ name, address }) => [address.replaceAll(/[[\]]/g, ''), name])
     const { ca, cert, key } = await createCertificates(values.cluster, [...new Set([...hosts, 'localhost'])])
     const secrets = ['secret', 'dashboard-token', ...(file.feed.kind === 'embedded' ? ['trim-secret'] : [])]
