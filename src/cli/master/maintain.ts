@@ -74,6 +74,11 @@ export const maintainCommand = defineCommand({
   ],
   options: { ...options, ...secretOptions },
   async run({ values, operands, origins, cluster }) {
+    if (operands.length > 0 && (values.status || values.release !== undefined))
+      throw new Fault(
+        'options/invalid',
+        '--status and --release run no command: remove the flag or the command',
+      )
     installCommittedWasm() // authentication needs its hash functions
     const master = createMaintenanceClient(values.masterUrl, resolveSecret(values))
     if (values.status) {
