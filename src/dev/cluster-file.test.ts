@@ -228,3 +228,7 @@ test('describeSecret names the secret that the roles use', async (t) => {
   process.env['DROVER_SECRET'] = 'hunter2'
   assert.equal(describeSecret(file), 'in DROVER_SECRET')
 })
+
+test('readEditedFile rejects a directory', () => {
+  assert.throws(() => readEditedFile(dir), { code: 'options/exists' })
+})

@@ -5,7 +5,7 @@
  * The first line has a checksum of the rest, and only a file that matches it is ever replaced.
  */
 import { hash } from 'node:crypto'
-import { existsSync, readFileSync } from 'node:fs'
+import { existsSync, readFileSync, statSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { type ClusterFile, parseClusterFile } from '#cluster-file/cluster-file.ts'
 import { keyOf, type Keys, type Role, ROLES, SECTIONS, TOP_KEYS } from '#cluster-file/layout.ts'
@@ -92,7 +92,7 @@ export function choosePublicPort(
 /** Returns the file at `path` if the user has edited it. @throws Fault options/exists, options/config-file */
 export function readEditedFile(path: string): ClusterFile | undefined {
   if (!existsSync(path)) return undefined
-  const text = readFileSync(path, 'utf8')
+  const text = statSync(path).isFile() ? readFileSync(path, 'utf8') : ''
   if (text === withChecksum(text.slice(text.indexOf('\n') + 1))) return undefined
   const file = text.includes(MARK) && parseClusterFile(text, { path, environment: process.env })
   if (file && isOneHost(file.hosts)) return file
