@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
-import { mkdirSync, mkdtempSync, readdirSync, rmSync, utimesSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, utimesSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
@@ -64,4 +64,13 @@ test('a spool that cannot be deleted fails neither its owner nor later spools', 
   spools.read(spool).cancel()
   utimesSync(join(folder, spool.name), 0, 0)
   assert.ok(spools.append(spools.create(), new Uint8Array(1)))
+})
+
+test('append and write return false if the disk turns out to be full', async (t) => {
+  const { folder, spools } = rig(t, { ageMaxMs: Number.POSITIVE_INFINITY })
+  const spool = spools.create()
+  symlinkSync('/dev/full', join(folder, spool.name))
+  assert.ok(!spools.append(spool, new Uint8Array(1)))
+  assert.ok(!(await spools.write(spool, new Uint8Array(1))))
+  assert.equal(spool.length, 0)
 })

@@ -71,6 +71,12 @@ export function createSpools(
     if (spool.length === 0) makeDirectory(dir)
     return length <= sweep(spool.name) && freeDiskBytes(dir) - length >= freeBytesMin
   }
+  /** Removes what a write to a full disk has left, and rethrows any other error. */
+  const undoIfFull = ({ name, length }: Spool, error: unknown): false => {
+    if (!['ENOSPC', 'EDQUOT'].includes((error as NodeJS.ErrnoException).code ?? '')) throw error
+    ifPossible(() => truncateSync(join(dir, name), length))
+    return false
+  }
   const readAt: Spools['readAt'] = (spool, offset, length) => {
     const [path, from] = [join(dir, spool.name), offset - (offset % PAGE_BYTES)]
     const to = Math.min(Math.ceil((offset + length) / PAGE_BYTES) * PAGE_BYTES, spool.length)
@@ -89,14 +95,22 @@ export function createSpools(
     drop: ({ name }) => drop(name),
     create: (client) => ({ name: `${randomUUID()}.${client ?? 'own'}`, length: 0, checksums: [] }),
     append(spool, bytes) {
-      if (!hasRoom(spool, bytes)) return false
-      appendFileSync(join(dir, spool.name), bytes)
+      try {
+        if (!hasRoom(spool, bytes)) return false
+        appendFileSync(join(dir, spool.name), bytes)
+      } catch (error) {
+        return undoIfFull(spool, error)
+      }
       extend(spool, bytes)
       return true
     },
     async write(spool, bytes) {
-      if (!hasRoom(spool, bytes)) return false
-      await appendFile(join(dir, spool.name), bytes)
+      try {
+        if (!hasRoom(spool, bytes)) return false
+        await appendFile(join(dir, spool.name), bytes)
+      } catch (error) {
+        return undoIfFull(spool, error)
+      }
       extend(spool, bytes)
       return true
     },
