@@ -86,20 +86,20 @@ export const importCommand = defineCommand({
         progress.show(() => progressLine(now, performance.now() - startedMs))
       }
       const dataPath = values.dataPath ?? `${path}.store`
-      const head = await runImport({ ...values, path, dataPath }, { log, scope, show }, stop)
+      const { head, isComplete } = await runImport({ ...values, path, dataPath }, { log, scope, show }, stop)
       const elapsedMs = performance.now() - startedMs
       progress.end(
         last === undefined
           ? `no new blocks to import: head is block ${head.number}`
           : progressLine(last, elapsedMs),
       )
-      log.info(stop.aborted ? 'import interrupted' : 'import complete', {
+      log.info(isComplete ? 'import complete' : 'import interrupted', {
         head: head.number,
         hash: head.hash,
         blocks: last?.blocks ?? 0,
         ...(last && rates(last, elapsedMs)),
       })
-      if (stop.aborted)
+      if (!isComplete)
         throw new Fault(
           'import/stopped',
           `interrupted at block ${head.number}: run the same command again to resume`,

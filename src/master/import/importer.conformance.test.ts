@@ -51,7 +51,7 @@ function createImports(genesis: Genesis) {
       }),
     async take(bytes: Uint8Array, into?: { sink: FeedSink; start: BlockRef }): Promise<BlockRef> {
       const { sink, start } = into ?? openNullSink({ store, genesis })
-      return importChain(
+      const { head } = await importChain(
         {
           file: fileOf(bytes),
           genesis,
@@ -71,6 +71,7 @@ function createImports(genesis: Genesis) {
         start,
         new AbortController().signal,
       )
+      return head
     },
   }
 }

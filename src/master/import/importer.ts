@@ -41,6 +41,12 @@ export interface ImportProgress {
   readonly totalBytes: number
 }
 
+export interface ImportResult {
+  readonly head: BlockRef
+  /** False if the signal stopped the import before the last block. */
+  readonly isComplete: boolean
+}
+
 export interface ImportDeps {
   readonly file: ReadableFile
   readonly genesis: GenesisBlock
@@ -65,7 +71,11 @@ export interface ImportDeps {
  * @throws Fault import/malformed, import/rejected, import/chain-mismatch, import/gap, and the errors of the
  *   store and the feed
  */
-export async function importChain(deps: ImportDeps, start: BlockRef, signal: AbortSignal): Promise<BlockRef> {
+export async function importChain(
+  deps: ImportDeps,
+  start: BlockRef,
+  signal: AbortSignal,
+): Promise<ImportResult> {
   const { store, sink, genesis } = deps
   const totalBytes = await deps.file.size()
   let hasStart = false
@@ -104,7 +114,7 @@ export async function importChain(deps: ImportDeps, start: BlockRef, signal: Abo
   // A master may have continued past the end of the file, and its blocks are not finalized.
   if (blocks === 0 && hasStart && start.number > genesis.header.number) await sink.finish(start)
   await sink.flushed()
-  return head
+  return { head, isComplete: ahead.length === 0 }
 }
 
 interface Prepared {

@@ -10,12 +10,11 @@ import { openReadable } from '#io/node/disk/readable-file.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { openFeedSink, openNullSink } from '#master/import/feed-sink.ts'
-import { importChain, type ImportProgress } from '#master/import/importer.ts'
+import { importChain, type ImportProgress, type ImportResult } from '#master/import/importer.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { HEARTBEAT_MS } from '#master/options.ts'
 import { join } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
-import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Logger } from '#io/logger.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import type { Scope } from '#lib/scope.ts'
@@ -44,7 +43,7 @@ export async function runImport(
   settings: ImportSettings,
   { log, scope, show }: { readonly log: Logger; readonly scope: Scope; show(now: ImportProgress): void },
   stop: AbortSignal,
-): Promise<BlockRef> {
+): Promise<ImportResult> {
   installCommittedWasm()
   const { genesisPath, feed } = settings
   const genesis = { ...readGenesisBlock(genesisPath), read: () => readGenesis(genesisPath) }
@@ -83,12 +82,12 @@ export async function runImport(
     show(now)
     return setImmediate() // lets heartbeats and signals through
   }
-  const head = await importChain(
+  const result = await importChain(
     { ...target, file, sink, recoverSenders: pool.recover, onProgress },
     start,
     stop,
   )
   sink.phase('draining')
   await sink.flushed()
-  return head
+  return result
 }

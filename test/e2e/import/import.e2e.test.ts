@@ -143,10 +143,28 @@ test('a killed import resumes, and a file that is truncated within a block is re
   }),
 )
 
-test('an import that a signal interrupts exits with 1', options, () =>
+test('an import that a signal interrupts exits with 1, unless it is complete', options, () =>
   withTempDir(async (dir) => {
-    const stopped = new DroverProcess('import', CHAIN, '--genesis', GENESIS, '--datadir', dir)
+    // The signal is raised as the process reports that it is ready. One from here could come after the last block.
+    const preload = join(dir, 'signal-when-ready.cjs')
+    writeFileSync(
+      preload,
+      `const { send } = process
+      if (send) process.send = (...args) => {
+        if (args[0].kind === 'ready') process.emit('SIGTERM', 'SIGTERM')
+        return send.apply(process, args)
+      }`,
+    )
+    const stopped = new DroverProcess('import', CHAIN, '--genesis', GENESIS, '--datadir', join(dir, 'import'))
+    stopped.from(join(import.meta.dirname, '../../..'), {
+      ...process.env,
+      NODE_OPTIONS: `--require "${preload}"`,
+    })
     await stopped.start()
-    assert.equal(await stopped.kill('SIGTERM'), 1)
+    assert.equal(await stopped.waitForExit(), 1)
+    await stopped.waitForLog(/interrupted at block 0.*import\/stopped/)
+    assert.equal((await runImport(dir, CHAIN, GENESIS)).code, 0)
+    await stopped.start()
+    assert.equal(await stopped.waitForExit(), 0, stopped.log)
   }),
 )
