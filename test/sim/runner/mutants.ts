@@ -235,7 +235,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     file: 'src/replica/rpc/view/rpc-context.ts',
     find: 'if (sameBlock(snapshot.heads.head, head)) return true',
     replace: 'if (snapshot.heads.head.number > 0) return true',
-    caughtBy: ['P1', 'P8', 'P4', 'bug'],
+    caughtBy: ['P1', 'P8', 'P4', 'P5', 'bug'],
     scenario: 'reorgs',
   },
   {
