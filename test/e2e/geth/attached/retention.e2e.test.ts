@@ -21,6 +21,9 @@ import { sized } from '#test/support/size.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 import { startPool, TRIM_SECRET, untilStateSynced } from './pool.ts'
 import { localStorePath } from '#service/master/local-store-path.ts'
+import { openControl } from '#service/control/open.ts'
+import { defaultSettings } from '#control/server/settings.ts'
+import { silent } from '#io/logger.ts'
 import { reading } from '#io/storage/key-value.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { prunedBelow, readStatus } from '#store/meta.ts'
@@ -135,8 +138,13 @@ test('disk use levels off, and reads across the boundary equal geth', {
     assert.deepEqual(logs, await geth.rpc('eth_getLogs', range))
   }
 
+  const store = openControl({ control, controlTimeoutMs: WAIT_MS, controlCachePath: path('client') }, silent)
+  stack.defer(() => store.close())
+  // The run is too short for the control store to compact its journal, so that is checked separately below.
+  const sizeOf = async (name: string): Promise<number> =>
+    name === 'control keys' ? JSON.stringify(await store.list('')).length : diskBytes(path(name))
   const peaks = new Map(
-    ['r1', 'r2', 'm1', 'feed', 'control', 'g1', 'snapshots'].map((name) => [name, [0, 0, 0, 0, 0]]),
+    ['r1', 'r2', 'm1', 'feed', 'control keys', 'g1', 'snapshots'].map((name) => [name, [0, 0, 0, 0, 0]]),
   )
   await untilAtHead(gateway)
   const subscriber = await subscribe(gateway, 'cursors')
@@ -144,8 +152,8 @@ test('disk use levels off, and reads across the boundary equal geth', {
   subscriber.close()
   const common = [...snapshots, '--feed', pool.feed]
   for (let window = 0; window < 5; window++) {
-    const measure = (): void => {
-      for (const [name, bytes] of peaks) bytes[window] = Math.max(bytes[window] ?? 0, diskBytes(path(name)))
+    const measure = async (): Promise<void> => {
+      for (const [name, bytes] of peaks) bytes[window] = Math.max(bytes[window] ?? 0, await sizeOf(name))
     }
     for (let round = 0; chain.length < (window + 1) * WINDOW; round++) {
       const near = chain.length - WINDOW - 4 + (round % 7)
@@ -154,12 +162,12 @@ test('disk use levels off, and reads across the boundary equal geth', {
       }
       await Promise.all([grow(), near > 0 && compare(gateway, near)])
       await untilAtHead(gateway)
-      measure()
+      await measure()
     }
     await untilAtHead(r1.url)
     const created = drover('snapshot', 'create', `--datadir=${r1.dataPath}`, '--duty-cycle=100', ...common)
     while ((await Promise.race([created, sleep(1_000)])) === undefined) await mine()
-    measure()
+    await measure()
     await drover('snapshot', 'prune', ...snapshots, '--keep=1')
     await drover(
       'snapshot',
@@ -175,6 +183,16 @@ test('disk use levels off, and reads across the boundary equal geth', {
     t.diagnostic(`${name}: ${bytes.map((one) => Math.round(one / 1_024)).join(', ')} KiB`)
   for (const [name, [, , third = 0, , fifth = 0]] of peaks)
     assert.ok(third > 0 && fifth <= GROWTH_MAX * third, `${name} has grown from ${third} to ${fifth} bytes`)
+
+  const journalBytesMax = defaultSettings.snapshotAfterBytes + 2 * defaultSettings.segmentBytesMax
+  const value = 'x'.repeat(60_000)
+  for (let written = 0; written < 3 * journalBytesMax; written += value.length)
+    await store.write([{ key: 'overwritten', value }])
+  await waitFor(
+    'the control store to compact its journal',
+    WAIT_MS,
+    () => diskBytes(path('control')) <= journalBytesMax || undefined,
+  )
 
   await assertAsGeth(gateway, 'eth_getBlockByNumber', 'earliest', false)
   await compare(gateway, 8)
