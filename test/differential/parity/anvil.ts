@@ -18,7 +18,9 @@ import { type Adjust, ALL_TYPES, type Call, compareCalls, overHttp, quantity } f
 import { createPrograms } from './programs.ts'
 import { withMovedSubtraces } from './subtraces.ts'
 
-const HEAD_WAIT_MS = 120_000
+const START_MS = 120_000
+/** The master asks anvil for the state of every block, so the time to catch up grows with the chain. */
+const MS_PER_BLOCK = 1_000
 
 export async function compareWithAnvil(
   seed: number | string,
@@ -49,7 +51,7 @@ export async function compareWithAnvil(
   const { url } = cluster.gateway
   await waitFor(
     'the head',
-    HEAD_WAIT_MS,
+    START_MS + blocks * MS_PER_BLOCK,
     async () => Number(await result(url, 'eth_blockNumber')) === blocks || undefined,
   )
   const sides = { theirs: overHttp(anvil.http), ours: overHttp(url) }
