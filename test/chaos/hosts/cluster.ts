@@ -126,11 +126,13 @@ export class HostCluster {
 
   /**
    * Returns true while TCP waits to retransmit between members of etcd. They keep their connections through a partition,
-   * so a path stays unusable for about as long again, and the next fault would in effect be a second one.
+   * so a path stays unusable for about as long again, and the next fault would in effect be a second one. A connection
+   * to a host's former address does not count: it retransmits until TCP gives up, and etcd has opened another.
    */
   async isEtcdRetransmitting(): Promise<boolean> {
     const port = SERVICE_PORTS.etcdPeer
-    const list = `ss --tcp --info --numeric state established '( sport = :${port} or dport = :${port} )'`
+    const peers = this.#etcd.map(({ host }) => `dst ${host.address}`).join(' or ')
+    const list = `ss --tcp --info --numeric state established '( sport = :${port} or dport = :${port} ) and ( ${peers} )'`
     const outputs = await Promise.all(this.#etcd.map(({ host }) => host.run(['sh', '-c', list])))
     return outputs.some(({ stdout }) => stdout.includes('backoff:'))
   }
