@@ -1,5 +1,6 @@
 /** The suites of `npm run suites`: everything that CI does not run, or runs only at a reduced size. */
 import { readdirSync } from 'node:fs'
+import { NODES } from '#test/differential/matrix/setups.ts'
 import { readCosts } from '#tools/test-costs.ts'
 import { filesOf } from '#tools/test-tiers.ts'
 import type { Suite } from './run.ts'
@@ -29,14 +30,16 @@ export function allSuites(): Suite[] {
       ),
     ),
     suite('cycles', 'consistency.ts --cycles 10000'),
-    suite('differential', 'differential.ts --requests 100000'),
+    ...Object.keys(NODES).map((node) =>
+      suite(`differential-${node}`, `differential.ts --node ${node} --requests 50000`, 25),
+    ),
     suite('differential-from-genesis', 'differential.ts --from-genesis --requests 100000'),
     suite('differential-attached', 'differential.ts --attached --requests 10000'),
     suite('adversarial', 'adversarial.ts --blocks 1000'),
     suite('seeds', 'seeds.ts --minutes 30', 32),
     suite('gossip', `sim.ts gossip --seeds 20 --seed ${Date.now()}`),
     suite('head-switch-search', 'sim.ts --scenario head-switch-search'),
-    suite('mutants', 'sim.ts --mutants --jobs 2', 30),
+    suite('mutants', 'sim.ts --mutants --jobs 2', 45),
     suite('fuzz-http', 'fuzz-http.ts'),
     suite('binaries', 'rebuild-binaries.ts'),
     suite('full-unit', 'test.ts --full'),
