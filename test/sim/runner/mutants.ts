@@ -51,6 +51,9 @@ const PLANNER_BUGS = [
   ],
 ] as const
 
+/** `live` is violated if a valid block fails on a master's local store, which the master then deletes. */
+const WRONG_TRIE = ['bug', 'P2', 'live']
+
 export const mutants: readonly (Mutant | TestedMutant)[] = [
   ...PLANNER_BUGS.map(
     ([name, find, replace]): TestedMutant => ({
@@ -690,7 +693,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     file: 'src/store/trie/block-trie.ts',
     find: 'for (const [nibble, before] of referencesOf(entry)) branch[nibble] = before',
     replace: 'for (const [nibble, before] of referencesOf(entry)) branch[nibble] = before ?? branch[nibble]',
-    caughtBy: ['bug', 'P2'],
+    caughtBy: WRONG_TRIE,
     scenario: 'tries',
   },
   {
@@ -730,7 +733,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     file: 'src/store/trie/block-trie.ts',
     find: 'changeSet.write(tx, number)',
     replace: 'if (number % 8 !== 3) changeSet.write(tx, number)',
-    caughtBy: ['bug', 'P2'],
+    caughtBy: WRONG_TRIE,
     scenario: 'tries',
   },
   {
@@ -738,7 +741,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     file: 'src/store/trie/proofs.ts',
     find: 'if (position.number === position.head) return trieReader(tx)',
     replace: 'if (position.number <= position.head) return trieReader(tx)',
-    caughtBy: ['bug', 'P2'],
+    caughtBy: WRONG_TRIE,
     scenario: 'tries',
   },
   {
