@@ -164,7 +164,6 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
       'await dataDir.journal.write({ hardState: this.#hardState, isRestart, entries })',
       'dataDir.journal.write({ hardState: this.#hardState, isRestart, entries }).catch(() => {})',
     ],
-    ['a replay keeps replaced entries', 'disk/journal', 'entries.length = Math.max(offset, 0)', ''],
     ['the journal is trimmed beyond the snapshot', 'disk/journal', 'this.#records[0]?.position ?? ', ''],
     ['a snapshot is not synced', 'disk/snapshots', 'await sync()\n      return end', 'return end'],
     [
@@ -205,6 +204,13 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
     '!log.has(body.last)',
     'false',
   ]),
+  {
+    name: 'control: a replay keeps replaced entries',
+    file: 'src/control/server/disk/journal.ts',
+    find: 'entries.length = Math.max(offset, 0)',
+    replace: '',
+    test: ['src/control/server/disk/journal.sim.test.ts', 'a later entry replace'],
+  },
   tested('its own vote', [
     'a candidate leads before its term is synced',
     'leader-election',

@@ -460,8 +460,8 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     file: 'src/replica/sync/follow/state-history.ts',
     find: 'Math.min(heads.finalized.number, wanted(',
     replace: 'Math.min(heads.head.number, wanted(',
-    caughtBy: ['P1', 'bug'],
-    scenario: 'reorgs',
+    // In few seeds does finality lag by more than the window.
+    test: ['src/replica/sync/follow/state-history.test.ts', 'unfinalized blocks is kept'],
   },
   {
     name: 'one more history segment is pruned than reported',

@@ -33,7 +33,7 @@ export const stateSyncMutants: readonly TestedMutant[] = [
     file: 'src/store/base-state/synced-state.ts',
     find: 'compareBytes(key, next) >= 0',
     replace: 'compareBytes(key, next) > 0',
-    test: [TESTS, 'through kills'],
+    test: ['src/store/base-state/synced-state.test.ts', 'undefined for all others'],
   },
   {
     name: 'state-sync: the synced state is cleared before its marker is removed',
