@@ -85,6 +85,12 @@ test('a rejection is not final while another node may have accepted the transact
   }
 })
 
+test('a transaction that no node has accepted fails with a retryable error', async () => {
+  await using stage = await rig([() => undefined, () => undefined])
+  const { status, json } = await stage.post(rpc('eth_sendRawTransaction', [await signed(0)]))
+  assert.deepEqual([status, json.result, json.error?.code], [503, undefined, -32005])
+})
+
 test('a transaction is rebroadcast until its sender or a block replaces it', async () => {
   const got: unknown[] = []
   await using stage = await rig([forgetful(got)])

@@ -492,8 +492,8 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     file: 'src/gateway/transactions/submit.ts',
     find: 'return [...reached]',
     replace: "return { kind: 'result', json: JSON.stringify(transactionHash(params)) }",
-    caughtBy: ['P5'],
-    scenario: 'crashes',
+    // In few seeds is a transaction sent while all nodes fail.
+    test: ['src/gateway/transactions/transactions.test.ts', 'no node has accepted'],
   },
   {
     name: 'a transaction that the node already knows is rejected',
