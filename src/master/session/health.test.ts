@@ -77,6 +77,16 @@ test('/ready is 503 while the node lags or is unreachable, and each change is lo
   end()
 })
 
+test('watchHealth reports a rewound node as behind after its master has stopped serving', async () => {
+  const { session, seen, pass, end } = master()
+  seen.client = 80
+  await pass(20_000)
+  Object.assign(session, { phase: 'syncing' })
+  await pass(2_000)
+  assert.deepEqual(session.conditions.all(), ['master/client-behind'])
+  end()
+})
+
 test('watchHealth reports a silent feed if no heartbeat is read back, and /ready stays 200', async () => {
   const { session, seen, lines, ready, pass, end } = master()
   await pass(2_000)

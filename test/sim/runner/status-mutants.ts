@@ -1,17 +1,10 @@
-/** Bugs in the cluster's status, which the `status` scenario must detect. */
-import type { Mutant } from './mutants.ts'
+/** Bugs in the cluster's status, which the `status` scenario or a unit test must detect. */
+import type { Mutant, TestedMutant } from './mutants.ts'
 
 const VERDICT = 'src/dashboard/verdict.ts'
 const GATEWAYS = 'src/dashboard/model/gateways.ts'
 
 const BUGS = [
-  [
-    'a rewound node is behind only while its master serves',
-    'rewind-one-client',
-    'src/master/session/health.ts',
-    '= clientLag(session)',
-    "= session.phase === 'serving' ? clientLag(session) : 0",
-  ],
   [
     'a cluster without a head counts as new',
     'only-gateways-restart',
@@ -56,12 +49,22 @@ const BUGS = [
   ],
 ] as const
 
-export const statusMutants: readonly Mutant[] = BUGS.map(([name, fault, file, find, replace]) => ({
-  name: `status: ${name}`,
-  file,
-  find,
-  replace,
-  caughtBy: ['status'],
-  scenario: 'status',
-  fault,
-}))
+export const statusMutants: readonly (Mutant | TestedMutant)[] = [
+  ...BUGS.map(([name, fault, file, find, replace]) => ({
+    name: `status: ${name}`,
+    file,
+    find,
+    replace,
+    caughtBy: ['status'],
+    scenario: 'status',
+    fault,
+  })),
+  {
+    name: 'status: a rewound node is behind only while its master serves',
+    file: 'src/master/session/health.ts',
+    find: '= clientLag(session)',
+    replace: "= session.phase === 'serving' ? clientLag(session) : 0",
+    // The simulated rewind leaves the master in the phase `serving`.
+    test: ['src/master/session/health.test.ts', 'a rewound node'],
+  },
+]
