@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
+import { transform } from 'esbuild'
 import { simulate } from '#test/sim/simulate.ts'
 import { controlMutants } from './control-mutants.ts'
 import { forkMutants } from './fork-mutants.ts'
@@ -35,6 +36,17 @@ test("each mutant's search text occurs exactly once in its file", () => {
     stale.map(({ name }) => name),
     [],
   )
+})
+
+test('each mutated file parses', async () => {
+  const broken: string[] = []
+  for (const { name, file, find, replace } of all) {
+    const mutated = read(file).replace(find, () => replace)
+    await transform(mutated, { loader: 'ts' }).catch((error: Error) =>
+      broken.push(`${name}: ${error.message}`),
+    )
+  }
+  assert.deepEqual(broken, [])
 })
 
 test("each tested mutant's test name fragment occurs in its test file", () => {

@@ -836,12 +836,12 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
         return (await link?.request({ head: link.lastStatus().status.head, body, deadlineMs: 1000 }, { signal }))?.response
       }
       const early = createChainEvents({ request: readFastest, clock, log, metrics: monitoring.eventMetrics }, scope)
-      const served = (at) => at.position > newest && ((newest = at.position), early.served(at))
+      const announce = (at) => at.position > newest && ((newest = at.position), early.served(at))
       const learn = ({ position, change }) => {
         early.addMove({ position, change })
-        if (isOpen) served({ position, head: change.added.at(-1) ?? change.join })
+        if (isOpen) announce({ position, head: change.added.at(-1) ?? change.join })
       }
-      const events = { ...early, served, addMove: learn, open: (...of) => ((isOpen = true), early.open(...of)) }`,
+      const events = { ...early, served: announce, addMove: learn, open: (...of) => ((isOpen = true), early.open(...of)) }`,
     caughtBy: ['P3'],
     scenario: 'reorgs',
   },

@@ -106,10 +106,15 @@ async function runMutant(mutant: Mutant | TestedMutant, folder: string, seeds: S
       line: `STALE     ${mutant.name}: its search text does not occur exactly once in ${mutant.file}`,
     }
   }
-  writeFileSync(
-    file,
-    original.replace(mutant.find, () => mutant.replace),
-  )
+  const mutated = original.replace(mutant.find, () => mutant.replace)
+  const { transform } = await import('esbuild') // runs of seeds load this file too
+  // A test that loads the file in a thread or a process would fail under its own name, and seem to catch the bug.
+  try {
+    await transform(mutated, { loader: 'ts' })
+  } catch (error) {
+    return { isCaught: false, line: `INVALID   ${mutant.name}: ${String(error).replaceAll('\n', ' ')}` }
+  }
+  writeFileSync(file, mutated)
   const verdict = await ('test' in mutant ? byTest(mutant, folder) : bySeeds(mutant, folder, seeds))
   writeFileSync(file, original)
   return verdict
