@@ -238,8 +238,8 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     file: 'src/replica/rpc/view/rpc-context.ts',
     find: 'if (sameBlock(snapshot.heads.head, head)) return true',
     replace: 'if (snapshot.heads.head.number > 0) return true',
-    caughtBy: ['P1', 'P8', 'P4', 'P5', 'bug'],
-    scenario: 'reorgs',
+    // In few seeds does a request reach a replica that lacks its head.
+    test: ['src/replica/rpc/batch/rpc-handler.test.ts', 'non-canonical or ahead of the store'],
   },
   {
     name: "latest is the store's newest block instead of the request's head",
