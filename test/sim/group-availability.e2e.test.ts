@@ -315,6 +315,22 @@ test('a second gateway with the same id starts no term while the coordinator rea
   assert.equal(term(), 1)
 })
 
+test('a coordinator has time to clear the doubt of a gateway that could replace it at once', async () => {
+  for (let offsetMs = 0; offsetMs < 300; offsetMs += 60) {
+    const { all, pass, run, cut, cutFromStore, harness, term } = await setup({ running: 2 })
+    all[2].settings = { id: 'gateway1' }
+    cut(all[2])
+    cutFromStore([all[2]])
+    await pass(offsetMs)
+    all[2].process.start()
+    // Until the promises that it may have forgotten have expired, a new gateway starts no term anyway.
+    await run(2_000, [])
+    harness.store.partitioned.clear()
+    await run(5_000, all.slice(0, 2))
+    assert.equal(term(), 1, `after ${offsetMs} ms`)
+  }
+})
+
 test('a gateway that has seen the coordinator run does not take it for its own earlier incarnation', async () => {
   for (const sign of ['heartbeat', 'cleared doubt']) {
     const { all, run, cut, cutFromStore, term } = await setup({ running: 1 })

@@ -218,7 +218,7 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
     'leaseMsMax, isDoubted: false }',
     'leaseMsMax }',
   ]),
-  forAvailability('the same id', 'group/leader-election', [
+  forAvailability('time to clear the doubt', 'group/leader-election', [
     'a doubted coordinator is replaced immediately',
     'if (ignoredMs < graceMs) return',
     '',
