@@ -37,10 +37,14 @@ export interface BlockTimelines {
   /** Sets the served head. @returns the number of blocks that this reorged out */
   setHead(hash: string): number
   published(hash: string, frame: NonNullable<BlockTimeline['published']>): void
-  /** Records that a replica has applied the block and its ancestors. */
-  applied(hash: string, replica: string, atMs: number): void
-  /** Records that the served head has reached the block and its ancestors. */
-  served(hash: string, atMs: number): void
+  /**
+   * Records that a replica has applied the block and its ancestors.
+   *
+   * @param oldest the hash of the oldest block in the report, which says nothing about the times of earlier ones
+   */
+  applied(hash: string, replica: string, atMs: number, oldest?: string): void
+  /** Records that the served head has reached the block and its ancestors. `oldest` is as in `applied`. */
+  served(hash: string, atMs: number, oldest?: string): void
   /** Returns true for the served head and its ancestors. */
   isCanonical(hash: string): boolean
   /**
@@ -61,6 +65,8 @@ export function createBlockTimelines(): BlockTimelines {
     let at = blocks.get(hash)
     for (let i = 0; at !== undefined && i < blocks.size; i++, at = blocks.get(at.parent)) yield at
   }
+  const downTo = (hash: string, oldest = '') =>
+    chain(hash).filter((block, i) => i === 0 || block.number >= (blocks.get(oldest)?.number ?? 0))
   const sorted = (): TrackedBlock[] =>
     [...blocks.values()].sort((a, b) => a.firstSeenAt - b.firstSeenAt || a.number - b.number)
   const forget = (): void => {
@@ -104,11 +110,12 @@ export function createBlockTimelines(): BlockTimelines {
       const block = blocks.get(hash)
       if (block !== undefined && frame.at < (block.published?.at ?? Infinity)) block.published = frame
     },
-    applied(hash, replica, atMs) {
-      for (const block of chain(hash)) block.applied[replica] = Math.min(block.applied[replica] ?? atMs, atMs)
+    applied(hash, replica, atMs, oldest) {
+      for (const block of downTo(hash, oldest))
+        block.applied[replica] = Math.min(block.applied[replica] ?? atMs, atMs)
     },
-    served(hash, atMs) {
-      for (const block of chain(hash)) block.servedAt = Math.min(block.servedAt ?? atMs, atMs)
+    served(hash, atMs, oldest) {
+      for (const block of downTo(hash, oldest)) block.servedAt = Math.min(block.servedAt ?? atMs, atMs)
     },
     isCanonical: (hash) => blocks.get(hash)?.wasCanonical === true && blocks.get(hash)?.replaced === false,
     headerBlockTimeMs: () =>

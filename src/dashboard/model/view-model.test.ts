@@ -16,6 +16,7 @@ class Cluster {
   cpuSeconds = 0
   leader = 'm1'
   stampedMs = 2_000
+  headsKept = 16
   #model = new ViewModel()
   readonly #blocks: { number: number; hash: string; parent: string; at: number; isPublished: boolean }[] = []
 
@@ -53,13 +54,14 @@ class Cluster {
     const heads = this.#blocks
       .flatMap((block) => (block.isPublished ? { ...block, ageMs: now - block.at - 40 } : []))
       .reverse()
+      .slice(0, this.headsKept)
     const head = { ...(heads[0] ?? assert.fail()), ageSeconds: 0 }
     const gateway: GatewayReport | undefined = report.gateway && {
       ...report.gateway,
       head,
       heads,
       leader: this.leader,
-      applied: heads.map(({ hash, ageMs }) => ({ hash, agesMs: { r1: ageMs + 10 } })),
+      applied: heads.toReversed().map(({ hash, ageMs }) => ({ hash, agesMs: { r1: ageMs + 10 } })),
       masters: report.gateway.masters.map((line) => ({ ...line, head: this.#blocks.at(-1)?.number ?? 0 })),
       replicas: report.gateway.replicas.map((line) => ({ ...line, phaseSeconds: 2 })),
     }
@@ -100,6 +102,22 @@ test('the view model tracks a block from the node to the served head, whatever t
     replaced: false,
   })
   assert.deepEqual([verdict.title, chain.blockTimeMs, served?.number, events], ['Healthy', 2_000, 5, []])
+})
+
+test('a block that the gateways no longer remember gets no time from a later one', () => {
+  for (const isNew of [true, false]) {
+    const cluster = new Cluster()
+    cluster.headsKept = 3
+    for (let n = 6; n <= 14; n++) cluster.produce(`a${n}`, `a${n - 1}`)
+    if (isNew) cluster.restartDashboard()
+    const { blocks } = cluster.collect(0)
+    assert.deepEqual(
+      blocks.map(({ number }) => number),
+      [...(isNew ? [] : [1, 2, 3, 4, 5]), 12, 13, 14],
+    )
+    for (const { firstSeenAt, applied, servedAt } of blocks)
+      assert.deepEqual([applied['r1'], servedAt], [firstSeenAt + 30, firstSeenAt + 40])
+  }
 })
 
 test('blocks that arrive together do not make the block time zero', () => {

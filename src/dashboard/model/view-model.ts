@@ -88,7 +88,10 @@ export class ViewModel {
     this.#noteCounters(reports, at)
     const before = this.#last
     if (report !== undefined) this.#noteChanges(report, at)
-    const blocks = this.#timelines.list()
+    // A block that was served longer ago than the gateways remember would seem to be still on its way.
+    const blocks = this.#timelines
+      .list()
+      .filter(({ hash, servedAt }) => servedAt !== null || !this.#timelines.isCanonical(hash))
     const blockTimeMs = this.#blockTimeMs()
     const last = this.#last
     const rollbacks = highest(reports.map(({ gateway, counters }) => gateway && counters?.rollbacks))
@@ -189,9 +192,11 @@ export class ViewModel {
         if (published) timelines.published(block.hash, { ...published, at: local(published.at), by: name })
       }
     for (const { gateway, wallMs, local } of timed) {
-      for (const { hash, ageMs } of gateway?.heads ?? []) timelines.served(hash, local(wallMs) - ageMs)
-      for (const { hash, agesMs } of gateway?.applied ?? [])
-        for (const [id, ageMs] of Object.entries(agesMs)) timelines.applied(hash, id, local(wallMs) - ageMs)
+      const { heads = [], applied = [] } = gateway ?? {}
+      for (const { hash, ageMs } of heads) timelines.served(hash, local(wallMs) - ageMs, heads.at(-1)?.hash)
+      for (const { hash, agesMs } of applied)
+        for (const [id, ageMs] of Object.entries(agesMs))
+          timelines.applied(hash, id, local(wallMs) - ageMs, applied[0]?.hash)
     }
   }
 

@@ -10,6 +10,7 @@ test('StatusTimestamps keeps the time at which each recent head was first served
   for (let number = 1; number <= 20; number++) {
     times.headMoved({ number, hash: `0x${number}` as BlockHash })
     await clock.advance(1_000)
+    times.headMoved({ number, hash: `0x${number}` as BlockHash }) // as when a block is finalized
   }
   const heads = times.heads()
   assert.equal(heads.length, 16)

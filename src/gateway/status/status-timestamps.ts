@@ -75,6 +75,7 @@ export function createStatusTimestamps(clock: Clock): StatusTimestamps {
   return {
     upSeconds: () => Math.floor((clock.nowMs() - startedMs) / 1_000),
     headMoved(head) {
+      if (heads[0]?.head.hash === head.hash) return // only the safe or the finalized block has moved
       heads.unshift({ head, atMs: clock.nowMs() })
       heads.length = Math.min(heads.length, HEADS_KEPT)
     },
