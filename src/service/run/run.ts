@@ -3,6 +3,7 @@
  * start together, because each waits for what it needs.
  */
 import { isatty } from 'node:tty'
+import { readChainId } from '#runtime/expected-chain.ts'
 import { writeLogLine } from '#runtime/fatal.ts'
 import { loggerFor, type LogSettings } from '#runtime/logging.ts'
 import { runService, STOP_ALL_MS } from '#runtime/service.ts'
@@ -47,11 +48,17 @@ export async function runMachine(
     await processes.change(machine.processes, cluster.file)
     return { machine: machine.name }
   }
+  const chainId = chainIdOf(cluster)
   const reload = async (): Promise<void> => {
     try {
       const next = await openCluster({ path: cluster.file.path, machine: name }, process.env)
       const wanted = checkMachine(next, values.roles)
       await checkReload(wanted)
+      if (chainId !== undefined && (chainIdOf(next) ?? chainId) !== chainId)
+        throw new Fault(
+          'options/config-file',
+          `the cluster runs on chain ${chainId}, which a reload cannot change: correct chain, or restart if it was wrong before`,
+        )
       saveAccepted(next.file, process.env, log)
       log.info('reloaded the cluster file', {
         restarted: await processes.change(wanted.processes, next.file),
@@ -68,4 +75,14 @@ export async function runMachine(
     stopMs: STOP_ALL_MS + machine.processes.reduce((sum, one) => sum + stopMsOf(one), 0),
     report: 'afterStop',
   })
+}
+
+/** Returns undefined if `chain` names a file that this machine cannot read. Only masters need it. */
+function chainIdOf({ file }: ClusterContext): bigint | undefined {
+  try {
+    return readChainId(file.chain)
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
+    return undefined
+  }
 }

@@ -115,6 +115,10 @@ test(
     await waitFor('a new replica', WAIT_MS, () => (pidOf(n2, 'replica') ?? replica) !== replica || undefined)
     assert.equal(pidOf(n2, 'gateway'), gateway)
 
+    edit('\nchain: ', '\nchain: 7 # ')
+    n3.signal('SIGHUP')
+    await n3.waitForLog(/cannot reload the cluster file.*a reload cannot change/)
+    edit('\nchain: 7 # ', '\nchain: ')
     edit('stateHistory', 'stateHistroy')
     n3.signal('SIGHUP')
     await n3.waitForLog(/cannot reload the cluster file.*did you mean/)
