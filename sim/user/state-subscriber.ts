@@ -61,10 +61,12 @@ export function createStateSubscriptionChecker(
     // Only a cursor may fail, and only if the replicas have pruned or lost what follows it.
     const { oldestBlock } = (data ?? {}) as { readonly oldestBlock?: string }
     const block = mirror?.block as BuiltBlock
-    const isRemoved = !isOnChain(consensus.canonical().head, block)
+    // To leave a removed branch, a subscriber needs the changes of all its blocks.
+    let join = block
+    while (!isOnChain(consensus.canonical().head, join)) join = join.parent as BuiltBlock
     if (
       oldestBlock === undefined ||
-      !(Number(oldestBlock) > block.number + 1 || (isRemoved && mayLoseBranches))
+      !(Number(oldestBlock) > join.number + 1 || (join !== block && mayLoseBranches))
     )
       world.violate('P5', `the state changes after ${describe(block)} failed: ${message}`)
     mirror = undefined
