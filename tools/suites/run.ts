@@ -52,7 +52,7 @@ const SUMMARY_LINE = /^(?!Node\.js v|.* min left;)[\w|]|^ +(violated|missing her
 const NOT_RUN = /^chaos \S+: not run|^0 passed, 0 failed/
 /** Matches a failed test, mutant, seed, cell of a differential run, or fault of a chaos scenario. */
 const FAILURE =
-  /^(?:FAIL|SURVIVED|MISTAKEN|STALE|seed \d+ failed)|, [1-9]\d* differences|: (?:FAILED|worse|both failed);/m
+  /^(?:FAIL|SURVIVED|MISTAKEN|STALE|INVALID|seed \d+ failed)|, [1-9]\d* differences|: (?:FAILED|worse|both failed);/m
 
 /** Runs each suite that is expected to fit into the rest of the budget, and returns the new verdicts. */
 export async function runSuites(suites: readonly Suite[], options: RunOptions): Promise<Verdict[]> {
