@@ -60,7 +60,9 @@ test('an import of a huge contract resumes after kill -9, in bounded memory', as
   }
   const staging = join(datadir, 'state-import', 'staging')
   const first = start()
-  await waitFor('a few ranges', 120_000, () => bytesOnDisk(staging) > 3_000_000 || undefined)
+  const hasEnded = () => (first.child.exitCode ?? first.child.signalCode) !== null
+  await waitFor('a few ranges', 120_000, () => hasEnded() || bytesOnDisk(staging) > 3_000_000 || undefined)
+  if (hasEnded()) assert.fail(`the import has ended early: ${(await first.ended).output}`)
   first.child.kill('SIGKILL')
   assert.equal((await first.ended).code, null)
 
