@@ -66,7 +66,7 @@ export function createBlockTimelines(): BlockTimelines {
     for (let i = 0; at !== undefined && i < blocks.size; i++, at = blocks.get(at.parent)) yield at
   }
   const downTo = (hash: string, oldest = '') =>
-    chain(hash).filter((block, i) => i === 0 || block.number >= (blocks.get(oldest)?.number ?? 0))
+    [...chain(hash)].filter((block, i) => i === 0 || block.number >= (blocks.get(oldest)?.number ?? 0))
   const sorted = (): TrackedBlock[] =>
     [...blocks.values()].sort((a, b) => a.firstSeenAt - b.firstSeenAt || a.number - b.number)
   const forget = (): void => {
