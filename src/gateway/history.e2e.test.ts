@@ -499,3 +499,15 @@ test('a master of another feed treats blocks as finalized only if it has finaliz
     [80, 80, 0, 0],
   )
 })
+
+test('a side block that the node has just deleted is unknown, not pruned', async () => {
+  const stage = await rig()
+  const ask = (method: string, number: number) => stage.ask(rpc(method, [block(number, 1).hash]))
+  stage.node.receiptsFrom = 10
+  await stage.refresh()
+  for (const number of [5, 12]) await stage.ask(rpc('eth_getBlockByHash', [block(number, 1).hash, false]))
+  stage.node.override = { result: null }
+  for (const method of ['eth_getBlockReceipts', 'eth_getHeaderByHash', 'eth_getBlockTransactionCountByHash'])
+    assert.partialDeepStrictEqual(await ask(method, 12), { result: null }, method)
+  assert.equal((await ask('eth_getBlockReceipts', 5)).error.code, 4444)
+})

@@ -182,8 +182,11 @@ export class HistoryCache {
     const has = (resource: Need['resource']): boolean => retains(client, resource, from)
     // A block above the finalized one may be absent because the node has not reached it.
     const isOld = from <= read.finalized || !isAbsent(method, result)
+    const isCanonical = location.expiresAtMs === Infinity
     const isIncomplete =
-      error === undefined && isOld && mayBeIncomplete(read, response ? result : [result], { client, from })
+      error === undefined &&
+      isOld &&
+      mayBeIncomplete(read, response ? result : [result], { client, from, isCanonical })
     const isFinal = this.#isFinal(read) && (!suggestsRewind(method, outcome) || !has('blocks'))
     if (!isFinal) return { isFinal, mark: isIncomplete ? 'incomplete' : undefined }
     const { metrics } = this.#deps

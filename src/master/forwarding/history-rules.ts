@@ -44,9 +44,15 @@ export function suggestsRewind(method: string, { result, error }: Outcome): bool
 export function mayBeIncomplete(
   { method, resource }: HistoryCall & Pick<Need, 'resource'>,
   result: unknown,
-  { client, from }: { readonly client: ClientData; readonly from: number },
+  {
+    client,
+    from,
+    isCanonical,
+  }: { readonly client: ClientData; readonly from: number; readonly isCanonical: boolean },
 ): boolean {
-  if (isAbsent(method, result) && hasTrait(method, 'everyBlock')) return true
+  // The node deletes side chains, and may have done so since the block was looked up.
+  const mayBeDeleted = !isCanonical && retains(client, resource, from)
+  if (!mayBeDeleted && isAbsent(method, result) && hasTrait(method, 'everyBlock')) return true
   if (isAbsent(method, result) && !retains(client, 'blocks', from)) return true
   // Nothing is known of a node that does not serve a block's receipts.
   const isMeasured = resource === 'receipts' && client.profile?.storedReceipts.kind === 'offered'
