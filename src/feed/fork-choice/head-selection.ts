@@ -174,11 +174,13 @@ function move(
 
 function updateFinality(state: FeedState, tree: BlockTree, id: string, event: StoredHeadEvent): FeedEffect[] {
   const { safe, finalized } = state
-  // Nodes are trusted for blocks below the base, for which the feed has no frames. The safe and finalized
-  // heads are below the floor only while the floor is the base.
+  // Nodes are trusted for blocks below the base, for which the feed has no frames, and for those below the floor that
+  // a restored tree may lack. The safe and finalized heads are below the floor only while the floor is the base.
+  const knownFrom = Math.max(state.startBlockNumber ?? 0, state.highest - RETAINED_BLOCKS + 1)
   const onChain = (ref: BlockRef | undefined): ref is BlockRef =>
     ref !== undefined &&
-    (ref.number < state.floor.number || (tree.isCanonical(ref) && ref.number <= state.head.number))
+    (ref.number < Math.min(knownFrom, state.floor.number) ||
+      (tree.isCanonical(ref) && ref.number <= state.head.number))
   const isSafeOnChain = onChain(safe) // before the floor can rise above it
   if (onChain(event.finalized) && event.finalized.number > state.finalized.number) {
     state.finalized = event.finalized
