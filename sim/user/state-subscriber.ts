@@ -4,7 +4,9 @@
  * served (P3). It resumes from its cursor at whichever gateway runs, and sometimes stays away for a while.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
 import type { Gateway } from '#gateway/gateway.ts'
+import type { LogRecord } from '#io/record-log/record-log.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
 import type { StateFilter } from '#rpc/decode/state-filter.ts'
 import { CODE, type RpcError } from '#rpc/errors.ts'
@@ -13,8 +15,8 @@ import type { StateChange } from '#rpc/subscriptions/state-changes/change.ts'
 import { StateMirror } from '#rpc/subscriptions/testing/state-mirror.ts'
 import type { Checker, CheckerDeps } from '#sim/checker/checker.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
-import { describe } from '#sim/client/consensus.ts'
-import { isOnChain } from '#sim/expected/decisions.ts'
+import { type Consensus, describe } from '#sim/client/consensus.ts'
+import { isOnChain, replayForkChoice } from '#sim/expected/decisions.ts'
 
 /** The subscriber disconnects after this many events, and returns after this many samples. */
 const EVENTS_PER_CONNECTION = 23
@@ -56,6 +58,7 @@ export function createStateSubscriptionChecker(
     ;[current, awaySamples] = [undefined, AWAY_SAMPLES]
   }
   const onError = ({ code, message, data }: RpcError): void => {
+    const served = headOf(current)
     current = undefined
     if (code === CODE.limit) return
     // Only a cursor may fail, and only if the replicas have pruned or lost what follows it.
@@ -64,9 +67,14 @@ export function createStateSubscriptionChecker(
     // To leave a removed branch, a subscriber needs the changes of all its blocks.
     let join = block
     while (!isOnChain(consensus.canonical().head, join)) join = join.parent as BuiltBlock
+    // The masters' nodes may be on another branch than the network when they replace the frames that a fence has voided.
+    const isVoided =
+      served !== undefined &&
+      !isOnChain(served, block) &&
+      wasVoided(block, cluster.monitor.records(), consensus)
     if (
       oldestBlock === undefined ||
-      !(Number(oldestBlock) > join.number + 1 || (join !== block && mayLoseBranches))
+      !(Number(oldestBlock) > join.number + 1 || (join !== block && mayLoseBranches) || isVoided)
     )
       world.violate('P5', `the state changes after ${describe(block)} failed: ${message}`)
     mirror = undefined
@@ -108,4 +116,15 @@ export function createStateSubscriptionChecker(
       if (violation !== undefined) world.violate('P5', violation)
     },
   }
+}
+
+/** Reports whether a fence has discarded a frame of the block, which was in its range or a side block at the time. */
+function wasVoided(block: BuiltBlock, records: readonly LogRecord[], consensus: Consensus): boolean {
+  const bodies = records.map(({ bytes }) => decodeRecord(bytes).body)
+  const isSideAt = (position: number) =>
+    !isOnChain(replayForkChoice(records, consensus.block).after(position).head, block)
+  const fence = bodies.findLastIndex(
+    (body, i) => body.kind === 'fence' && (body.from <= block.number || isSideAt(i)),
+  )
+  return bodies.some((body, i) => i < fence && body.kind === 'framePart' && body.block.hash === block.hash)
 }
