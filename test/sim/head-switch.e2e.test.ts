@@ -20,3 +20,7 @@ test('no interleaving of a single head switch moves the served head backwards, a
 test('a full cluster with three gateways passes the simulation', async () => {
   assert.match(await simulate('--scenario', 'gateways', '--seeds', '2', '--from', '1'), /2 seeds/)
 })
+
+test('a takeover does not prefer an old report to a newer node head at an earlier position', async () => {
+  assert.match(await simulate('--scenario', 'head-switch-machines', '--seed', '1798946942321'), /are clean/)
+})

@@ -21,7 +21,7 @@ import {
   possibleVoters,
   promisersOf,
 } from '#gateway/head/leases/authority.ts'
-import { compareRounds, type GroupHead, latest, switchesOf } from '#gateway/head/leases/messages.ts'
+import { compareRounds, type GroupHead, raiseTo, switchesOf } from '#gateway/head/leases/messages.ts'
 import { GroupUsage, type UsageReport } from '#gateway/rate-limit/group-limits.ts'
 import type { FromGateway, HeadRecord, Transfer } from './codec.ts'
 import { Followers, type FollowersDeps, type FollowersSettings } from './followers.ts'
@@ -245,7 +245,7 @@ export class CoordinatorTerm {
   }
 
   #next(served: GroupHead): GroupHead {
-    const base = latest(served, this.state.ledger.floor)
+    const base = raiseTo(served, this.state.ledger.floor)
     const next = this.#deps.feeds.next(base, this.load())
     return isNodeHead(next) && !isNodeHead(base) && this.#switcher.isFailingOver() ? base : next
   }
@@ -256,13 +256,13 @@ export class CoordinatorTerm {
     const { ledger, inheritedUntilMs } = this.state
     // Replicas can stay behind the end of the feed for long, for example while they hold back a lower head.
     // The floor is above the ceiling if the previous term began a feed switch.
-    const ceiling = this.#ceiling && latest(this.#ceiling, ledger.floor)
+    const ceiling = this.#ceiling && raiseTo(this.#ceiling, ledger.floor)
     const isServable = ceiling && (feeds.holders(ceiling).length > 0 || feeds.follow.isPossible())
-    if (isNodeHead(ceiling)) return ceiling
+    const known = lastKnown(this.state)
+    if (ceiling && isNodeHead(ceiling)) return raiseTo(ceiling, known)
     if (ceiling && isServable) return nextAfter(ceiling, this.#own(), feeds.rollbacksAt(this.#own()))
     // A master's status may have reached the previous coordinator first.
     if (clock.nowMs() < inheritedUntilMs - this.followers.times.heartbeatMs) return undefined
-    const known = lastKnown(this.state)
     return feeds.first(known.feed, known)
   }
 

@@ -23,6 +23,7 @@ import {
   indexOf,
   isLater,
   latest,
+  mergeHeads,
   type Peer,
   switchesOf,
   type ToHolder,
@@ -543,6 +544,10 @@ export class GatewayGroup implements Head {
     return { ...head, position: indexOf(switchesOf(floor), feedPositionOf(head)) }
   }
 
+  #withRestored(floor: GroupHead): GroupHead {
+    return mergeHeads(floor, [this.#restored(floor)], this.#feeds.replicas(floor.feed, 0).rollbacks)
+  }
+
   /** Returns true if this gateway could serve a head. */
   #isFit(): boolean {
     if (this.#feeds.summaries().some(({ head }) => head !== null) || this.#first() !== undefined) return true
@@ -585,7 +590,7 @@ export class GatewayGroup implements Head {
     const own = this.#own()
     const { durableHead } = this.#deps
     const floor = own && this.#election?.record?.floor
-    const last = before ?? (floor ? latest(floor, this.#restored(floor)) : durableHead?.restored(own?.feed))
+    const last = before ?? (floor ? this.#withRestored(floor) : durableHead?.restored(own?.feed))
     const mayFollow = (next: GroupHead): boolean =>
       last === undefined ||
       (hasReached(next, last) &&
@@ -630,7 +635,7 @@ export class GatewayGroup implements Head {
     const first = isBest || hasWaited ? (floor ?? this.#first()) : undefined
     const restored = this.#deps.durableHead?.restored(first?.feed)
     if (first === undefined || restored === undefined) return first
-    return floor ? latest(floor, this.#restored(floor)) : this.#nextAfter(restored, first)
+    return floor ? this.#withRestored(floor) : this.#nextAfter(restored, first)
   }
 
   #nextAfter(served: GroupHead, own: GroupHead | undefined): GroupHead {

@@ -40,7 +40,7 @@ import {
   durableIdOf,
   type GroupHead,
   type Heartbeat,
-  latest,
+  mergeHeads,
   type Peer,
   type Round,
   type TermPromise,
@@ -300,7 +300,11 @@ export class LeaderElection {
       this.lead = undefined
       const members = record.members.filter((member) => member !== id)
       if (isOwn(record))
-        isDone = await writeRecord({ ...this.#resigned(record), members, floor: latest(record.floor, high) })
+        isDone = await writeRecord({
+          ...this.#resigned(record),
+          members,
+          floor: mergeHeads(record.floor, [high]),
+        })
       // A claim that is still in transit would leave a term that nobody resigns.
       else isDone = revision !== claim?.revision || (await writeRecord(record))
     }

@@ -58,3 +58,13 @@ test('DurableHead waits for the sync, but only once for a disk that hangs', asyn
   durable.save(headAt(2), () => served.push(2))
   assert.deepEqual(served, [1, 2])
 })
+
+test('DurableHead saves a higher node head although it has an earlier position', async () => {
+  using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-'))
+  await using scope = openScope('test')
+  const deps = { disk: createDisk(dir.path), clock: createVirtualClock(), log: silent, scope }
+  const durable = await DurableHead.open(deps)
+  for (const head of [headAt(3), { ...headAt(6), position: 0, step: 6 }])
+    await new Promise<void>((resolve) => durable.save(head, resolve))
+  assert.equal((await DurableHead.open(deps)).restored('a/1')?.head.number, 6)
+})

@@ -14,7 +14,7 @@ import type { Disk, DiskFile } from '#io/storage/disk.ts'
 import { decodeChecked, encodeChecked } from '#io/storage/checked-file.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Scope } from '#lib/scope.ts'
-import { type GroupHead, isLater } from './leases/messages.ts'
+import { type GroupHead, raiseTo } from './leases/messages.ts'
 import { readOrDamaged } from '#io/storage/unreadable.ts'
 
 const FILES = ['served-head.0', 'served-head.1']
@@ -90,8 +90,9 @@ export class DurableHead {
   /** Calls `then` once this head or a later one is on disk, which may be at once. Calls keep their order. */
   save(head: GroupHead, then: () => void): void {
     const newest = this.#newest
-    if (newest === undefined || !(sameHead(newest, head) || isLater(newest, head))) {
-      this.#newest = head
+    const next = raiseTo(head, newest ?? head)
+    if (newest === undefined || !sameHead(newest, next)) {
+      this.#newest = next
       this.#writing ??= this.#writeNewest()
     }
     if (this.#timer === undefined) then()

@@ -92,7 +92,11 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
     ['a gateway gets a lease while it is being removed', '[ledger, writing].every', '[ledger].every'],
     ['a head switch does not wait for a voter without a lease', '...holders, ...uninformed', '...holders'],
     ['a reply to one close counts for the next', 'gateway.hasConfirmed = false', ';'],
-    ['a member is removed without a floor', 'latest(ledger.floor, phase.served)', 'ledger.floor'],
+    [
+      'a member is removed without a floor',
+      'latest(ledger.floor, raiseTo(phase.served, ledger.floor))',
+      'ledger.floor',
+    ],
     ["a takeover starts at a replica's head instead of the feed's end", 'if (input.isEnd) Object', 'Object'],
   ]),
   ...mutantsOf('head-switch-authority', 'gateway/head/leases/authority', [
@@ -175,7 +179,7 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
   ]),
   tested('ceiling is on the old feed', 'gateway/group/coordinator-term', [
     'a new coordinator proposes a ceiling on the old feed',
-    'latest(this.#ceiling, ledger.floor)',
+    'raiseTo(this.#ceiling, ledger.floor)',
     'this.#ceiling',
   ]),
   tested('stopped waiting for', 'gateway/group/leader-election', [

@@ -17,6 +17,8 @@ import {
   type GroupHead,
   isLater,
   latest,
+  mergeHeads,
+  raiseTo,
   type Report,
   type Round,
   switchesOf,
@@ -300,9 +302,10 @@ function takeOver(view: Coordinator, nowMs: number): void {
  * Returns the served head. During a takeover, a gateway that has not reported yet may have served a later
  * one.
  */
-export function lastKnown({ phase, ledger, gateways }: Coordinator): GroupHead {
+export function lastKnown({ phase, ledger, gateways, rollbacks }: Coordinator): GroupHead {
   if (phase.kind !== 'takeover') return phase.served
-  return latest(ledger.floor, ...Array.from(gateways.values(), ({ report }) => report?.high))
+  const reported = Array.from(gateways.values(), ({ report }) => report?.high)
+  return mergeHeads(ledger.floor, reported, rollbacks)
 }
 
 /**
@@ -369,7 +372,7 @@ function beginHeadSwitch(view: Coordinator, nowMs: number): Send[] {
   const { phase, ledger, writing = ledger } = view
   const isSwitching = switchesOf(writing.floor) > switchesOf(ledger.floor)
   if (phase.kind !== 'open' || isSwitching) return []
-  const target = nextAfter(latest(phase.served, ledger.floor), view.ready, view.rollbacks)
+  const target = nextAfter(raiseTo(phase.served, ledger.floor), view.ready, view.rollbacks)
   if (sameHead(target, phase.served)) return []
   const awaited = awaitedAt(view, nowMs)
   if (awaited.some((id) => view.gateways.get(id)?.isSuspect ?? true)) return []
@@ -425,7 +428,7 @@ function nextLedger(view: Coordinator, nowMs: number, isFloorDue = false): Ledge
   if (phase.kind === 'takeover') return undefined
   for (const [id, { untilMs, lastMessageMs }] of gateways)
     if (nowMs >= Math.max(untilMs, lastMessageMs + leaseDurationMs)) gateways.delete(id)
-  const floor = latest(ledger.floor, phase.served)
+  const floor = latest(ledger.floor, raiseTo(phase.served, ledger.floor))
   const hasSameMembers =
     gateways.size === ledger.members.length && ledger.members.every((id) => gateways.has(id))
   // C9: a successor must know that the end of the feed is no bound.

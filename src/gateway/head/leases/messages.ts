@@ -2,7 +2,13 @@
  * Messages of the read lease protocol between the gateways of a group and their coordinator. No rule relies
  * on ordering or on reliable delivery.
  */
-import { compareHeads, type DecidedHead } from '#chain/block/decided-head.ts'
+import {
+  compareHeads,
+  type DecidedHead,
+  fallsShortOf,
+  isNodeHead,
+  NO_ROLLBACKS,
+} from '#chain/block/decided-head.ts'
 
 /**
  * A head of one of the group's feeds. Its `position` is an index (see `indexOf`), which also orders heads of
@@ -44,6 +50,36 @@ export function isLater(a: DecidedHead, b: DecidedHead): boolean {
 
 export function latest(first: GroupHead, ...others: readonly (GroupHead | undefined)[]): GroupHead {
   return others.reduce<GroupHead>((best, one) => (one && isLater(one, best) ? one : best), first)
+}
+
+/**
+ * T4: returns a head that is not older than any of these, which may come from different terms. A node head with higher
+ * blocks may be the newest despite an earlier position, so it is moved to the latest position.
+ */
+export function mergeHeads(
+  first: GroupHead,
+  others: readonly (GroupHead | undefined)[],
+  rollbacks = NO_ROLLBACKS,
+): GroupHead {
+  const last = latest(first, ...others)
+  const mayBeNewer = (one: GroupHead): boolean =>
+    isNodeHead(one) &&
+    one.position < last.position &&
+    switchesOf(one) === switchesOf(last) &&
+    one.head.number >= last.head.number &&
+    one.finalized.number >= last.finalized.number &&
+    (one.finalized.number > last.finalized.number || fallsShortOf(withinFeed(one), last, rollbacks))
+  const moved = [first, ...others].map((one) =>
+    one && mayBeNewer(one)
+      ? { ...one, position: last.position, step: Math.max(one.step ?? 0, (last.step ?? 0) + 1) }
+      : undefined,
+  )
+  return latest(last, ...moved)
+}
+
+/** Returns `head`, unless `floor` has a later index. Then it merges the two. */
+export function raiseTo(head: GroupHead, floor: GroupHead): GroupHead {
+  return isLater(floor, head) ? mergeHeads(floor, [head]) : head
 }
 
 /** Within a coordinator's term, even steps are open and odd steps are closing. */
