@@ -88,6 +88,11 @@ export class SimClient {
     return this.#view.head
   }
 
+  /** Reports whether the node has imported this block, and has not lost it in a crash. */
+  has(block: BuiltBlock): boolean {
+    return this.#known.has(block.hash)
+  }
+
   /** Reports whether the node has ever added this block to its chain without announcing it as a head. */
   hasPassedOver(block: BuiltBlock): boolean {
     return this.#unannounced.has(block)

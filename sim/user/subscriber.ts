@@ -5,12 +5,17 @@
  * node would have got none either. The checker resubscribes after each gateway restart.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
-import { fromUtf8 } from '#lib/bytes.ts'
+import { fromHex, fromUtf8 } from '#lib/bytes.ts'
 import type { Gateway } from '#gateway/gateway.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { describe } from '#sim/client/consensus.ts'
 import { isOnChain } from '#sim/expected/decisions.ts'
 import type { Checker, CheckerDeps } from '#sim/checker/checker.ts'
+import type { Replica } from '#sim/cluster/cluster.ts'
+import { noCompression } from '#sim/storage/no-compression.ts'
+import { removedFrame } from '#store/progress/removed-blocks.ts'
+import { openStore } from '#store/open-store.ts'
+import { inSnapshot } from '#store/store.ts'
 
 interface Log {
   readonly blockHash: BlockHash
@@ -38,7 +43,8 @@ export function createSubscriptionChecker(
     const { events } = gateway.sockets
     const id = `subscriber ${++subscribers}`
     const lost = (reason: string): void => {
-      if (!mayBeLost) world.violate('live', `a subscription was closed as ${reason}`)
+      const isUnavoidable = reason === 'jumped' && isGone(subscriber.lastHead())
+      if (!mayBeLost && !isUnavoidable) world.violate('live', `a subscription was closed as ${reason}`)
       if (current === subscriber) current = undefined
       events.close(`${id}, logs`)
       events.close(`${id}, heads`)
@@ -63,6 +69,25 @@ export function createSubscriptionChecker(
   const missing = (): string | undefined => {
     const head = headOf(current?.gateway)
     return head && current?.missing(head)
+  }
+  /** Returns true for a reorged block whose every copy was lost in a power cut, so that no path from it can be found. */
+  function isGone(block: BuiltBlock): boolean {
+    const isStored = ({ disk }: Replica): boolean => {
+      const store = openStore(disk.kv, { compress: noCompression })
+      return (
+        store.identity() !== undefined &&
+        inSnapshot(
+          store,
+          (at) => at.numberOf(block.hash) ?? at.side(fromHex(block.hash)) ?? removedFrame(at, block.hash),
+        ) !== undefined
+      )
+    }
+    return (
+      cluster.losesPower &&
+      !isOnChain(consensus.canonical().head, block) &&
+      !cluster.clients.some(({ client }) => client.has(block)) &&
+      !cluster.replicas.some(isStored)
+    )
   }
   function headOf(gateway: Gateway | undefined): BuiltBlock | undefined {
     const hash = gateway?.status().head?.hash
@@ -96,6 +121,10 @@ class Subscriber {
     this.gateway = gateway
     this.#from = this.#lastHead = from
     this.#notifiedHeads.add(from)
+  }
+
+  lastHead(): BuiltBlock {
+    return this.#lastHead
   }
 
   served(head: BuiltBlock): void {
