@@ -498,6 +498,7 @@ function connect({ deps, monitoring, scope }: Context, { cluster, routing, servi
       times.recordMemberState(link.group, status.kind === 'status' ? status.phase : status.client.state)
       if (status.kind === 'status' && status.phase === 'ready')
         times.recordApplied(link.member.name, status.head.head.hash, status.headAgeMs ?? 0)
+      if (status.kind === 'status') routing.earlier.noteStored(status.chainFrom)
       if (status.kind === 'status') publicCondition.update(link.address, status.conditions)
       else pending.linked(link)
       const input = headInputOf(link, status, deps.clock)

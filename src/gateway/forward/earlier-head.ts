@@ -39,10 +39,11 @@ interface Deps {
 export class EarlierHead {
   /**
    * True once a block was served that the replicas may never get: a reorg may remove a node head before they reach it,
-   * and another feed may start after the served block.
+   * and another feed may start after the served block, or this one may skip past it.
    */
   mayHaveGaps = false
   #feed: string | undefined
+  #servedNumber = Infinity
   readonly #deps: Deps
   readonly #checks = new WeakMap<
     HeadContext,
@@ -56,6 +57,12 @@ export class EarlierHead {
   /** Call it with each served head. */
   noteServed(head: FeedHead): void {
     this.mayHaveGaps ||= isNodeHead(head) || head.feed !== (this.#feed ??= head.feed)
+    this.#servedNumber = head.head.number
+  }
+
+  /** Call it with the number of each replica's oldest block, before that replica's head is served. */
+  noteStored(chainFrom: number): void {
+    this.mayHaveGaps ||= chainFrom > this.#servedNumber + 1
   }
 
   /** Returns the newest block of the replicas that is known to be on a head's chain. */
