@@ -230,7 +230,7 @@ function backlogs(fixture: VerdictFixture): VerdictCases {
 /** Returns the cases that the cluster does not recover from, in order of increasing severity. */
 function permanentFailures({ cluster, anvil }: VerdictFixture): VerdictCases {
   const short = /^r1, r2 and r3: feed retention is low$/
-  const rejected = /^Masters stalled$/
+  const rejected = /^m1 and m2: a master has stopped at a block that no source proves$/
   return {
     'the feed has dropped its older half': {
       async begin() {
@@ -249,7 +249,7 @@ function permanentFailures({ cluster, anvil }: VerdictFixture): VerdictCases {
       },
       after: short,
       title: rejected,
-      effect: OLD_BLOCK,
+      effect: /keeps retrying\. Reads are served at block [\d,]+/,
     },
     'the node is killed': {
       after: rejected,
