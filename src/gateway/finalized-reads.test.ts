@@ -15,9 +15,10 @@ const NO_LEASE = /^gateway cannot confirm the current head \(it serves only bloc
 
 /** Each block has one transaction, with the hash of the block. */
 const respond: StubHandler = (method, params) => {
+  if (method === 'eth_getHeaderByNumber') return { result: { hash: block(Number(params[0])).hash } }
   if (method !== 'eth_getHeaderByHash' && method !== 'eth_getTransactionReceipt') return { result: method }
   const [hash] = params as [string]
-  const number = quantityText(Number(hash) / 16)
+  const number = quantityText(Math.floor(Number(hash) / 16))
   return { result: hash === UNKNOWN_HASH ? null : { number, blockNumber: number } }
 }
 
@@ -85,6 +86,15 @@ test('a gateway without a lease serves no filter that a replica may read as endi
   ])
   assert.equal(json.pop().result, 'eth_getLogs')
   for (const { error } of json) assert.match(error?.message ?? '', NO_LEASE)
+})
+
+test('a gateway without a lease does not take a removed block for a finalized one', async () => {
+  await using harness = await openCutOff()
+  const { json } = await harness.post(
+    [0, 1].map((fork) => rpc('eth_getBlockByHash', [block(7, fork).hash, false])),
+  )
+  assert.equal(json[0].result, 'eth_getBlockByHash')
+  assert.match(json[1].error?.message ?? '', NO_LEASE)
 })
 
 test('X-Min-Block does not reveal how far the replicas of a gateway without a lease are', async () => {

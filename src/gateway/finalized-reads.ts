@@ -121,17 +121,23 @@ function subsetOf({ batch }: Calls, items: readonly Call[]): Calls {
 /** Returns the test of whether a hash belongs to a block up to `finalized`. The calls of a body share its lookups. */
 function createFinalityCheck(finalized: BlockRef, local: Dispatcher, { untilMs, caller }: RequestLimits) {
   const lookups = new Map<string, Promise<boolean>>()
+  const readField = async (method: string, param: string, field: string): Promise<unknown> => {
+    const call = readCalls(utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params: [param] }))) as Calls
+    const { signal, client } = caller
+    const found = await local.dispatch(call, { minBlock: 0, untilMs, caller: { signal, client } })
+    if (typeof found === 'string' || found.jsons[0] === undefined) return undefined
+    const bytes = await collectBody({ body: found.jsons[0] }).catch(() => undefined) // the replica failed midway
+    const value: unknown = bytes && JSON.parse(fromUtf8(bytes)).result?.[field]
+    found.free?.()
+    return value
+  }
   const lookUp = async ({ hash, by }: NamedHash): Promise<boolean> => {
     const [method, field] =
       by === 'block' ? ['eth_getHeaderByHash', 'number'] : ['eth_getTransactionReceipt', 'blockNumber']
-    const call = readCalls(utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params: [hash] }))) as Calls
-    const { signal, client } = caller
-    const found = await local.dispatch(call, { minBlock: 0, untilMs, caller: { signal, client } })
-    if (typeof found === 'string' || found.jsons[0] === undefined) return false
-    const bytes = await collectBody({ body: found.jsons[0] }).catch(() => undefined) // the replica failed midway
-    const number: unknown = bytes && JSON.parse(fromUtf8(bytes)).result?.[field]
-    found.free?.()
-    return typeof number === 'string' && Number(number) <= finalized.number
+    const number = await readField(method, hash, field)
+    if (typeof number !== 'string' || !(Number(number) <= finalized.number)) return false
+    // A block that a reorg has removed is found by its hash too, but its transactions are not.
+    return by !== 'block' || (await readField('eth_getHeaderByNumber', number, 'hash')) === hash.toLowerCase()
   }
   return (named: NamedHash): Promise<boolean> => {
     const key = `${named.by} ${named.hash}`
