@@ -43,7 +43,7 @@ export function createSubscriptionChecker(
     const { events } = gateway.sockets
     const id = `subscriber ${++subscribers}`
     const lost = (reason: string): void => {
-      const isUnavoidable = reason === 'jumped' && isGone(subscriber.lastHead())
+      const isUnavoidable = (reason === 'jumped' || reason === 'unreadable') && isGone(subscriber.lastHead())
       if (!mayBeLost && !isUnavoidable) world.violate('live', `a subscription was closed as ${reason}`)
       if (current === subscriber) current = undefined
       events.close(`${id}, logs`)
