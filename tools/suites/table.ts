@@ -31,7 +31,7 @@ export function allSuites(): Suite[] {
     ),
     suite('cycles', 'consistency.ts --cycles 10000'),
     ...Object.keys(NODES).map((node) =>
-      suite(`differential-${node}`, `differential.ts --node ${node} --requests 50000`, 25),
+      suite(`differential-${node}`, `differential.ts --node ${node} --requests 50000`, 15),
     ),
     suite('differential-from-genesis', 'differential.ts --from-genesis --requests 100000'),
     suite('differential-attached', 'differential.ts --attached --requests 10000'),
