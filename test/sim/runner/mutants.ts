@@ -977,7 +977,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'hosts: any known hash is served without a lease',
     file: 'src/gateway/finalized-reads.ts',
-    find: ' && Number(number) <= finalized.number',
+    find: ' || !(Number(number) <= finalized.number)',
     replace: '',
     caughtBy: ['P3'],
     scenario: 'hosts',
