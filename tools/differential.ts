@@ -19,6 +19,7 @@
  *     --suite DIR       uses the chain of a conformance suite instead, which covers all forks
  *     --from N          number of the first request of the seed
  *     --url GETH --replica URL [--gateway URL]   compares running nodes
+ *   --second-node       compares a cluster whose second node disagrees with one that has only the good node
  *   --attached          judges a cluster that is attached to a geth with a history, while blocks come:
  *     --accounts N      accounts at genesis, with three slots each
  *     --history N       blocks before the cluster starts
@@ -29,6 +30,7 @@
  *     --reorg-every N   blocks between reorganisations of depth 1 to 8; 0: none
  *     --kill-every N    blocks between kills of a master or replica, or restarts of the node; 0: none
  */
+import { spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { resolve } from 'node:path'
 import { result } from '#test/support/json-rpc.ts'
@@ -74,6 +76,7 @@ const values = readFlags('differential', {
   'without-rules': { type: 'boolean', default: false },
   young: { type: 'boolean', default: false },
   keep: { type: 'boolean', default: false },
+  'second-node': { type: 'boolean', default: false },
   attached: { type: 'boolean', default: false },
   accounts: { type: 'string', default: '2000' },
   history: { type: 'string', default: '150' },
@@ -104,6 +107,13 @@ if (values.url === undefined && values.fork !== 'op-stack') checkGethVersion()
 
 if (values['without-rules'] && values.fork !== 'op-stack')
   exitWithError('differential', '--without-rules requires --fork op-stack')
+
+if (values['second-node']) {
+  const test = ['test.ts', '../test/differential/second-node'].map((path) =>
+    resolve(import.meta.dirname, path),
+  )
+  process.exit(spawnSync(process.execPath, [...test, '--full'], { stdio: 'inherit' }).status ?? 1)
+}
 
 if (values.attached) {
   const subject = choiceFlag(values, 'subject', SUBJECTS) ?? 'attached'

@@ -255,7 +255,7 @@ export class BatchExecution {
     const referrals = await (this.#referrals ??= this.#referTogether(routed))
     const route = referrals.get(call) ?? this.#openRoute(call, routed, { item })
     referrals.delete(call)
-    const nodes = { limits, forwarder: sources.forwarder, masters: sources.masters.alive() }
+    const nodes = { limits, forwarder: sources.forwarder, masters: sources.masters.current() }
     const lists = [options, limits.caller.forwardLists ?? {}]
     const { logsMax } = sources.settings()
     let served =

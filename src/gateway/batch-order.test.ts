@@ -480,8 +480,9 @@ test('only a call that waits for inclusion moves the rest of its batch to a late
   assert.deepEqual(await outcome(), [105, transactionHash(['0x01']), 105, { block: 107 }, 107])
 })
 
-test('each node receives 200 transactions of a batch in order, and a slow one delays the batch only once', async () => {
+test('each node receives 200 transactions of a batch in order, and a slow one delays the batch only once unless it decides', async () => {
   const raws = Array.from({ length: 200 }, (_, i) => `0x01${(256 + i).toString(16).slice(1)}`)
+  const areDelayed: boolean[] = []
   for (const slow of [0, 1]) {
     await using stage = await rig({ masters: 2 })
     for (const [i, client] of stage.clients.entries()) {
@@ -490,11 +491,11 @@ test('each node receives 200 transactions of a batch in order, and a slow one de
       client.delayMs = () => (i === slow && count++ % 64 === 0 ? 400 : 1)
     }
     const outcome = stage.start(raws.map((raw) => rpc(SEND, [raw])))
+    areDelayed.push((await outcome(700)) === 'held')
     assert.deepEqual(
-      await outcome(700),
+      await outcome(2_000),
       raws.map((raw) => transactionHash([raw])),
     )
-    await stage.clock.advance(2_000)
     for (const client of stage.clients) assert.deepEqual(client.received(SEND), raws)
 
     for (const client of stage.clients) client.calls.length = 0
@@ -503,6 +504,7 @@ test('each node receives 200 transactions of a batch in order, and a slow one de
     for (const client of stage.clients)
       assert.deepEqual(client.received(SEND), raws.slice(0, 64), 'rebroadcast')
   }
+  assert.deepEqual(areDelayed.sort(), [false, true])
 })
 
 test('nodes that are all behind the served head delay a batch of transactions only once', async () => {

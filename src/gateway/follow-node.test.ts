@@ -102,6 +102,21 @@ for (const isInGroup of [false, true])
     assert.deepEqual([await stage.read('latest'), stage.has('gateway/following-node')], ['replica', false])
   })
 
+test('after a reorg at the node, replicas serve their blocks up to the fork, and tags mean the same there', async () => {
+  const respond: StubHandler = (method, [number]) => ({
+    result: method === 'eth_getHeaderByNumber' ? block(Number(number)) : 'replica',
+  })
+  await using stage = await open({ replicas: [{ respond }] })
+  await stage.moveNode(110, 5_700)
+  await stage.moveNode(111, 200, 98)
+  assert.deepEqual(
+    [await stage.read(98), await stage.read(97), await stage.read('safe')],
+    ['0x62', 'replica', 'replica'],
+  )
+  const { head, safe, finalized } = stage.replicas[0]?.received.at(-1)?.head ?? assert.fail()
+  assert.deepEqual([head, safe, finalized], [block(97), block(90), block(80)])
+})
+
 test('a lookup at a node head reaches the replica that has the oldest blocks', async () => {
   const receipt = { blockNumber: '0x5' }
   await using stage = await open({

@@ -196,7 +196,16 @@ test('a transaction goes to every master, tolerates one that is down or already 
     response: { jsonrpc: '2.0', id: 1, result: HASH },
     requested: 2,
   })
-  assert.equal((await send({ 'a:1': known, 'b:1': () => undefined })).response.result, HASH, 'idempotent')
+  const knownAfterLoss = [
+    { 'a:1': known, 'b:1': () => undefined },
+    { 'a:1': () => undefined, 'b:1': known },
+  ]
+  const outcomes = await Promise.all(knownAfterLoss.map(send))
+  assert.deepEqual(
+    outcomes.map(({ response }) => response.result ?? response.error.message).sort(),
+    [HASH, 'already known'],
+    'only a node that was asked first may have passed it on',
+  )
   assert.match((await send({ 'a:1': low, 'b:1': low })).response.error.message, /nonce too low/)
   assert.equal((await send({ 'a:1': () => undefined })).response.error.code, -32005)
 })
@@ -477,7 +486,7 @@ test('a rejection by a node at the head outweighs an acceptance by a lagging one
   await clock.advance(1)
   const { error } = await call('eth_sendRawTransaction', [RAW], 1_000)
   assert.equal(error?.message, 'nonce too low')
-  assert.equal(a.received[0], 'eth_sendRawTransaction', 'it is given to every node')
+  assert.deepEqual(a.received, [], 'a rejected transaction is in no pool')
   await scope.close()
 })
 

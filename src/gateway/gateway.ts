@@ -292,11 +292,11 @@ function createCluster({ options, deps, monitoring: { metrics, conditions }, sco
     },
   })
   const masters = new MasterSelector({ links, clock, pendingMaster: worker?.pendingMaster })
-  const standIn = new StandIn(masters, clock)
+  const { usesGossip = false } = deps
+  const standIn = new StandIn(masters, () => usesGossip || links.members('replica').length > 0, clock)
   const silentLoad = new SilentLoad(clock)
   const [newHeads, feedMoves] = [new Listeners<DecidedHead>(), new Listeners<HeadMove>()]
   const nonce = random.bytes(NONCE_BYTES).reduce((sum, byte) => sum * 256 + byte, 0)
-  const { usesGossip = false } = deps
   const load = new NodeLoad()
   const headDeps: HeadDeps = {
     followNode: options.followNode as HeadDeps['followNode'],
@@ -423,7 +423,19 @@ function startServices(context: Context, cluster: Layers['cluster'], routing: La
   const events = createChainEvents({ request, clock, log, metrics: monitoring.eventMetrics }, scope)
   const [tracking, stopping] = [deps.worker?.tracking, monitoring.shutdown.signal]
   const transactions = startTransactions(
-    { options, tracking, masters, relays, forward, router, reader, clock, metrics, stopping },
+    {
+      options,
+      tracking,
+      masters,
+      relays,
+      forward,
+      loop: served.sources.loop,
+      router,
+      reader,
+      clock,
+      metrics,
+      stopping,
+    },
     scope,
   )
   const pins = new FreshnessChecker({
@@ -478,7 +490,7 @@ function connect({ deps, monitoring, scope }: Context, { cluster, routing, servi
   const { events, pending, devNodeOverride } = services
   cluster.feedMoves.add((move) => events.addMove(move))
   cluster.newHeads.add((decided) => {
-    masters.refresh(decided.head.number)
+    masters.onHead(decided)
     routing.earlier.noteServed(decided)
     times.headMoved(decided.head)
     if (isNodeHead(decided))

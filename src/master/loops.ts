@@ -76,7 +76,7 @@ export async function followHeads(
       if (handled !== undefined && sameBlock(latest, handled)) continue
       blockTime.recordHead(clock.nowMs(), latest)
       metrics.clientHead.set(latest.number)
-      session.clientHead = latest
+      session.clientHead = session.unpolledHead = latest
       session.polledNumber = undefined
       session.settings?.onHead(latest)
       session.clientHeadAtMs = Math.floor(clock.wallMs())
@@ -261,7 +261,7 @@ export async function pollClient(
         reader?.(safeReports.filter(safe, client.connection?.().id, head?.number), finalized)
         await session.finality?.observe({ head, finalized, connection })
       }
-      await reportChain(session, head, { ...finality, blockTimeMs: blockTime.medianMs() ?? 0 })
+      await reportChain(session, { head, known }, { ...finality, blockTimeMs: blockTime.medianMs() ?? 0 })
     } catch (error) {
       if (signal.aborted || !isTransientClientError(error)) throw error
       log.debug('cannot poll node', { reason: messageOf(error) })
@@ -278,13 +278,15 @@ export async function pollClient(
 
 type Finality = Record<'safe' | 'finalized', BlockRef | undefined>
 
+/** @param known the node's last announced head when the poll began */
 async function reportChain(
   session: Session,
-  head: ClientHead | undefined,
+  { head, known }: { readonly head: ClientHead | undefined; readonly known: BlockRef | undefined },
   rest: Finality & { readonly blockTimeMs: number },
 ): Promise<void> {
   if (head === undefined) return
   const before = session.polledChain?.blocks
   session.polledChain = { ...rest, blocks: await recentBlocks(session.deps.client, head, before) }
+  if (session.unpolledHead === known) session.unpolledHead = undefined
   if (head.hash !== before?.[0].hash) session.statusChanged()
 }

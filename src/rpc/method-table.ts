@@ -74,6 +74,8 @@ export type Trait =
   | 'needsTrie'
   /** The result for a finalized block may still change, with the node's fees, limits or database. */
   | 'impermanent'
+  /** It returns a page of a block range, with a `cursor` for its second parameter, and whether `more` follow. */
+  | 'paged'
   /** It reads the branch that a reorg has removed, which only some replicas may have. */
   | 'revertsReorgs'
   /** It submits a transaction that may be included only while its conditions hold. */
@@ -146,7 +148,7 @@ export const METHODS = {
     about: 'call, gasPrice:quantity?, gas:quantity? → hash: always fails with "unknown account"',
   },
   eth_capabilities: {
-    ...own(),
+    ...own('readsHead'),
     about: '→ object: block ranges for which state, logs, receipts and proofs are available',
   },
   eth_config: {
@@ -409,7 +411,7 @@ export const METHODS = {
   },
   eth_sendRawTransaction: {
     ...submission(),
-    about: 'transaction:bytes → hash: submits a signed transaction to the nodes of all masters',
+    about: 'transaction:bytes → hash: submits a signed transaction to the nodes',
   },
   eth_sendRawTransactionSync: {
     ...submission(),
@@ -462,7 +464,7 @@ export const METHODS = {
     about: '→ object: one-line summary of each transaction in the pool',
   },
   drover_status: {
-    ...own(),
+    ...own('readsHead'),
     about:
       '→ object: cluster, feed position, oldest state, and the served, safe, finalized and verified blocks',
   },
@@ -472,7 +474,7 @@ export const METHODS = {
     about: 'block → object?: accounts and slots that a block changed, with their new values',
   },
   drover_getStateChanges: {
-    ...scan('search', 'state', 'readsHead', 'revertsReorgs'),
+    ...scan('search', 'state', 'readsHead', 'paged', 'revertsReorgs'),
     forwarded: false,
     ...alsoDoes('drover_getBlockDelta', 'eth_getBalance', 'eth_getTransactionCount', 'eth_getStorageAt'),
     about:
@@ -493,7 +495,7 @@ export const METHODS = {
       'method:text, params:object[] → bytes: `eth_call` or `eth_estimateGas` under rules that are not trusted. The result may be wrong, and is only for `drover compare`',
   },
   drover_getLogs: {
-    ...scan('search', 'receipts', 'readsHead'),
+    ...scan('search', 'receipts', 'readsHead', 'paged'),
     forwarded: false,
     ...sameAs('eth_getLogs'),
     about:

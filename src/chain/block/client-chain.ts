@@ -5,7 +5,7 @@ import type { BlockRef } from './block-ref.ts'
 export const RECENT_BLOCKS = 32
 export const VETOES = ['none', 'disproved', 'disputed'] as const
 
-/** A node's canonical chain, as its master has last polled it. */
+/** A node's canonical chain, as its master has last seen it. */
 export interface ClientChain {
   /** The same for all masters of one node. */
   readonly clientId: string

@@ -59,7 +59,7 @@ import { atServedHead, type SearchedRange } from './transaction-lookup.ts'
 import type { ForwardLists } from '#rpc/pass-through/table.ts'
 import { allowsUnbounded } from './policy.ts'
 import { headId, isNodeHead } from '#chain/block/decided-head.ts'
-import { type EarlierHead, holdsAtLaterHeads } from './earlier-head.ts'
+import type { EarlierHead } from './earlier-head.ts'
 
 /** For these reasons, a replica's error only says that the call needs a node. */
 const CLIENT_ONLY: readonly ForwardReason[] = ['old_block', 'client_only', 'pending', 'unknown_transaction']
@@ -83,7 +83,7 @@ export interface CallRouteDeps {
   readonly standIn: StandIn
   /** Undefined for reads at the local head. */
   readonly earlier?: EarlierHead | undefined
-  readonly masters: Pick<MasterSelector, 'alive'>
+  readonly masters: Pick<MasterSelector, 'alive' | 'current'>
   readonly coverage: Coverage
   readonly settings: () => GatewayEnforced
   readonly options: ForwardLists & { readonly requestTimeMaxMs: number }
@@ -292,13 +292,10 @@ export class CallRoute {
   async #fromEarlierHead(): Promise<Served | undefined> {
     const { limits, budget, mayStream } = this.#context
     if (budget.isSpent()) return undefined
-    const { items: [item] = [], free } = (await this.#deps.earlier?.read(this.call, this.head, limits)) ?? {}
-    if (item !== undefined && holdsAtLaterHeads(this.call, item))
-      return mayStream ? item : (await budget.collect(textOf(item)).finally(free)).value
+    const { item, free, hasSearched } = (await this.#deps.earlier?.read(this.call, this.head, limits)) ?? {}
+    if (item !== undefined) return mayStream ? item : (await budget.collect(textOf(item)).finally(free)).value
     // The blocks that the replicas have not searched are recent, so a node has them.
-    this.#isBeyondReplicas ||=
-      item !== undefined && item.kind !== 'retry' && hasTrait(this.call.method, 'lookup')
-    free?.()
+    this.#isBeyondReplicas ||= hasSearched === true && hasTrait(this.call.method, 'lookup')
     return undefined
   }
 
@@ -482,7 +479,8 @@ export class CallRoute {
       .filter(({ source }) => source.tier !== 'upstream' || !hasReport)
       .map(({ outcome }) => outcome.value)
       .find((value) => value?.kind === 'error' && value.errorKind === 'unbounded')
-    if (refusal !== undefined && end.kind !== 'respond' && !this.#isOptional()) return refusal
+    if (refusal !== undefined && end.kind !== 'respond' && !this.#isOptional())
+      return this.#passingError() ?? refusal
     switch (end.kind) {
       case 'respond':
         return answerOf(end) as Served
@@ -495,6 +493,14 @@ export class CallRoute {
       case 'rebind':
         return this.#unavailable(this.#attempts.findLast(({ outcome }) => outcome.kind === 'left')?.source)
     }
+  }
+
+  /** Returns the error for a call that nodes refuse, if a replica will serve it once it is back or has the state. */
+  #passingError(): ForwardResponse | undefined {
+    const { fallback, lack } = this
+    if (this.#replicaSources().length > 0 || (lack === undefined && !this.#isBeyondReplicas))
+      return this.#unavailable(undefined)
+    return fallback?.isRetryable && this.#deps.masters.alive().some(suppliesState) ? fallback : undefined
   }
 
   /** Returns true if the best response about old blocks may be partial, because its node has pruned them too. */

@@ -1,32 +1,46 @@
 /**
- * Lets replicas serve what they have while the head follows the node. A call that names its blocks by number or by
- * hash has the same result at every head that descends from them, so a replica can serve it at its own, earlier head.
+ * Lets replicas serve what they have while the head follows the node. A call has the same result at every head that
+ * descends from its blocks, so a replica can serve it at an earlier head, however the call names them.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { isNodeHead } from '#chain/block/decided-head.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { HeadView } from '#gateway/head/head.ts'
 import { partToCheck, requirementsOf } from '#gateway/routing/requirements.ts'
-import type { ReplicaResponse } from '#gateway/routing/replica-sources.ts'
 import type { CallLimits } from '#gateway/routing/route-loop.ts'
 import type { Router } from '#gateway/routing/router.ts'
 import type { Clock } from '#io/clock.ts'
+import { fromUtf8, joinParts } from '#lib/bytes.ts'
+import { paramsErrorOf } from '#rpc/check-params.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { CODE } from '#rpc/errors.ts'
-import { hasTrait } from '#rpc/method-table.ts'
-import { isExplicit, needOf, partReadBy } from '#rpc/need.ts'
+import { hasTrait, methodOf } from '#rpc/method-table.ts'
+import { needOf, partReadBy } from '#rpc/need.ts'
 import { errorCodeIn } from '#rpc/response-error.ts'
 import type { ResponseItem } from '#rpc/response.ts'
+import { resultOf } from '#rpc/subscriptions/read-block.ts'
+import { AFTER_ALL_LOGS, type Cursor, parseCursor } from '#rpc/subscriptions/resume/cursor.ts'
 import { bodyOf } from '#rpc/subscriptions/response-texts.ts'
 import type { Call } from './calls.ts'
 import type { Forwarder } from './forward.ts'
-import { mayDeny } from './node-head.ts'
+import { parentSelectors } from './block-params.ts'
+import { encodeCall } from './master-request.ts'
+import { deniedBy } from './node-head.ts'
 import { toCheck } from './pin.ts'
 import type { FeedHead } from '#gateway/routing/members.ts'
 import { mayHaveMore } from '#gateway/routing/stored-data.ts'
 
 /** How long a node has to confirm the replicas' head. Without that, only their finalized blocks count. */
 const CHECK_TIMEOUT_MS = 1_000
+
+const LAST_PAGE = '"more":false}}'
+
+interface EarlierRead {
+  readonly item?: Extract<ResponseItem, { kind: 'responded' | 'encoded' | 'streamed' }> | undefined
+  readonly free?: (() => void) | undefined
+  /** Set if the replicas have searched their blocks in vain. */
+  readonly hasSearched?: boolean
+}
 
 interface Deps {
   readonly local: Pick<HeadView, 'served'>
@@ -71,28 +85,32 @@ export class EarlierHead {
   }
 
   /**
-   * Sends a call to a replica at its own head, if the result there also holds at `head`, and then to each that may store
-   * more. The response may still say that something is absent, which does not hold: see `holdsAtLaterHeads`.
+   * Sends a call to a replica at the newest block that it shares with `head`, unless the call names a later one, and then
+   * to each replica that may store more.
+   *
+   * @returns no item if a later block may change the response, as when it does not find a hash
    */
-  async read(
-    call: Call,
-    head: HeadContext,
-    limits: CallLimits,
-  ): Promise<ReplicaResponse['response'] | undefined> {
-    const need = needOf(call)
-    const check = isExplicit(need) || hasTrait(call.method, 'constant') ? this.#check(head) : undefined
-    if (check === undefined) return undefined
+  async read(call: Call, head: HeadContext, limits: CallLimits): Promise<EarlierRead | undefined> {
+    const check = this.#check(head)
+    const newest = check && newestBlockOf(call, head)
+    if (check === undefined || newest === undefined || newest > check.own.head.number) return undefined
     const { own } = check
-    const newest = Math.max(...need.blocks.map(({ number = own.head.number }) => number))
-    if (newest > own.head.number) return undefined
     const replicas = this.#deps.router.replicasFor(requirementsOf(call.method))
-    const read = { method: call.method, part: partReadBy(call.method, call.params), need }
+    const read = {
+      method: call.method,
+      part: partReadBy(call.method, call.params),
+      need: needOf(call, { head }),
+    }
     let sources = replicas.list(own, partToCheck(call))
-    if (!sources.some(({ holder }) => holder) || newest > (await check.common).number) return undefined
+    const common = sources.some(({ holder }) => holder) ? await check.common : undefined
+    if (common === undefined || newest > common.number) return undefined
+    // The tags keep the meaning that they have at `head`.
+    const upTo = (block: BlockRef): BlockRef => (block.number > common.number ? common : block)
+    const at = { ...own, head: common, safe: upTo(head.safe), finalized: upTo(head.finalized) }
     for (let holder; (holder = replicas.choose(sources)?.holder); ) {
       const { value } = await replicas.send(
         bodyOf([call], false),
-        { holder, head: own, how: 'unhedged' },
+        { holder, head: at, how: 'unhedged' },
         limits,
       )
       const [item, from] = [value?.response.items[0], holder.link]
@@ -100,8 +118,10 @@ export class EarlierHead {
       sources = sources.filter(({ id }) =>
         isLack ? mayHaveMore(id, { ...item, from }, read) : !value && id.group !== from.group,
       )
-      if (sources.length === 0) return value?.response
+      const later = item && atLaterHead(call, item, { at, head })
+      if (later !== undefined) return { item: later, free: value?.response.free }
       value?.response.free?.()
+      if (sources.length === 0) return { hasSearched: item !== undefined && item.kind !== 'retry' }
     }
     return undefined
   }
@@ -114,24 +134,82 @@ export class EarlierHead {
     return this.#checks.get(head)
   }
 
+  /** Bisects the replicas' unfinalized blocks, starting with their head, which is nearly always the result. */
   async #findCommon(own: HeadContext, head: HeadContext): Promise<BlockRef> {
-    const { forwarder, clock } = this.#deps
-    const params = [quantityText(own.head.number), false]
-    const response = await forwarder.request(
-      { method: 'eth_getBlockByNumber', params, head, at: toCheck(head.head), isOptional: true },
-      { untilMs: clock.nowMs() + CHECK_TIMEOUT_MS, caller: new AbortController() },
-    )
-    return response?.kind === 'result' && JSON.parse(response.json)?.hash === own.head.hash
-      ? own.head
-      : own.finalized
+    const { forwarder, router, clock } = this.#deps
+    const limits = { untilMs: clock.nowMs() + CHECK_TIMEOUT_MS, caller: new AbortController() }
+    const hashIn = (json = 'null'): unknown => JSON.parse(json)?.hash
+    let [common, above] = [own.finalized, own.head.number + 1]
+    for (let number = own.head.number; number > common.number; number = (common.number + above) >>> 1) {
+      const call = { method: 'eth_getBlockByNumber', params: [quantityText(number), false] }
+      const response = await forwarder.request(
+        { ...call, head, at: toCheck(head.head), isOptional: true },
+        limits,
+      )
+      const hash = hashIn(response?.kind === 'result' ? response.json : undefined) as BlockHash | undefined
+      if (hash === undefined) break
+      const isCommon = number === own.head.number ? hash === own.head.hash : await hasHash(number, hash)
+      if (isCommon) common = { number, hash }
+      else above = number
+    }
+    return common
+
+    async function hasHash(number: number, hash: BlockHash): Promise<boolean> {
+      const body = encodeCall('eth_getHeaderByNumber', [quantityText(number)])
+      const routed = await router.route(body, { ...limits, minBlock: 0 })
+      const isOwn = routed.kind === 'response' && routed.head.head.hash === own.head.hash
+      return isOwn && hashIn(await resultOf(routed.response)) === hash
+    }
   }
 }
 
-/** Returns false for a response that a later block may change, such as one that does not find a hash. */
-export function holdsAtLaterHeads(
-  { method }: Call,
+/**
+ * Returns the number of the newest block that a call names by a number or a tag, or undefined if it reads the head
+ * itself. A page may end early, so only its start counts.
+ */
+function newestBlockOf(call: Call, head: HeadContext): number | undefined {
+  const { method, params } = call
+  const { blocks, isOpen } = needOf(call, { head })
+  if (hasTrait(method, 'paged')) {
+    const cursor = cursorOf(call)
+    return cursor ? Math.max(cursor.from.head.number, cursor.block.number) : blocks[0]?.number
+  }
+  if (method === 'debug_traceBlock') return parentNumberOf(params)
+  // A node describes itself better than a replica can.
+  if (isOpen || (blocks.length === 0 && methodOf(method)?.forwarded !== false)) return undefined
+  return Math.max(0, ...blocks.map(({ number = 0 }) => number))
+}
+
+/** Returns 0 for an invalid block, whose error is the same at every head. */
+function parentNumberOf(params: unknown): number {
+  const invalid = paramsErrorOf('debug_traceBlock', params, undefined)
+  return invalid ? 0 : Number(parentSelectors((params as [string])[0])[0])
+}
+
+function cursorOf({ params }: Call): Cursor | undefined {
+  const text: unknown = Array.isArray(params) && params[1]
+  return typeof text === 'string' ? parseCursor(text) : undefined
+}
+
+/** Returns what a response at the head `at` says at the later `head`, or undefined if that may differ. */
+function atLaterHead(
+  call: Call,
   item: ResponseItem,
-): item is Extract<ResponseItem, { kind: 'responded' | 'encoded' | 'streamed' }> {
-  if (item.kind !== 'responded') return item.kind === 'encoded' || item.kind === 'streamed'
-  return !mayDeny(method, item.json) && (errorCodeIn(item.json) ?? CODE.reverted) === CODE.reverted
+  { at, head }: Record<'at' | 'head', HeadContext>,
+): EarlierRead['item'] {
+  if (item.kind !== 'responded' && item.kind !== 'encoded') return item.kind === 'streamed' ? item : undefined
+  const isPage = hasTrait(call.method, 'paged')
+  if (item.kind === 'encoded' && !isPage) return item
+  const json = item.kind === 'responded' ? item.json : fromUtf8(joinParts(item.parts))
+  const [code, cursor] = [errorCodeIn(json), isPage ? cursorOf(call) : undefined]
+  if (code === CODE.limit || code === CODE.timeout || deniedBy(call, json, head) === 'hash') return undefined
+  // The node may have moved to a side chain, or have had the block of a cursor that the replica does not know.
+  if (code !== undefined)
+    return cursor || (code !== CODE.reverted && json.includes('canonical')) ? undefined : item
+  if (!isPage) return item
+  const { number: end = Infinity } = needOf(call, { head }).blocks[1] ?? {}
+  if (!json.endsWith(LAST_PAGE) || Math.min(end, head.head.number) <= at.head.number) return item
+  // The rest of the range is not the replicas' to serve, and a page without progress would be requested in a loop.
+  if (cursor?.block.hash === at.head.hash && cursor.logIndex === AFTER_ALL_LOGS) return undefined
+  return { kind: 'responded', json: `${json.slice(0, -LAST_PAGE.length)}"more":true}}` }
 }

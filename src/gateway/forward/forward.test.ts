@@ -3,7 +3,7 @@ import { test, type TestContext } from 'node:test'
 import '#test/support/wasm.ts'
 import { Links } from '#gateway/routing/links.ts'
 import { type StubMaster, startStubMaster } from '#gateway/testing/stub-master.ts'
-import { SECRET } from '#gateway/testing/stub-replica.ts'
+import { headAt, SECRET } from '#gateway/testing/stub-replica.ts'
 import { silent } from '#io/logger.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
@@ -37,7 +37,7 @@ async function setUp(t: TestContext) {
     scope,
   )
   const { masters, forwarder } = createTestForwarder(clock, links)
-  links.connect({ onStatus: () => void masters.refresh(1_000), onFeedEnd() {}, onLost() {} })
+  links.connect({ onStatus: () => masters.onHead(headAt(900)), onFeedEnd() {}, onLost() {} })
   await clock.advance(200)
   return {
     clock,
@@ -115,21 +115,3 @@ for (const method of ['eth_sendBundle', 'mev_sendBundle'])
         state === 'sent' ? [1, TIMED_OUT] : [2, '0x1'],
       )
     })
-
-test("a node's error about pruned state is final unless another node is about to reach the served head", async (t) => {
-  for (const [number, isFinal] of [
-    [999, false],
-    [900, true],
-  ] as const) {
-    const { forwarder, limits, clock, first, second } = await setUp(t)
-    first.respond = () => ({ error: { code: -32000, message: 'missing trie node' } })
-    second.respond = () => ({ retry: 'left' })
-    Object.assign(second, { client: { ...first.client, number } }).changed()
-    await clock.advance(10)
-    const at = { number: '0x3e8', hash: HASH }
-    const response = forwarder.request({ method: 'eth_call', params: [{}, '0x1'], at }, limits)
-    await clock.advance(100)
-    if (isFinal) assert.equal((await response)?.errorKind, 'prunedState')
-    else assert.equal(await response, undefined)
-  }
-})

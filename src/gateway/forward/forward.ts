@@ -5,6 +5,9 @@
  * Only a light call is hedged, because a slow call would otherwise occupy every node. A read of history
  * is not, because its masters have their own order (history-masters.ts). Upstreams get only reads of the chain.
  *
+ * A node without the served head is believed only about blocks that it has, and one with a short history does not
+ * speak for one with a longer. Both are decided here for all methods alike, from the call's blocks and the response.
+ *
  * A heavy call may be what brings a node down, so it goes nowhere else while it is in flight, or once it is lost.
  */
 import type { Coverage } from '#gateway/routing/coverage.ts'
@@ -20,6 +23,8 @@ import {
 } from '#gateway/routing/route-loop.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Link } from '#link/client.ts'
+import { keepsMore, lookupOf, oldestAt } from '#link/client-data.ts'
+import type { ClientStatus } from '#link/codec/master-status.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
 import { CODE, type RpcError, TIMED_OUT } from '#rpc/errors.ts'
 import { hasTrait, methodOf, METHODS } from '#rpc/method-table.ts'
@@ -40,7 +45,7 @@ import {
 } from './master-request.ts'
 import { type MasterSelector, type NodeSource, slowAfterMs } from './master-selector.ts'
 import type { ResponseBudget } from './response-budget.ts'
-import { isAbsent } from './transaction-lookup.ts'
+import { isAbsent, isNotFound } from './transaction-lookup.ts'
 import type { Upstream } from './upstreams.ts'
 import { isHeavy } from '#rpc/node-load/workload.ts'
 import { headId } from '#chain/block/decided-head.ts'
@@ -109,13 +114,16 @@ export class Forwarder {
       return reply.kind === 'answer' ? { ...reply, kind: 'tentative' as const } : reply
     }
     const view = () => ({
-      sources: masters
-        .pendingSources()
-        .map((node) => ({ ...node, hedgeAfterMs: 0, send: node.link && sendTo(node.link) })),
+      sources: this.#byHistory(masters.pendingSources(), call, attempts).map((node) => ({
+        ...node,
+        hedgeAfterMs: 0,
+        send: node.link && sendTo(node.link),
+      })),
     })
-    await loop.run({ limits, attempts, searchMs: this.searchMs({ search: 'recent' }), view })
+    const end = await loop.run({ limits, attempts, searchMs: this.searchMs({ search: 'recent' }), view })
     limits.caller.explain?.(`queried the transaction pools of ${attempts.length} masters`)
-    return attempts.flatMap(({ outcome }) => outcome.value ?? [])
+    const responses = attempts.flatMap(({ outcome }) => outcome.value ?? [])
+    return end.kind === 'missing' ? responses : responses.filter((response) => !isAbsent(response))
   }
 
   /** Runs `send` once some node is available, and again as the planner decides. Returns its answer. */
@@ -157,8 +165,15 @@ export class Forwarder {
       isExclusive,
       send: ask && ((limits) => send(coalesce?.(String(source.id), ask) ?? ask, limits)),
     })
-    const nodes = this.#nodesFor(call, isPending, attempts).map(({ link, ...node }) =>
-      serverOf(node, link && ((...args) => this.#askNode(link, ...args))),
+    const nodes = this.#byHistory(this.#nodesFor(call, attempts), call, attempts).map(({ link, ...node }) =>
+      serverOf(
+        node,
+        link &&
+          ((...args) =>
+            this.#askNode(link, ...args).then((reply) =>
+              node.lacksHead ? weigh(reply, args[0], node) : reply,
+            )),
+      ),
     )
     if (isPending || methodOf(method)?.forwarded !== true) return nodes
     // The call waits for a busy upstream only if no other has a response.
@@ -170,13 +185,10 @@ export class Forwarder {
     return [...nodes, ...ordered.map((upstream) => serverOf(upstream.source, ask(upstream)))]
   }
 
-  #nodesFor(
-    call: ForwardRequest & ForwardOptions,
-    isPending: boolean,
-    attempts: readonly Sent<unknown>[],
-  ): NodeSource[] {
+  #nodesFor(call: ForwardRequest & ForwardOptions, attempts: readonly Sent<unknown>[]): NodeSource[] {
     const { masters, coverage } = this.#deps
     const { method, search } = call
+    const { isPending, isOpen } = needOf(call)
     // With gossip, a master can join at any time.
     if (masters.count() === 0) return coverage.expectsMaster() ? [masters.together()] : []
     const history = historyOf(call)
@@ -196,7 +208,31 @@ export class Forwarder {
         .some((pruned) => history && pruned.link && hasPrunedAsMuch(link, pruned.link, history))
     return nodes.flatMap((node) => {
       if (node.link === undefined) return node
+      // It would serve the call at its own head.
+      if (node.lacksHead && isOpen) return { ...node, state: 'behind' }
       return hasNoMore(node.link) ? [] : { ...node, hedgeAfterMs: hedgeAfterMsOf(node.link) }
+    })
+  }
+
+  /**
+   * Compares the nodes' histories once one has reported missing data. Marks those that keep more, and drops those
+   * that keep less, unless they may have the hash in their pools or among their side blocks.
+   */
+  #byHistory(nodes: NodeSource[], call: ForwardRequest, attempts: readonly Sent<unknown>[]): NodeSource[] {
+    const reports = call.head === undefined ? [] : attempts.flatMap((one) => reportOfMissingData(one) ?? [])
+    if (reports.length === 0) return nodes
+    const need = needOf(call, { numberOf: () => call.blockNumber })
+    const lacking = reports.map(({ id, isDenial }) => ({
+      client: nodes.find((node) => node.id === id)?.client,
+      read: isDenial && need.named ? lookupOf(need) : need,
+      isDenial,
+    }))
+    return nodes.flatMap((node) => {
+      const hasLess = lacking.some(
+        ({ client, read, isDenial }) => !isDenial && keepsMore(client, node.client, read),
+      )
+      const hasMore = lacking.every(({ client, read }) => keepsMore(node.client, client, read))
+      return hasLess ? [] : { ...node, hasMore }
     })
   }
 
@@ -222,13 +258,12 @@ export class Forwarder {
       value: gatewayError(error),
     })
     if (response === undefined) return kind === 'left' ? left(retryError('client_on_other_chain')) : { kind }
-    if (isAbsent(response) && number + 1 < (call.chainFrom ?? 0)) return { kind: 'refused' }
     if (hasRewound(link, response, floor)) return { kind: 'deferred' }
     // The block exists, so null only means that this node lacks it. reth and Besu respond in this way.
     const value = call.held && response.json === 'null' ? UNKNOWN_BLOCK : response
     return call.leftIf?.includes(value.errorKind)
       ? left(retryError('client_left_block'))
-      : { kind: outcomeOf(method, value), value }
+      : { kind: outcomeOf(call, value), value }
   }
 
   /**
@@ -255,8 +290,8 @@ function hasRewound(link: Link, { clientHead }: ForwardResponse, floor: number):
   return clientHead.number < floor && hasBlock(chain, clientHead) !== false
 }
 
-function outcomeOf(method: string, response: ForwardResponse): Outcome['kind'] {
-  const { errorKind } = response
+function outcomeOf(call: ForwardRequest, response: ForwardResponse): Outcome['kind'] {
+  const [{ method }, { errorKind }] = [call, response]
   // Only the other nodes can tell whether the transaction exists.
   const lacks = hasTrait(method, 'lookup') ? 'partial' : 'lacks'
   if (errorKind === 'unsupported' || errorKind === 'unbounded') return lacks
@@ -264,7 +299,53 @@ function outcomeOf(method: string, response: ForwardResponse): Outcome['kind'] {
   if (methodOf(method)?.repeatable !== true) return 'answer'
   if (response.isIncomplete) return 'partial'
   if (isMissingData(errorKind)) return lacks
-  return hasTrait(method, 'lookup') && isAbsent(response) ? 'tentative' : 'answer'
+  if (hasTrait(method, 'lookup')) return isAbsent(response) ? 'tentative' : 'answer'
+  const named = !call.held && (call.chainFrom ?? 0) > 0 && isNotFound(method, response) && needOf(call).named
+  // The node may have pruned the block of the hash, or no longer index its transactions.
+  return named && (named.by === 'transaction' || !response.isHistory) ? 'tentative' : 'answer'
+}
+
+/** Returns what the reply of a node without the served head means. */
+function weigh(
+  reply: Reply<ForwardResponse>,
+  call: ForwardRequest,
+  node: NodeSource,
+): Reply<ForwardResponse> {
+  const { kind, value, left } = reply
+  const holds =
+    kind === 'left' ? node.state === 'ready' : !value || couldKnow(node.client, call, { kind, value })
+  if (holds) return reply
+  value?.streamed?.stream.cancel()
+  return { kind: 'uninformed', left, value: gatewayError(retryError('client_on_other_chain')) }
+}
+
+/** Returns true if the response of a node without the served head holds all the same. */
+function couldKnow(
+  client: ClientStatus | undefined,
+  call: ForwardRequest,
+  { kind, value: response }: Outcome & { readonly value: ForwardResponse },
+): boolean {
+  const { errorKind } = response
+  if (errorKind === 'unsupported' || errorKind === 'unbounded' || response.isOwn) return true
+  if (response.clientHead !== undefined) return false
+  // Such a transaction may be in a block that the node lacks.
+  const isInPool = hasTrait(call.method, 'lookup') && response.json.includes('"blockNumber":null')
+  if (kind === 'answer' && !isInPool) return true
+  // A replica has searched the blocks from `chainFrom` on for the hash. The node must have all the earlier ones.
+  const { head, blockNumber, chainFrom = Infinity } = call
+  const read = needOf(call)
+  const isDenial = isInPool || kind === 'tentative' || errorKind === 'unknownBlock'
+  if (!isDenial || read.named === undefined || blockNumber !== undefined) return false
+  const reached = Math.min(client?.number ?? 0, head?.finalized.number ?? 0)
+  return reached + 1 >= chainFrom && oldestAt(client, lookupOf(read)) === 0
+}
+
+/** Returns the node of an attempt that lacked the data, and whether it has said that there is none. */
+function reportOfMissingData({ source: { id, tier }, outcome: { kind, value } }: Sent<unknown>) {
+  const { errorKind } = (value ?? {}) as Partial<ForwardResponse>
+  const isReport = tier === 'node' && (kind === 'tentative' || kind === 'lacks' || kind === 'partial')
+  if (!isReport || errorKind === 'unsupported' || errorKind === 'unbounded') return undefined
+  return { id, isDenial: kind === 'tentative' || errorKind === 'unknownBlock' }
 }
 
 /** Returns the most specific response of the nodes that lack what a call reads. */
@@ -276,6 +357,8 @@ export function bestReport(
       own.kind === kind && value && isForwarded(value) ? value : [],
     )
   // An error that says that the data is pruned is better than a result that hides it.
-  const pruned = responses('lacks').findLast(({ errorKind }) => isMissingData(errorKind))
-  return responses('tentative')[0] ?? pruned ?? responses('partial')[0] ?? responses('lacks')[0]
+  const pruned = responses('lacks').find(({ errorKind }) => isMissingData(errorKind))
+  // A node that lacks only the state has found the hash that another denies.
+  const found = responses('lacks').find(({ errorKind }) => errorKind === 'prunedState')
+  return found ?? responses('tentative')[0] ?? pruned ?? responses('partial')[0] ?? responses('lacks')[0]
 }

@@ -5,14 +5,15 @@
  */
 import { sameBlock } from '#chain/block/block-ref.ts'
 import type { Link } from '#link/client.ts'
+import { oldestAt, type Read, SKEW_BLOCKS } from '#link/client-data.ts'
 import { nearestFirst } from '#net/distance.ts'
-import { type Need, needOf } from '#rpc/need.ts'
+import { needOf } from '#rpc/need.ts'
 import { feedOf } from '#gateway/routing/links.ts'
 import { clientOf } from '#gateway/routing/members.ts'
 import type { ForwardRequest } from './master-request.ts'
-import { masterStatus, SKEW_BLOCKS } from './master-selector.ts'
+import { masterStatus } from './master-selector.ts'
 
-export interface History extends Pick<Need, 'range' | 'named' | 'resource'> {
+export interface History extends Read {
   readonly head: NonNullable<ForwardRequest['head']>
 }
 
@@ -29,9 +30,9 @@ export function historyOf(call: ForwardRequest): History | undefined {
 export function orderForHistory(masters: readonly Link[], read: History): readonly Link[] {
   const byName = masters.toSorted((a, b) => (a.member.name < b.member.name ? -1 : 1))
   const from = read.range?.from ?? 0
-  const best = Math.min(...masters.map((link) => oldestAt(link, read)))
+  const best = Math.min(...masters.map((link) => oldestAt(clientOf(link), read)))
   const lackOf = (link: Link): number => {
-    const oldest = oldestAt(link, read)
+    const oldest = oldestAt(clientOf(link), read)
     return oldest <= (best <= from ? from : best + SKEW_BLOCKS)
       ? 0
       : Math.min(oldest, Number.MAX_SAFE_INTEGER)
@@ -47,7 +48,11 @@ export function orderForHistory(masters: readonly Link[], read: History): readon
 
 /** Returns true if a node has pruned the blocks of a read, and another one has pruned as much. */
 export function hasPrunedAsMuch(other: Link, pruned: Link, read: History): boolean {
-  const [from, oldest, others] = [read.range?.from ?? 0, oldestAt(pruned, read), oldestAt(other, read)]
+  const [from, oldest, others] = [
+    read.range?.from ?? 0,
+    oldestAt(clientOf(pruned), read),
+    oldestAt(clientOf(other), read),
+  ]
   return oldest > from && others > from && others + SKEW_BLOCKS >= oldest
 }
 
@@ -59,15 +64,4 @@ export function finalizedFor(master: Link, { head: { feed, finalized } }: Histor
   if (feed === undefined || feed === feedOf(master.member)) return finalized.number
   const own = masterStatus(master.lastStatus()?.status)?.head?.finalized
   return own !== undefined && sameBlock(own, finalized) ? finalized.number : 0
-}
-
-/** Returns the oldest block for which a node can serve a read. One that has not been probed may have all. */
-function oldestAt(master: Link, { resource, named }: History): number {
-  const profile = clientOf(master)?.profile
-  if (profile === undefined) return 0
-  const oldest = (resource === 'receipts' ? profile.oldestReceipts : profile.oldest[resource]) ?? Infinity
-  const index = named?.by === 'transaction' ? (profile.oldest.tx ?? Infinity) : 0
-  // The genesis block has no transactions, so a node that starts at block 1 has all there is.
-  const first = Math.max(oldest, index)
-  return first === 1 ? 0 : first
 }

@@ -172,7 +172,7 @@ test("a cold call gets the node's error if the replica cannot fetch the state at
 
 test('a cold traced call is repeated at the next head only beside a node that proves just its own', async () => {
   for (const [stateproofs, expected] of [
-    [100, { error: { code: -32000, message: 'from the replica' }, forwarded: undefined }],
+    [105, { error: { code: -32000, message: 'from the replica' }, forwarded: undefined }],
     [36, { error: undefined, forwarded: '1' }],
   ] as const) {
     await using stage = await withColdReplica(
@@ -186,7 +186,7 @@ test('a cold traced call is repeated at the next head only beside a node that pr
       oldest: { stateproofs },
     } as const
     for (const master of stage.masters)
-      master.client = { state: 'connected', number: 100, behind: 0, profile }
+      master.client = { state: 'connected', number: 105, behind: 0, profile }
     await stage.clock.advance(200)
     const response = stage.begin(rpc('debug_traceCall', [{}]))
     await stage.clock.advance(300)

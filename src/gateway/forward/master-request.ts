@@ -85,7 +85,7 @@ export interface ForwardResponse {
   /** The response is the hash of a transaction that a block already included when it was sent. */
   readonly wasIncluded?: true
   /** The response rejects a transaction that an earlier request has delivered to the same node. */
-  readonly isDuplicate?: true
+  readonly isDuplicate?: true | undefined
 }
 
 /** Returns true for a forwarded response, and false for a replica's response object. */

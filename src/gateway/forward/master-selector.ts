@@ -2,29 +2,43 @@
  * Tracks the state of each master's node for the planner. A node is available
  * while its master is responsive and it is connected, responsive, not under maintenance and on the cluster's chain.
  *
+ * A node is `ready` if it has the served head by its hash. While no node has, one that has moved on to a higher or a
+ * competing block is too, because the served head is about to follow it.
+ *
  * Reads of `pending` stick to one node while it is available, because one that was down lacks transactions in its
  * pool and would return the same nonce twice.
  */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { HeadContext } from '#chain/block/head-context.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { Links } from '#gateway/routing/links.ts'
 import { clientOf, hasForked, isResponsive } from '#gateway/routing/members.ts'
-import type { Source } from '#gateway/routing/plan.ts'
+import { isUp, type Source } from '#gateway/routing/plan.ts'
 import type { SharedChoice } from '#gateway/shared-choice.ts'
 import type { Clock } from '#io/clock.ts'
 import { Listeners } from '#lib/listeners.ts'
 import type { Link, Status } from '#link/client.ts'
-import type { MasterStatus } from '#link/codec/master-status.ts'
+import { hasHead } from '#link/client-data.ts'
+import type { ClientStatus, MasterStatus } from '#link/codec/master-status.ts'
 import { nearestFirst } from '#net/distance.ts'
 
-/** Nodes that follow the same chain, or keep the same window, differ by this much from time to time. */
-export const SKEW_BLOCKS = 8
+/** 500 ms. With each block, one node is briefly behind another. */
+const CATCH_UP_MS = gatewayLimits.headWaitMaxMs.value
 /** The usual bound on a node's time for a light call. */
 const LIGHT_CALL_MS = 50
 const SLOW_AFTER_MS_MAX = 1_000
 /** While a node is not ready, statuses arrive more often than this, unless this process is paused. */
 const PAUSE_MS_MIN = 400
 
-export type NodeSource = Source & { readonly link?: Link | undefined }
+export interface NodeSource extends Source {
+  readonly link?: Link | undefined
+  /** The node's last status, which outlasts the connection to its master. */
+  readonly client?: ClientStatus | undefined
+  /** Set if it is available, but is believed only about the blocks that it has. */
+  readonly lacksHead?: boolean
+  /** Until when it is worth waiting for, if it has only just fallen behind or silent. */
+  readonly catchesUpByMs?: number
+}
 
 interface Node {
   readonly address: string
@@ -34,6 +48,9 @@ interface Node {
   readonly sinceMs: number
   /** When it was first seen not to be `ready`. */
   readonly unreadySinceMs: number
+  client: ClientStatus | undefined
+  /** The last served head that it had, unless it has left that while another node kept it. */
+  had: BlockRef | undefined
 }
 
 interface Deps {
@@ -49,7 +66,8 @@ export class MasterSelector {
   /** The master that serves reads of `pending`. */
   readonly #first: SharedChoice<string>
   #nodes: readonly Node[] = []
-  #served = 0
+  #served: BlockRef | undefined
+  #finalized = 0
   #refreshedMs = Infinity
 
   constructor(deps: Deps) {
@@ -60,21 +78,34 @@ export class MasterSelector {
   /** Calls a listener whenever the state of a node changes. */
   readonly watch = this.#changes.add
 
-  /** Brings the states up to date. Call it for each status or loss of any member, and with each served head. */
-  refresh(served = this.#served): readonly Node[] {
-    const { links, clock } = this.#deps
+  /** Call it with each served head. */
+  onHead({ head, finalized }: HeadContext): void {
+    ;[this.#served, this.#finalized] = [head, finalized.number]
+    this.refresh()
+  }
+
+  /** Brings the states up to date. Call it for each status or loss of any member. */
+  refresh(): readonly Node[] {
+    const [{ links, clock }, served] = [this.#deps, this.#served]
     const [connected, nowMs] = [links.all('master'), clock.nowMs()]
     const gapMs = nowMs - this.#refreshedMs
     const before = gapMs < PAUSE_MS_MIN ? this.#nodes : this.#nodes.map((node) => afterPause(node, gapMs))
     this.#refreshedMs = nowMs
-    this.#served = served
+    const isHeld = connected.some((link) => this.#availability(link) === 'ready' && this.hasHead(link))
     this.#nodes = links.members('master').map((address): Node => {
       const link = connected.find((one) => one.address === address)
-      const now = { address, link, state: this.#stateOf(link), sinceMs: nowMs, unreadySinceMs: nowMs }
-      const last = before.find((one) => one.address === address) ?? now
-      if (last.state === now.state && last.link === link) return last
-      if (isAvailable(last) === isAvailable(now)) now.sinceMs = last.sinceMs
-      if (last.state !== 'ready') now.unreadySinceMs = last.unreadySinceMs
+      const last = before.find((one) => one.address === address)
+      const client = clientOf(link) ?? last?.client
+      let state = this.#availability(link)
+      const hasHead = state !== 'down' && this.hasHead(link as Link)
+      const had = hasHead ? served : state === 'down' || isHeld ? undefined : last?.had
+      const lead = (client?.number ?? 0) - this.served
+      const isFollowed = !isHeld && (lead > 0 || (lead === 0 && had?.hash === served?.hash))
+      if (state === 'ready' && !hasHead && !isFollowed) state = 'behind'
+      if (last?.state === state && last.link === link) return Object.assign(last, { client, had })
+      const now = { address, link, state, sinceMs: nowMs, unreadySinceMs: nowMs, client, had }
+      if (last && isAvailable(last) === isAvailable(now)) now.sinceMs = last.sinceMs
+      if (last && last.state !== 'ready') now.unreadySinceMs = last.unreadySinceMs
       return now
     })
     if (this.#nodes.some((node, i) => node !== before[i])) this.#changes.notify()
@@ -83,7 +114,7 @@ export class MasterSelector {
 
   /** The number of the served head. */
   get served(): number {
-    return this.#served
+    return this.#served?.number ?? 0
   }
 
   /** Returns the number of masters in the directory, connected or not. */
@@ -121,30 +152,52 @@ export class MasterSelector {
     return found.toSorted((a, b) => isFirst(b) - isFirst(a))
   }
 
-  /** Lists all nodes for a read that is pinned, which a node behind the head may serve too. */
+  /** Returns the masters whose nodes have the served head, or have only just fallen behind it. */
+  current(): readonly Link[] {
+    return this.sources().flatMap((node) => (isUp(node) && !this.#staysBehind(node) && node.link) || [])
+  }
+
+  /** Returns true if a master's node has the served head. A dev node may replace any block, so only its number counts. */
+  hasHead(link: Link): boolean {
+    const [client, served] = [clientOf(link), this.#served]
+    if (client === undefined || served === undefined) return client !== undefined
+    return link.member.isDevNode ? client.number >= served.number : hasHead(client, served)
+  }
+
+  /** Returns true for a node that has lacked the served head for longer than nodes usually differ. */
+  #staysBehind({ state, sinceMs }: Source): boolean {
+    return state === 'lagging' && this.#deps.clock.nowMs() >= sinceMs + CATCH_UP_MS
+  }
+
+  /** Lists all nodes for a read that is pinned, which a node without the served head may serve too. */
   sources(order = this.ordered()): NodeSource[] {
-    return this.#inOrder(order).map(({ address: id, link, state, sinceMs }) => {
-      const isFar = (clientOf(link)?.number ?? 0) + SKEW_BLOCKS < this.#served
-      return {
-        id,
-        tier: 'node',
-        link,
-        sinceMs,
-        state: state !== 'behind' ? state : isFar ? 'syncing' : 'ready',
-      }
+    const sources = this.#inOrder(order).map((node): NodeSource => {
+      const { address: id, link, state, sinceMs, unreadySinceMs, client } = node
+      const catchesUpByMs = state === 'ready' || state === 'down' ? -Infinity : unreadySinceMs + CATCH_UP_MS
+      const lacksHead = state === 'behind' && !link?.member.isDevNode
+      const source = { id, tier: 'node', link, client, sinceMs, lacksHead, catchesUpByMs } as const
+      if (!lacksHead) return { ...source, state: state === 'behind' ? 'ready' : state }
+      // After a reorg to a shorter branch, it is the served head that has to follow.
+      const isReorg = node.had?.hash === this.#served?.hash && (client?.number ?? 0) >= this.#finalized
+      if (isReorg) return { ...source, state: 'ready' }
+      return { ...source, state: 'lagging', sinceMs: Math.max(sinceMs, unreadySinceMs) }
     })
+    return sources.sort((a, b) => Number(this.#staysBehind(a)) - Number(this.#staysBehind(b)))
   }
 
   /** Lists all nodes for a read of the pool or of `pending`, which must not be older than the served head. */
   pendingSources(): NodeSource[] {
-    return this.#inOrder(this.atHead()).map(({ address: id, link, state, sinceMs, unreadySinceMs }) => ({
-      id,
-      tier: 'node',
-      link,
-      state,
-      sinceMs: state === 'behind' ? unreadySinceMs : sinceMs,
-      notBeforeMs: this.#firstExpectedUntilMs(),
-    }))
+    return this.#inOrder(this.atHead()).map(
+      ({ address: id, link, client, state, sinceMs, unreadySinceMs }) => ({
+        id,
+        tier: 'node',
+        link,
+        client,
+        state,
+        sinceMs: state === 'behind' ? unreadySinceMs : sinceMs,
+        notBeforeMs: this.#firstExpectedUntilMs(),
+      }),
+    )
   }
 
   /** Returns one source that stands for all nodes, as in a broadcast. It briefly waits for one to reach the head. */
@@ -159,12 +212,11 @@ export class MasterSelector {
     return { id: 'nodes', tier: 'node', state: available.length > 0 ? 'ready' : away, sinceMs, notBeforeMs }
   }
 
-  #stateOf(link: Link | undefined): Node['state'] {
+  #availability(link: Link | undefined): Node['state'] {
     const client =
       link?.lastStatus()?.status.phase === 'ready' && !hasForked(link) ? clientOf(link) : undefined
     if (link === undefined || (client?.state !== 'connected' && client?.state !== 'silent')) return 'down'
-    if (client.state === 'silent' || !isResponsive(link, this.#deps.clock)) return 'silent'
-    return client.number >= this.#served ? 'ready' : 'behind'
+    return client.state === 'silent' || !isResponsive(link, this.#deps.clock) ? 'silent' : 'ready'
   }
 
   /** Returns until when reads of `pending` wait for their usual node to reach the head. */

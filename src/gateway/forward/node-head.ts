@@ -64,7 +64,7 @@ export function isAheadOf(head: BlockRef | undefined, { number, hash }: BlockRef
 }
 
 interface Deps {
-  readonly masters: Pick<MasterSelector, 'ordered'>
+  readonly masters: Pick<MasterSelector, 'ordered' | 'current'>
   readonly head: Pick<Head, 'served' | 'wait' | 'lagMs'>
   readonly clock: Clock
 }
@@ -102,7 +102,11 @@ export class NodeHead {
 
   async #requestHighest(): Promise<BlockRef | undefined> {
     const { masters, clock } = this.#deps
-    const [links] = splitByDistance(masters.ordered(), ({ roundTrip }) => roundTrip)
+    const current = masters.current()
+    const [links] = splitByDistance(
+      current.length > 0 ? current : masters.ordered(),
+      ({ roundTrip }) => roundTrip,
+    )
     const over = new AbortController()
     const timeoutMs = slowAfterMs(links)
     const timeout = clock.after(timeoutMs, () => over.abort())

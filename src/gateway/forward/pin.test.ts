@@ -12,7 +12,8 @@ const ref = (number: number): BlockRef => ({
   hash: `0x${String(number).padStart(64, '0')}` as BlockHash,
 })
 const head = { position: 1, head: ref(20), safe: ref(15), finalized: ref(10) }
-const AT = { number: '0x14', hash: ref(20).hash }
+const at = (number: number) => ({ number: `0x${number.toString(16)}`, hash: ref(number).hash })
+const AT = at(20)
 
 /** Pins a call after a replica that has the blocks from 8 on. A block's hash also stands for one of its transactions. */
 const forwarded = (method: string, ...given: unknown[]): unknown => {
@@ -38,8 +39,8 @@ test('pin replaces a tag or number with the local block hash', () => {
   })
 })
 
-test('pin keeps the number of a block without a known hash, and pins the served head', () => {
-  assert.deepEqual(forwarded('eth_getBalance', '0xaa', '0x7'), { params: ['0xaa', '0x7'], at: AT })
+test('pin keeps the number of a block without a known hash, and pins the finalized block', () => {
+  assert.deepEqual(forwarded('eth_getBalance', '0xaa', '0x7'), { params: ['0xaa', '0x7'], at: at(10) })
 })
 
 test('pin leaves pending, earliest and block hashes unchanged', () => {
@@ -50,9 +51,9 @@ test('pin leaves pending, earliest and block hashes unchanged', () => {
   assert.deepEqual(forwarded('eth_getTransactionByHash', '0x01'), { params: ['0x01'] })
 })
 
-test('pin pins the served head for methods that take only numbers', () => {
+test('pin pins the newest block of a call for methods that take only numbers', () => {
   assert.deepEqual(forwarded('eth_getBlockByNumber', 'latest', false), { params: ['0x14', false], at: AT })
-  assert.deepEqual(forwarded('eth_feeHistory', 5, 'safe', []), { params: [5, '0xf', []], at: AT })
+  assert.deepEqual(forwarded('eth_feeHistory', 5, 'safe', []), { params: [5, '0xf', []], at: at(15) })
   assert.deepEqual(forwarded('eth_getLogs', { fromBlock: 'earliest' }), {
     params: [{ fromBlock: 'earliest', toBlock: '0x14' }],
     at: AT,
@@ -65,7 +66,7 @@ test('pin pins the served head for methods that take only numbers', () => {
 test('pin pins a log range in every spelling that geth accepts', () => {
   assert.deepEqual(
     forwarded('eth_getLogs', { FromBlock: '0x1', TOBLOCK: 'safe', blockHash: null, Topics: [] }),
-    { params: [{ fromBlock: '0x1', toBlock: '0xf', topics: [] }], at: AT },
+    { params: [{ fromBlock: '0x1', toBlock: '0xf', topics: [] }], at: at(15) },
   )
 })
 
@@ -78,14 +79,16 @@ test('pin keeps the criteria of a trace filter, whose range starts at block 0', 
 })
 
 test('pin pins the unfinalized block that a bare hash of a block or transaction names', () => {
-  const at = { number: '0xc', hash: ref(12).hash }
   for (const method of ['debug_traceTransaction', 'trace_transaction', 'debug_traceBlockByHash']) {
-    assert.deepEqual(forwarded(method, ref(12).hash), { params: [ref(12).hash], at }, method)
+    assert.deepEqual(forwarded(method, ref(12).hash), { params: [ref(12).hash], at: at(12) }, method)
     for (const { hash } of [ref(0), ref(10), ref(21)])
       assert.deepEqual(forwarded(method, hash), { params: [hash] })
   }
   const blockHash = ref(12).hash
-  assert.deepEqual(forwarded('eth_getLogs', { BlockHash: blockHash }), { params: [{ blockHash }], at })
+  assert.deepEqual(forwarded('eth_getLogs', { BlockHash: blockHash }), {
+    params: [{ blockHash }],
+    at: at(12),
+  })
 })
 
 test('pin rewrites what reth would read differently from geth', () => {
@@ -116,6 +119,6 @@ test('pin pins the state context of eth_callMany, without the fields that a repl
   ])
     assert.deepEqual(forwarded('eth_callMany', bundles, context), {
       params: [canonical, { blockNumber }],
-      at: AT,
+      at: blockNumber === '0xf' ? at(15) : AT,
     })
 })

@@ -57,12 +57,20 @@ export function pin(call: Unpinned, searched: SearchedRange, known: KnownBlocks)
   return {
     ...request,
     ...(need.blocks.some((one) => one.number !== undefined && one.value !== 'earliest') && {
-      at: toCheck(head.head),
+      at: toCheck(anchorOf(need, known, head)),
     }),
     // A block that a node has found by its hash may be on a side chain, so only its master can tell that it is final.
     ...(need.named && isRecent && number <= head.head.number && { blockNumber: number }),
     reportHeadFrom: reportHeadFrom(call.method, need, searched),
   }
+}
+
+/** Returns the oldest block of known hash that descends from all that a call reads. A server may lack the later ones. */
+function anchorOf({ range }: Need, known: KnownBlocks, { head, finalized }: HeadContext): BlockRef {
+  const { to = Infinity } = range ?? {}
+  const hash = known.find((block) => block?.number === to)?.hash
+  if (hash !== undefined) return { number: to, hash }
+  return finalized.number > 0 && to <= finalized.number ? finalized : head
 }
 
 /** Returns a block in the form of `ForwardRequest.at`. */

@@ -93,16 +93,25 @@ export type StandInReply = Reply<ForwardResponse> & {
 type Send = (request: ForwardRequest) => Promise<Reply<ForwardResponse>>
 
 export class StandIn {
-  readonly #masters: Pick<MasterSelector, 'ordered'>
+  readonly #masters: Pick<MasterSelector, 'ordered' | 'current'>
   readonly #clock: Clock
+  readonly #expectsReplica: () => boolean
   /** The first block that a replica has had, and the most blocks below its head for which one has had state. */
   #oldestBlock = Infinity
   #stateBlocks = 0
+  /** The head that a ready replica has reported last. */
+  #replicaHead: number | undefined
   /** The verified head that a ready replica has reported last. */
   verifiedNumber: number | undefined
   #left: { readonly hash: string; readonly sinceMs: number } | undefined
 
-  constructor(masters: Pick<MasterSelector, 'ordered'>, clock: Clock) {
+  /** @param expectsReplica returns false if none can come without a change of the configuration */
+  constructor(
+    masters: Pick<MasterSelector, 'ordered' | 'current'>,
+    expectsReplica: () => boolean,
+    clock: Clock,
+  ) {
+    this.#expectsReplica = expectsReplica
     this.#masters = masters
     this.#clock = clock
   }
@@ -110,7 +119,8 @@ export class StandIn {
   /** Remembers what a replica stores, which still matters once it is gone. */
   onStatus({ member }: Link, status: Status): void {
     if (status.kind !== 'status') return
-    if (status.phase === 'ready') this.verifiedNumber = status.verifiedNumber
+    if (status.phase === 'ready')
+      [this.verifiedNumber, this.#replicaHead] = [status.verifiedNumber, status.head.head.number]
     if (member.holds !== 'state')
       this.#oldestBlock = Math.min(this.#oldestBlock, status.backfilledFrom ?? status.chainFrom)
     if (member.holds !== 'index' && status.phase === 'ready')
@@ -124,10 +134,16 @@ export class StandIn {
     return this.#left?.hash === head.hash ? this.#clock.nowMs() - this.#left.sinceMs : undefined
   }
 
-  /** Returns true if replicas have older blocks than those for which a node has this resource. */
+  /** Returns true if replicas may have older blocks than those for which the nodes have this resource. */
   mayLack(resource: Resource): boolean {
-    const oldest = Math.max(1, this.#oldestBlock)
-    return this.#masters.ordered().some((link) => (clientOf(link)?.profile?.oldest[resource] ?? 0) > oldest)
+    const kept = this.#masters.current().map((link) => clientOf(link)?.profile?.oldest[resource] ?? 0)
+    return kept.length > 0 && Math.min(...kept) > Math.max(1, this.#oldestStored('blocks'))
+  }
+
+  /** Returns the oldest block that the absent replicas have. Those that the gateway has never seen may have all. */
+  #oldestStored(what: 'blocks' | 'state'): number {
+    if (this.#replicaHead === undefined) return this.#expectsReplica() ? 0 : Infinity
+    return what === 'blocks' ? this.#oldestBlock : this.#replicaHead - this.#stateBlocks
   }
 
   /** Notes from each call whether its node has the head. Without replicas, the head is unlikely to follow a reorg. */
@@ -136,7 +152,7 @@ export class StandIn {
       const reply = await send(request)
       const { kind, value, left } = reply
       const hasHead =
-        value?.kind === 'result' && !value.isHistory && (request.at ?? request.held) !== undefined
+        value?.kind === 'result' && !value.isHistory && (request.at?.hash === head.head.hash || request.held)
       const leftMs = this.leftForMs(head)
       if (hasHead && leftMs !== undefined) this.#left = undefined
       if (left !== undefined && leftMs === undefined)
@@ -179,7 +195,9 @@ export class StandIn {
       if (unindexed !== undefined) return unindexed
       const checked = hasClientParams(call) ? await send({ method, params }) : undefined
       if (checked && (checked.kind !== 'answer' || isInvalidParams(checked.value))) return checked
-      return { kind: 'answer', value: unknownBlockResponse(call, later, head), isDenial: true }
+      // Another node may have kept an older block with that hash.
+      const kind = later.named ? 'tentative' : 'answer'
+      return { kind, value: unknownBlockResponse(call, later, head), isDenial: true, isBeyondReplicas: true }
     }
     // Naming the head by its hash saves the master two calls to check `at`.
     const known = numbers.map((number, i) =>
@@ -193,20 +211,19 @@ export class StandIn {
       parent && !later ? { method, params, head, at } : pin(call, { head, chainFrom: 0 }, known)
     const reply = await send(isMoving ? pinned : { ...pinned, leftIf: pinned.held && ['unknownBlock'] })
     const oldest = Math.min(head.head.number, ...numbers.filter((number) => number !== undefined))
-    return this.#judge(call, reply, { oldest, head })
+    return this.#judge(call, reply, oldest)
   }
 
-  /** A node's report of missing data is final, unless a replica will have the data when it returns. */
-  #judge(
-    call: Call,
-    reply: Reply<ForwardResponse>,
-    read: { oldest: number; head: HeadContext },
-  ): StandInReply {
+  /** A node's report of missing data, or of a limit that replicas lack, is final only if no replica can do better. */
+  #judge(call: Call, reply: Reply<ForwardResponse>, oldest: number): StandInReply {
     const { json, errorKind } = reply.value ?? {}
     const isNull = reply.kind === 'answer' && json === 'null' && hasTrait(call.method, 'everyBlock')
-    const stored = errorKind === 'prunedState' ? read.head.head.number - this.#stateBlocks : this.#oldestBlock
-    const isBeyondReplicas = isClientOnly(call) || (errorKind !== 'unsupported' && read.oldest < stored)
-    return { ...reply, ...(isNull && { kind: 'tentative' }), isBeyondReplicas }
+    const isOverLimit = errorKind === 'tooLarge' && traceOptionsOf(call) !== undefined
+    const needsState = errorKind === 'prunedState' || errorKind === 'unbounded' || isOverLimit
+    const isOlder =
+      errorKind !== 'unsupported' && oldest < this.#oldestStored(needsState ? 'state' : 'blocks')
+    const kind = isNull ? 'tentative' : isOverLimit ? 'lacks' : reply.kind
+    return { ...reply, kind, isBeyondReplicas: isClientOnly(call) || isOlder }
   }
 
   /** Returns the number of each block, which is Infinity if it does not exist, or the outcome of a failed lookup. */

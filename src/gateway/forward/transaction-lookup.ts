@@ -19,6 +19,12 @@ export function isAbsent({ json }: ForwardResponse): boolean {
   return json === 'null' || json === '"0x"'
 }
 
+/** Returns true if a response has one of the forms in which nodes say that they do not know a hash. */
+export function isNotFound(method: string, { kind, json, errorKind }: ForwardResponse): boolean {
+  if (kind === 'error') return errorKind !== 'reverted' && json.includes('not found')
+  return json === 'null' || (hasTrait(method, 'raw') && (json === '"0x"' || json === '[]'))
+}
+
 /**
  * Rewrites a lookup response as of `head`. The replica has searched every block from `chainFrom` up to the
  * head, so if the node returns a block in that range, it is on another branch.

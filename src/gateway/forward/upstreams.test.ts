@@ -11,6 +11,7 @@ import { quantityText } from '#rpc/encode/encode.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createTestForwarder } from '#gateway/testing/forwarder.ts'
 import { Endpoint, type EndpointDeps } from './endpoint.ts'
+import { pin } from './pin.ts'
 import { Upstream } from './upstreams.ts'
 
 /** Block 105, with block 80 finalized. */
@@ -49,10 +50,10 @@ function setUp() {
   const read = async (to: number): Promise<[string, number]> => {
     const startMs = clock.nowMs()
     const params = [{ fromBlock: '0x1', toBlock: quantityText(to) }]
-    const at = { number: quantityText(105), hash: SERVED.head.hash }
+    const request = pin({ method: 'eth_getLogs', params }, { head: SERVED, chainFrom: 0 }, [])
     const limits = { untilMs: startMs + 30_000, caller: new AbortController() }
     let outcome: [string, number] | undefined
-    void forwarder.request({ method: 'eth_getLogs', params, at, head: SERVED }, limits).then((response) => {
+    void forwarder.request(request, limits).then((response) => {
       outcome = [typeof response === 'object' ? JSON.parse(response.json) : 'none', clock.nowMs() - startMs]
     })
     while (outcome === undefined) await clock.advance(100)

@@ -1,8 +1,8 @@
 /**
  * An upstream: a node or provider outside the cluster, which is the last source for the calls that
  * neither a replica nor a master's node can serve. An upstream must be on the same chain. Unless
- * a call identifies its block by hash, the served head must be canonical at the upstream both before and
- * after the call, or the finalized block if the call reads nothing newer. Upstream responses are unproven, and are
+ * a call identifies its block by hash, a served block that descends from what it reads must be canonical at the
+ * upstream both before and after the call (pin.ts). Upstream responses are unproven, and are
  * marked as such.
  */
 import { toJsonInteger } from '#lib/json-integer.ts'
@@ -15,14 +15,12 @@ import { routingLimits } from '#gateway/routing/limits.ts'
 import type { Links } from '#gateway/routing/links.ts'
 import { composeAccountInfo } from '#rpc/dialect/account-info.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
-import { quantityText } from '#rpc/encode/encode.ts'
 import { hasTrait } from '#rpc/method-table.ts'
 import type { CallLimits, Reply } from '#gateway/routing/route-loop.ts'
 import type { Source } from '#gateway/routing/plan.ts'
-import { historyOf } from './history-masters.ts'
 import { type ForwardRequest, type ForwardResponse, toForwardResponse } from './master-request.ts'
 import type { Endpoint } from './endpoint.ts'
-import { SKEW_BLOCKS } from './master-selector.ts'
+import { SKEW_BLOCKS } from '#link/client-data.ts'
 import { boundOf, refusal, withStructLogLimit } from '#rpc/node-load/bounds.ts'
 import { withTraceOptions } from '#rpc/node-load/trace-options.ts'
 import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
@@ -65,14 +63,6 @@ interface Deps {
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: GatewayMetrics
-}
-
-/** Returns the block that must be canonical at an upstream. An archive node often lags a few blocks. */
-function requiredBlockOf(call: ForwardRequest): ForwardRequest['at'] {
-  const read = call.at && historyOf(call)
-  if (read?.range === undefined) return call.at
-  const { number, hash } = read.head.finalized
-  return number > 0 && read.range.to <= number ? { number: quantityText(number), hash } : call.at
 }
 
 /**
@@ -137,8 +127,7 @@ export class Upstream {
   }
 
   async #request(call: ForwardRequest, limits: CallLimits, place: Place): Promise<ForwardResponse | Failure> {
-    const { method, params, reportHeadFrom: from, mayStream } = call
-    const at = requiredBlockOf(call)
+    const { method, params, at, reportHeadFrom: from, mayStream } = call
     const info = await this.#probe(limits)
     if (info === undefined) return 'no response'
     if (!info.isOurChain) return 'wrong chain'

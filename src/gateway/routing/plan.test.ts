@@ -74,7 +74,7 @@ function run({ sources: first, isRepeatable = true, heals = false, view }: Case)
   return assert.fail('P7: a request ends')
 }
 
-const isUp = ({ state }: Source): boolean => state === 'ready' || state === 'syncing'
+const isUp = ({ state }: Source): boolean => state === 'ready' || state === 'lagging'
 
 function count(attempts: readonly Attempt[], of: Source | undefined, ...kinds: Outcome['kind'][]): number {
   return attempts.filter((one) => (of ?? one.source).id === one.source.id && kinds.includes(one.outcome.kind))
@@ -102,7 +102,10 @@ function checkSend(
     const hasFailed = count(attempts, other, 'lacks', 'partial', 'tentative', 'refused', 'lost') > 0
     if (!isEarlier || hasFailed) continue
     if (other.tier === 'node')
-      assert.ok(other.state !== 'ready' || count(attempts, other, 'left') > 0, 'upstreams are last')
+      assert.ok(
+        other.state !== 'ready' || count(attempts, other, 'left', 'uninformed') > 0,
+        'upstreams are last',
+      )
     else
       assert.ok(!isUp(other) && other.state !== 'busy' && nowMs >= other.sinceMs + 400, 'the node is spared')
   }
@@ -117,8 +120,16 @@ function checkEnd({ end, nowMs, served, sources, attempts }: Trace, isRepeatable
   const unheard = sources.filter((one) => count(attempts, one, 'lacks', 'partial', 'tentative') === 0)
   if (end.kind === 'missing') {
     const hasNodeError = sources.some((one) => one.tier === 'node' && count(attempts, one, 'lacks') > 0)
-    const isExcused = ({ tier, state }: Source): boolean =>
-      tier !== 'replica' && (has('tentative') || (hasNodeError && tier === 'node' && state !== 'ready'))
+    const isExcused = (one: Source): boolean => {
+      const { tier, state, hasMore } = one
+      const lacksHead = state === 'lagging' || state === 'behind'
+      const isAsked = state === 'behind' || attempts.some(({ source }) => source.id === one.id)
+      if (tier === 'replica' || (hasMore && !(lacksHead && isAsked))) return false
+      return (
+        has('tentative') ||
+        (tier === 'node' && (lacksHead ? has('partial') || hasNodeError : hasNodeError && state !== 'ready'))
+      )
+    }
     return assert.ok(unheard.every(isExcused), 'P4: absence needs every source')
   }
   if (!isRepeatable && has('lost', 'left')) return assert.equal(end.kind, 'timeout', 'callers must not retry')
@@ -144,8 +155,8 @@ const TIERS = {
     ['left', 'lost'],
   ],
   node: [
-    ['ready', 'syncing', 'silent', 'behind', 'down'],
-    ['left', 'lost', 'tentative', 'partial'],
+    ['ready', 'lagging', 'silent', 'behind', 'down'],
+    ['left', 'uninformed', 'lost', 'tentative', 'partial'],
   ],
   upstream: [['ready'], []],
 } as const
@@ -194,6 +205,7 @@ for (const tiers of [
     const kinds = tiers[0] === 'replica' ? [true] : [true, false]
     const modes = kinds.flatMap((isRepeatable) => [true, false].map((heals) => ({ isRepeatable, heals })))
     const ends = [] as string[]
+    if (tiers[1] === 'node' && tiers[2] === 'node') cs.push(...cs.map((one) => ({ ...one, hasMore: true })))
     for (const sources of as.flatMap((a) => bs.flatMap((b) => cs.map((c) => [a, b, c]))))
       for (const mode of modes) explore({ sources, ...mode }, sources, ends)
     assert.equal(new Set(ends).size, 4)
@@ -202,6 +214,7 @@ for (const tiers of [
 
 const away = (tier: Tier, state: Source['state']) => source(tier, state, 'answer', { sinceMs: LONG_AGO })
 const ready = (tier: Tier, kind: Outcome['kind'] = 'answer') => source(tier, 'ready', kind)
+const lagging = (kind: Outcome['kind']) => source('node', 'lagging', kind, { sinceMs: LONG_AGO })
 const awaiting = (what: NonNullable<View['awaited']>['what'], sinceMs: number): Case => ({
   sources: [],
   view: { awaited: { what, sinceMs } },
@@ -225,18 +238,44 @@ const CASES: Readonly<Record<string, readonly [Case | Scripted[], string, number
     0,
   ],
   'a node on another branch': [[ready('node', 'left'), ready('upstream')], 'upstream', 0],
-  'pruned state beside a syncing node': [
-    [ready('node', 'lacks'), source('node', 'syncing', 'left')],
+  'pruned state beside a node that stays behind': [
+    [ready('node', 'lacks'), lagging('uninformed')],
     'missing',
     0,
   ],
-  'incomplete logs or a failed lookup beside a syncing node': [
-    [ready('node', 'partial'), source('node', 'syncing', 'left')],
+  'incomplete logs beside a node that stays behind': [
+    [ready('node', 'partial'), lagging('uninformed')],
+    'missing',
+    0,
+  ],
+  'pruned state beside a node that has just fallen behind': [
+    [ready('node', 'lacks'), source('node', 'lagging', 'uninformed')],
+    'missing',
+    500,
+  ],
+  'pruned state beside a node that is behind and hangs': [
+    [ready('node', 'lacks'), lagging('inFlight')],
+    'missing',
+    500,
+  ],
+  'only a node that stays behind': [[away('node', 'down'), lagging('uninformed')], 'unavailable', 0],
+  'only a node that has just fallen behind': [
+    [source('node', 'lagging', 'uninformed')],
+    'unavailable',
+    5_000,
+  ],
+  'an unknown transaction while a node with a longer index is down': [
+    [ready('node', 'tentative'), { ...away('node', 'down'), hasMore: true }],
     'unavailable',
     0,
   ],
+  'an unknown transaction beside a node with a longer index': [
+    [ready('node', 'tentative'), { ...ready('node'), hasMore: true }],
+    'node',
+    0,
+  ],
   'an unknown transaction beside a syncing node': [
-    [ready('node', 'tentative'), source('node', 'syncing', 'inFlight')],
+    [ready('node', 'tentative'), source('node', 'lagging', 'inFlight')],
     'missing',
     0,
   ],

@@ -15,6 +15,9 @@
  * 8. A response or a candidate is worth waiting for: wait.
  * 9. A candidate remains unheard: fail as unavailable.
  * 10. Nobody has the data: report it as missing.
+ *
+ * A node's verdict counts only if it could have known. One that lacks the served head remains unheard, and one that
+ * lacks the data does not speak for a node that keeps more. Once a verdict counts, worse nodes have half a second.
  */
 import { BUSY_BACKOFF } from '#link/limits.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
@@ -39,6 +42,8 @@ export interface Source {
   readonly hedgeAfterMs?: number | undefined
   /** Set if only replicas may get the request while this source has it, even if it falls silent. */
   readonly isExclusive?: boolean | undefined
+  /** Set if it keeps older data than the nodes that have reported, whose reports then count only once it has been asked. */
+  readonly hasMore?: boolean | undefined
 }
 
 export interface Outcome {
@@ -54,6 +59,8 @@ export interface Outcome {
     | 'partial'
     /** The source is not on the chain of the request's head. */
     | 'left'
+    /** A node could not have known, because it lacks the served head. It is asked again once it has that. */
+    | 'uninformed'
     /** It had no effect, and the source may take it later. */
     | 'deferred'
     /** It had no effect, and the source is not asked again. */
@@ -115,14 +122,14 @@ export type Step<S extends Source = Source, A extends Attempt = Attempt> =
 const OUTAGE_MS = gatewayLimits.outageWaitMaxMs.value
 /** 400 ms: how long a source that is away keeps a request from the later tiers. */
 const FAILOVER_MS = gatewayLimits.standInDelayMs.value
-/** 500 ms: the shortest wait for a head. */
+/** 500 ms: the shortest wait for a head, and the longest for a node that is worse than one that has reported. */
 const HEAD_WAIT_MS = gatewayLimits.headWaitMaxMs.value
 
 /** How long a source in each state is worth waiting for, from `sinceMs`. Only the first two get requests. */
 const PATIENCE_MS = {
   ready: Infinity,
-  /** A node far behind the head, which may still have old blocks. */
-  syncing: Infinity,
+  /** A node that lacks the served head, but may have the blocks that the request reads. */
+  lagging: OUTAGE_MS,
   /** Replicas that fell silent under load. */
   busy: Infinity,
   /** Connected, but its status or its node is overdue. */
@@ -227,8 +234,8 @@ interface Candidate<S extends Source = Source> {
 
 function candidatesOf<S extends Source>(request: Request, view: View<S>): Candidate<S>[] {
   const reports = attemptsWith(request, 'tentative', 'lacks', 'partial')
+  const verdict = reports.find(({ source }) => source.tier === 'node')
   const [tentative] = attemptsWith(request, 'tentative')
-  const hasNodeReported = reports.some(({ source }) => source.tier === 'node')
   const isPartial = attemptsWith(request, 'partial').length > 0
   // A source that has left the view, as in a drain, still finishes its requests.
   const leaving = attemptsWith(request, 'inFlight').flatMap(({ source }) =>
@@ -238,17 +245,23 @@ function candidatesOf<S extends Source>(request: Request, view: View<S>): Candid
     if (reports.some((report) => report.source.id === source.id)) return []
     const candidate = assess(isSpared(source, view) ? { ...source, state: 'busy' } : source, request)
     if (source.tier === 'replica') return candidate
-    const isOpen = candidate.last === undefined ? isUp(source) : candidate.last.outcome.kind === 'inFlight'
-    if (tentative !== undefined) {
-      const expectedUntilMs = tentative.endedMs + (request.searchMs ?? 0)
-      const isSearched = source.tier === 'node' && isOpen && view.nowMs < expectedUntilMs
-      return isSearched ? { ...candidate, isNeeded: false, expectedUntilMs } : []
-    }
-    // A node's error is what the caller would get without Drover, so it waits for no node that is away or syncing.
-    // A partial one does not either, but it may be wrong, so the request fails instead.
-    if (!hasNodeReported || source.state === 'ready' || isOpen || candidate.last?.outcome.kind === 'lost')
+    const kind = candidate.last?.outcome.kind
+    const isOpen = kind === undefined ? isUp(source) : kind === 'inFlight'
+    if (source.hasMore && (isOpen || (source.state !== 'lagging' && source.state !== 'behind')))
       return candidate
-    return isPartial ? { ...candidate, last: undefined, retryMs: Infinity, expectedUntilMs: -Infinity } : []
+    const briefly = (expectedUntilMs: number): Candidate<S> | [] =>
+      view.nowMs < expectedUntilMs ? { ...candidate, isNeeded: false, expectedUntilMs } : []
+    if (tentative !== undefined)
+      return source.tier === 'node' && isOpen ? briefly(tentative.endedMs + (request.searchMs ?? 0)) : []
+    if (verdict === undefined || kind === 'lost' || source.state === 'ready') return candidate
+    // While it has the call, nobody else may get it.
+    const isExclusive = source.isExclusive && view.sources.some(({ tier }) => tier === 'upstream')
+    if (kind === 'inFlight' && (isExclusive || !request.isRepeatable)) return candidate
+    // A node's error is what the caller would get without Drover, so it waits for no node that is away. A partial
+    // one does not either, but it may be wrong, so the request fails instead.
+    if (!isOpen && (source.state === 'down' || source.state === 'silent'))
+      return isPartial ? { ...candidate, last: undefined, retryMs: Infinity, expectedUntilMs: -Infinity } : []
+    return briefly(Math.max(source.sinceMs, isOpen ? verdict.endedMs : -Infinity) + HEAD_WAIT_MS)
   })
 }
 
@@ -269,14 +282,15 @@ function assess<S extends Source>(source: S, { attempts }: Request): Candidate<S
   const times = own.filter(({ outcome }) => outcome.kind === kind).length
   if (kind === 'inFlight') return { ...givenUp, expectedUntilMs: Infinity }
   if (source.isOptional && kind !== 'deferred') return givenUp
+  if (kind === 'uninformed' && source.state !== 'ready') return { ...open, retryMs: Infinity }
   if (kind === 'lost' && times < LOSSES_MAX.each) {
     // A source that has lost the call without going down would probably do so again.
     const wentDown = !isUp(source) || source.sinceMs > last.sentMs
     return wentDown ? open : { ...givenUp, expectedUntilMs: last.endedMs + STATUS_DELAY_MS }
   }
-  if (kind !== 'deferred' && kind !== 'left') return givenUp
+  if (kind !== 'deferred' && kind !== 'left' && kind !== 'uninformed') return givenUp
   if (source.tier === 'upstream' && own.length >= UPSTREAM_ATTEMPTS_MAX) return givenUp
-  const { minMs, maxMs } = BACKOFF[source.tier][kind]
+  const { minMs, maxMs } = BACKOFF[source.tier][kind === 'left' ? kind : 'deferred']
   return { ...open, retryMs: last.endedMs + Math.min(maxMs, minMs * 2 ** (times - 1)) }
 }
 
@@ -301,7 +315,7 @@ function dueMsOf(candidate: Candidate, all: readonly Candidate[], { isRepeatable
 
 /** Returns until when a candidate keeps the request from later tiers. Load alone never moves a request there. */
 function failoverMsOf({ source, last, expectedUntilMs }: Candidate): number {
-  const hasFailed = last?.outcome.kind === 'left' || last?.outcome.kind === 'lost'
+  const hasFailed = ['left', 'uninformed', 'lost'].includes(last?.outcome.kind ?? '')
   if (source.tier === 'node' && hasFailed) return -Infinity
   const isAway = !isUp(source) && source.state !== 'busy'
   return Math.min(expectedUntilMs, isAway ? source.sinceMs + FAILOVER_MS : Infinity)
@@ -310,10 +324,12 @@ function failoverMsOf({ source, last, expectedUntilMs }: Candidate): number {
 type Wait = readonly [reason: WaitReason, untilMs: number]
 
 function waitOf({ source, last, retryMs, expectedUntilMs }: Candidate, dueMs: number): Wait {
+  const kind = last?.outcome.kind
+  if (kind === 'uninformed' && source.state !== 'ready') return ['recovery', expectedUntilMs]
   if (retryMs === Infinity || source.state === 'busy') return ['turn', expectedUntilMs]
   if (!isUp(source)) return ['recovery', expectedUntilMs]
   // A candidate that is not due at any time is no reason to wait. The one that holds it back may be.
-  return [last?.outcome.kind === 'left' ? 'head' : 'turn', dueMs === Infinity ? -Infinity : dueMs]
+  return [kind === 'left' || kind === 'uninformed' ? 'head' : 'turn', dueMs === Infinity ? -Infinity : dueMs]
 }
 
 /** Returns the step that waits for the first of these times, or undefined if all have passed. */
@@ -326,8 +342,9 @@ function waitFor(waits: readonly Wait[], request: Request, { nowMs }: View): Ste
   return { kind: 'wait', untilMs, reasons: open.map(([reason]) => reason) }
 }
 
-function isUp({ state }: Source): boolean {
-  return state === 'ready' || state === 'syncing'
+/** Returns true if a source gets requests. */
+export function isUp({ state }: Source): boolean {
+  return state === 'ready' || state === 'lagging'
 }
 
 function attemptsWith<A extends Attempt>(

@@ -460,8 +460,11 @@ test('a null receipt is ignored from a node that has not reached the old blocks'
   ] as const) {
     master.client = { state: 'connected', number, behind: 105 - number }
     master.changed()
-    await stage.clock.advance(10)
-    assert.equal((await stage.post(rpc('eth_getTransactionReceipt', ['0x1']))).status, status)
+    await stage.clock.advance(1_000)
+    assert.equal(
+      (await stage.post(rpc('eth_getTransactionReceipt', [`0x${'11'.repeat(32)}`]))).status,
+      status,
+    )
   }
 })
 

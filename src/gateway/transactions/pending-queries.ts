@@ -90,7 +90,10 @@ export async function transactionStatus(
   const responses =
     isDecided() && (await isUnmined([hash], { ...limits, searched }, deps)) && isDecided()
       ? []
-      : await forward.requestAll({ method: 'eth_getTransactionByHash', params: [hash] }, limits)
+      : await forward.requestAll(
+          { method: 'eth_getTransactionByHash', params: [hash], head: searched.head },
+          limits,
+        )
   const own = find()
   const status = statusFrom(responses, { searched, own })
   // A rejected rebroadcast may be the first sign of a block, and so may the replacement that is inferred from it.

@@ -1,4 +1,5 @@
-/** Extracts the hash, sender and nonce of a raw transaction. Validation is left to the nodes. */
+/** Extracts the hash, sender, nonce and cost of a raw transaction. Validation is left to the nodes. */
+import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { recoverSender } from '#chain/transaction/sender.ts'
 import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
@@ -14,7 +15,8 @@ const RLP_LIMITS = { bytesMax: 8 * 1024 * 1024, itemsMax: 16_384 }
 
 /** Returns undefined unless the parameters contain a signed transaction, or one of an unknown type. */
 export function identifyTransaction(params: unknown): SentTransaction | undefined {
-  const senderNonce = senderNonceOf(params)
+  const payment = paymentOf(params)
+  const senderNonce = payment && { from: payment.from, nonce: payment.nonce }
   const hash = senderNonce !== undefined || hasUnknownType(params) ? transactionHash(params) : undefined
   return hash && { hash, senderNonce }
 }
@@ -28,14 +30,20 @@ export function transactionHash(params: unknown): Hex | undefined {
 }
 
 /**
- * Recovers the sender and the nonce. Returns undefined if the transaction cannot be decoded, as for a type
+ * Recovers the sender, the nonce and the highest cost in wei. Returns undefined if the transaction cannot be decoded, as for a type
  * that this release does not support.
  */
-function senderNonceOf(params: unknown): SenderNonce | undefined {
+export function paymentOf(params: unknown): (SenderNonce & { readonly cost: bigint }) | undefined {
   return withRawBytes(params, (bytes) => {
     const transaction = decodeTransaction(bytes)
     const from = recoverSender(transaction)
-    return from && { from: toHex(from), nonce: Number(transaction.nonce) }
+    const { nonce, gasLimit, value } = transaction
+    const gasPrice = 'gasPrice' in transaction ? transaction.gasPrice : transaction.maxFeePerGas
+    const blobFee =
+      transaction.type === BLOB_TYPE
+        ? BigInt(transaction.blobVersionedHashes.length) * GAS_PER_BLOB * transaction.maxFeePerBlobGas
+        : 0n
+    return from && { from: toHex(from), nonce: Number(nonce), cost: value + gasLimit * gasPrice + blobFee }
   })
 }
 

@@ -1,5 +1,5 @@
 /**
- * `eth_sendRawTransaction` and its variants. `send` submits a transaction to all masters and tracks it until
+ * `eth_sendRawTransaction` and its variants. `send` submits a transaction to the nodes and tracks it until
  * a block includes it; `sendSync` also waits for that block. The receipt is read at the served
  * head, so the caller's next request sees the block too. With `--preconfirmations` it comes from whoever has it first.
  */
@@ -13,7 +13,7 @@ import { optional, readParams, required } from '#rpc/decode/params.ts'
 import { type RpcError, RpcFailure } from '#rpc/errors.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { Router } from '#gateway/routing/router.ts'
-import { type ForwardResponse, gatewayError } from '#gateway/forward/master-request.ts'
+import { encodeCall, type ForwardResponse, gatewayError } from '#gateway/forward/master-request.ts'
 import type { Forwarder } from '#gateway/forward/forward.ts'
 import { atServedHead, isAbsent } from '#gateway/forward/transaction-lookup.ts'
 import type { CallLimits } from '#gateway/routing/route-loop.ts'
@@ -79,10 +79,20 @@ export function createTransactionSender(deps: {
   } = options
 
   /** Returns the hash and the receipt of a transaction whose nonce is used, if it has used that nonce itself. */
-  const findIncluded = async (params: unknown, limits: CallLimits): Promise<Sent | undefined> => {
+  const findIncluded = async (
+    params: unknown,
+    { isOwn }: Sent,
+    limits: CallLimits,
+  ): Promise<Sent | undefined> => {
     const hash = transactionHash(params)
     const call = { method: 'eth_getTransactionReceipt', params: [hash], search: 'recent' } as const
-    const receipt = hash && (await deps.forward.request(call, limits))
+    // If the gateway has rejected it, no node has the block that has used the nonce.
+    const body = encodeCall(call.method, call.params)
+    const json =
+      hash && isOwn && (await resultOf((await deps.reader.read(body, { ...limits, minBlock: 0 }))?.response))
+    const receipt = json
+      ? ({ kind: 'result', json } as const)
+      : hash && (await deps.forward.request(call, limits))
     if (!receipt || receipt.kind !== 'result' || isAbsent(receipt)) return undefined
     return { kind: 'result', json: JSON.stringify(hash), receipt, wasIncluded: true }
   }
@@ -100,7 +110,7 @@ export function createTransactionSender(deps: {
     const sender = { client, explain, batch: caller.burst ?? caller, reportHeadFrom: 0, method, transaction }
     const reply = await deps.lanes[lane](params, untilMs, { ...sender, isIdempotent })
     const mayBeIncluded = reply?.errorKind === 'nonceTooLow' && (isIdempotent || reply.mayBeSent)
-    const included = mayBeIncluded ? await findIncluded(params, limits) : undefined
+    const included = mayBeIncluded ? await findIncluded(params, reply, limits) : undefined
     const response = included ?? reply
     const outcome =
       response === undefined ? 'unavailable' : response.kind === 'result' ? 'accepted' : 'rejected'

@@ -1,14 +1,19 @@
 /**
- * Broadcasts a raw transaction to the node of every live master, because any of them may build
- * the next block. The nodes at the head determine the response. A lagging node accepts nonces that are
- * already used, so its acceptance counts only if no node at the head responds.
+ * Submits a raw transaction. One node decides for each sender, so that two transactions with one nonce are never both
+ * accepted. The others get the transaction afterwards, because any of them may build the next block (decision 81).
+ *
+ * Every gateway ranks the nodes in the same way, by rendezvous hashing of the sender, and the planner goes through them.
+ * An acceptance or a verdict on the nonce is final. After another rejection, or a second's silence, the next node decides.
+ * One without the served head decides only if no other can, and only once the served head has been found to allow the
+ * transaction (served-account.ts).
  *
  * A caller's duplicate gets the node's error. Duplicates also arise within one request, by a retry or by gossip
- * between the nodes, and those count as accepted (decision 81).
+ * between the nodes, and those count as accepted.
  */
 import { LRUCache } from 'lru-cache'
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Clock } from '#io/clock.ts'
+import { toHex, utf8 } from '#lib/bytes.ts'
 import type { Link } from '#link/client.ts'
 import type { Caller } from '#link/requests.ts'
 import {
@@ -17,17 +22,29 @@ import {
   type ForwardResponse,
   gatewayError,
 } from '#gateway/forward/master-request.ts'
-import { type MasterSelector, slowAfterMs } from '#gateway/forward/master-selector.ts'
+import { type MasterSelector, type NodeSource, slowAfterMs } from '#gateway/forward/master-selector.ts'
 import type { Endpoint } from '#gateway/forward/endpoint.ts'
+import type { InternalReader } from '#gateway/forward/internal-reads.ts'
+import { isIndependentOfHead } from '#rpc/dialect/client-errors.ts'
 import { CODE } from '#rpc/errors.ts'
 import type { SentTransaction } from '#link/codec/sent-transactions.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
-import type { CallLimits, Reply } from '#gateway/routing/route-loop.ts'
-import type { Forwarder } from '#gateway/forward/forward.ts'
+import {
+  answerOf,
+  type CallLimits,
+  type Reply,
+  type RouteLoop,
+  type Sent,
+  type Server,
+} from '#gateway/routing/route-loop.ts'
+import { keccak256 } from '#wasm/keccak.ts'
 import { DeliveryOrder } from './delivery-order.ts'
 import { transactionHash } from './raw-transaction.ts'
+import { checkAtServedHead } from './served-account.ts'
 
 const SEND = 'eth_sendRawTransaction'
+/** How long a node may take to decide before the next one does. */
+const DECISION_MS = 1_000
 /** Each rebroadcast renews its entry, so those of mined transactions are evicted first. */
 const DELIVERED_MAX = 16_384
 /** Rejections that reflect one node's pool or settings rather than the transaction itself. */
@@ -62,110 +79,186 @@ export interface Sender extends Pick<Caller, 'client' | 'explain'> {
 
 interface SubmitDeps {
   readonly masters: MasterSelector
-  readonly forward: Pick<Forwarder, 'toAllNodes'>
+  readonly loop: RouteLoop
+  readonly reader: InternalReader
   readonly clock: Clock
 }
 
 /**
  * Creates a `Submit` that waits for a master to recover if no node has received the transaction. If a node
- * went down instead of responding, it sends the transaction only once more, because that may have been the cause.
+ * went down instead of responding, it gets the transaction only once more, because that may have been the cause.
  */
 export function createSubmit(deps: SubmitDeps): Submit {
-  const broadcast = createBroadcast(deps)
-  return (params, untilMs, sender) => {
-    const limits = { untilMs, caller: { signal: new AbortController().signal, client: sender.client } }
-    let mayBeSent = false
-    return deps.forward.toAllNodes<Submitted>(async () => {
-      const outcome = await broadcast(params, untilMs, mayBeSent ? { ...sender, isIdempotent: true } : sender)
-      // The node may have passed the transaction on before it went down.
-      if (!Array.isArray(outcome))
-        return { kind: 'answer', value: mayBeSent ? afterLoss(outcome, params) : outcome }
-      mayBeSent ||= outcome.length > 0
-      return { kind: outcome.length > 0 ? 'lost' : 'deferred' }
-    }, limits)
+  const order = new DeliveryOrder<Link>()
+  const delivered = new LRUCache<string, Set<string>>({ max: DELIVERED_MAX })
+  return (params, untilMs, sender) =>
+    new Submission({ params, untilMs, sender }, { ...deps, order, delivered }).run()
+}
+
+interface SubmissionDeps extends SubmitDeps {
+  readonly order: DeliveryOrder<Link>
+  /** The names of the masters whose nodes have had each transaction. */
+  readonly delivered: LRUCache<string, Set<string>>
+}
+
+class Submission {
+  readonly #params: unknown
+  readonly #sender: Sender
+  /** Its signal is never aborted, so that every master receives the transaction even if the caller disconnects. */
+  readonly #limits: CallLimits
+  readonly #deps: SubmissionDeps
+  readonly #attempts: Sent<ForwardResponse>[] = []
+  /** The masters whose nodes have responded, or may still do so. */
+  readonly #asked = new Set<Link>()
+  readonly #inFlight = new Map<Link, Promise<unknown>>()
+  /** The names of the masters whose responses were lost. */
+  readonly #lost = new Set<string>()
+
+  constructor(
+    { params, untilMs, sender }: { params: unknown; untilMs: number; sender: Sender },
+    deps: SubmissionDeps,
+  ) {
+    this.#params = params
+    this.#sender = sender
+    this.#limits = { untilMs, caller: { signal: new AbortController().signal, client: sender.client } }
+    this.#deps = deps
+  }
+
+  async run(): Promise<Submitted | undefined> {
+    const { loop, order } = this.#deps
+    const attempts = this.#attempts
+    const end = await loop.run({
+      limits: this.#limits,
+      attempts,
+      view: () => ({ sources: this.#deciders() }),
+    })
+    const mayBeSent = this.#mayBeSent()
+    const decision = answerOf(end)
+    if (decision !== undefined && (decision.kind === 'result' || isKnown(decision)))
+      await this.#deliverToOthers()
+    for (const [link, request] of this.#inFlight) order.precede(this.#sender.batch, link, request)
+    if (decision !== undefined) return { ...decision, mayBeSent: mayBeSent && !decision.isDuplicate }
+    // A caller that receives a rejection may sign another transaction, so it must not find this one in a block later.
+    return mayBeSent ? undefined : best(attempts.map(({ outcome }) => outcome.value))
+  }
+
+  /** Returns true if a node may have accepted the transaction without saying so. */
+  #mayBeSent(): boolean {
+    return this.#inFlight.size > 0 || this.#lost.size > 0
+  }
+
+  /** Lists the nodes in the order in which they decide. */
+  #deciders(): Server<ForwardResponse>[] {
+    const { masters } = this.#deps
+    const ranked = rankFor(this.#sender.transaction?.senderNonce?.from, masters.sources())
+    const isAsked = ({ id }: NodeSource): boolean => this.#attempts.some(({ source }) => source.id === id)
+    const isRejected = this.#attempts.some(({ outcome }) => outcome.kind === 'lacks')
+    const sources = ranked.map((node, i): Server<ForwardResponse> & NodeSource => {
+      const { link, lacksHead } = node
+      // Another gateway may already see a node at the head that this one still sees behind.
+      const awaited = (lacksHead ? ranked : ranked.slice(0, i + 1)).filter((one) => !isAsked(one))
+      return {
+        ...node,
+        ...(lacksHead && isRejected && { state: 'behind' }),
+        notBeforeMs: Math.max(...awaited.map(({ catchesUpByMs = -Infinity }) => catchesUpByMs)),
+        hedgeAfterMs: DECISION_MS,
+        send:
+          link &&
+          (() =>
+            masters.hasHead(link) || link.member.isDevNode
+              ? this.#ask(link)
+              : this.#askWithoutHead(link, node)),
+      }
+    })
+    return sources.sort((a, b) => Number(a.lacksHead) - Number(b.lacksHead))
+  }
+
+  async #ask(link: Link): Promise<Reply<ForwardResponse>> {
+    const isRepeated = this.#lost.has(link.member.name)
+    const { kind, value: given } = await this.#deliver(link)
+    if (given === undefined) return { kind }
+    // A node that has not responded may have passed the transaction on.
+    const isOwnDuplicate = isRepeated || (this.#mayBeSent() && !given.isDuplicate)
+    const own = isRepeated ? { ...given, isDuplicate: undefined } : given
+    const value = isOwnDuplicate || this.#sender.isIdempotent ? knownIsAccepted(own, this.#params) : own
+    const isConflict = value.errorKind === 'poolConflict' && !this.#mayBeSent()
+    return {
+      kind:
+        value.kind === 'result' || isKnown(value) || isNonceUsed(value) || isConflict ? 'answer' : 'lacks',
+      value,
+    }
+  }
+
+  /** Asks a node that lacks the served head. If it is not behind, the served head is about to follow it. */
+  async #askWithoutHead(link: Link, { lacksHead, client }: NodeSource): Promise<Reply<ForwardResponse>> {
+    const isTransaction = this.#sender.transaction !== undefined
+    const number = client?.number ?? 0
+    const checked = await checkAtServedHead(this.#params, number, { ...this.#deps, limits: this.#limits })
+    if (checked.rejection !== undefined) return { kind: 'answer', value: checked.rejection }
+    if (!lacksHead) return this.#ask(link)
+    if (isTransaction && !checked.isAllowed) return { kind: 'uninformed' }
+    const { kind, value } = await this.#ask(link)
+    if (value === undefined) return { kind }
+    // Its pool is its own affair. What a transaction must look like changes with the forks that it has not reached.
+    const isAboutPool = value.kind === 'result' || isKnown(value) || value.errorKind === 'poolConflict'
+    const hasRules = !isTransaction || number >= checked.finalizedNumber
+    return isAboutPool || (hasRules && isIndependentOfHead(JSON.parse(value.json)))
+      ? { kind, value: { ...value, clientHead: undefined } }
+      : { kind: 'uninformed' }
+  }
+
+  /**
+   * Reads of `pending` go to one master, so this waits briefly for it: a caller that has the hash must find the
+   * transaction counted there. A batch waits for a slow master only once.
+   */
+  async #deliverToOthers(): Promise<void> {
+    const { masters, order, clock } = this.#deps
+    const [first] = masters.atHead()
+    const others = masters.alive().filter((link) => !this.#asked.has(link))
+    const isAwaited =
+      first !== undefined && others.includes(first) && !order.isBehind(this.#sender.batch, first)
+    const requests = others.map((link) => this.#deliver(link))
+    if (!isAwaited) return
+    const { promise, resolve } = Promise.withResolvers<void>()
+    const timer = clock.after(slowAfterMs([first]), resolve)
+    await Promise.race([promise, requests[others.indexOf(first)]])
+    timer.cancel()
+  }
+
+  #deliver(link: Link): Promise<Reply<ForwardResponse>> {
+    const { order, delivered, clock } = this.#deps
+    const { explain, batch, reportHeadFrom, transaction, method = SEND } = this.#sender
+    const { name } = link.member
+    const recipients = () => delivered.get(transaction?.hash ?? '') ?? new Set<string>()
+    const body = encodeCall(method, this.#params, {
+      reportHeadFrom,
+      transaction: transaction && { ...transaction, wasDelivered: recipients().has(name) },
+    })
+    explain?.(`sent to the node of ${name}`)
+    const request = order
+      .send(batch, link, () => requestMaster(link, body, { ...this.#limits, clock, isTransaction: true }))
+      .then((reply) => {
+        const { kind, value } = reply
+        this.#inFlight.delete(link)
+        if (kind === 'lost') this.#lost.add(name)
+        if (transaction && value && (value.kind === 'result' || isKnown(value)))
+          delivered.set(transaction.hash, recipients().add(name))
+        return reply
+      })
+    this.#asked.add(link)
+    this.#inFlight.set(link, request)
+    return request
   }
 }
 
-/** If no master responds, the broadcast returns those whose nodes may have received the transaction. */
-function createBroadcast({ masters, clock }: SubmitDeps) {
-  const order = new DeliveryOrder<Link>()
-  /** The names of the masters whose nodes have had each transaction. */
-  const delivered = new LRUCache<string, Set<string>>({ max: DELIVERED_MAX })
-  const recipientsOf = (sent: SentTransaction | undefined) => delivered.get(sent?.hash ?? '') ?? new Set()
-  return async (
-    params: unknown,
-    untilMs: number,
-    sender: Sender,
-  ): Promise<Submitted | Link[] | undefined> => {
-    const { client, explain, batch, reportHeadFrom, transaction, method = SEND } = sender
-    const leading = masters.atHead()
-    const links = [...leading, ...masters.alive().filter((link) => !leading.includes(link))]
-    const hadIt = recipientsOf(transaction)
-    const bodyFor = ({ member }: Link) =>
-      encodeCall(method, params, {
-        reportHeadFrom,
-        transaction: transaction && { ...transaction, wasDelivered: hadIt.has(member.name) },
-      })
-    for (const { member } of links) explain?.(`sent to the node of ${member.name}`)
-    const responses = links.map((): ForwardResponse | undefined => undefined)
-    const changed = new Set<() => void>()
-    let open = links.length
-    const reached = new Set(links)
-    let leadingOpen = leading.length
-    // Use a fresh signal, so that every master receives the transaction even if the caller disconnects.
-    const caller: Caller = { signal: new AbortController().signal, client }
-    const unfinished = new Map<Link, Promise<void>>()
-    for (const [i, link] of links.entries()) {
-      const request = order.send(batch, link, () =>
-        requestMaster(link, bodyFor(link), { untilMs, caller, clock, isTransaction: true }),
-      )
-      const finish = ({ kind, value: reply }: Reply<ForwardResponse>): void => {
-        if (kind === 'deferred') reached.delete(link)
-        unfinished.delete(link)
-        responses[i] = reply && sender.isIdempotent ? knownIsAccepted(reply, params) : reply
-        if (transaction && reply && (reply.kind === 'result' || isKnown(reply)))
-          delivered.set(transaction.hash, hadIt.add(link.member.name))
-        open--
-        if (i < leading.length) leadingOpen--
-        for (const check of changed) check()
-      }
-      unfinished.set(link, request.then(finish))
-    }
-
-    const responseOf = (link: Link): ForwardResponse | undefined => responses[links.indexOf(link)]
-    // Concurrent duplicates may each be the first at another node, so all gateways let the same one decide.
-    const byName = leading.toSorted((a, b) => (a.member.name < b.member.name ? -1 : 1))
-    /** Returns the response of the nodes at the head: an acceptance, unless the caller sent a duplicate. */
-    const ofLeading = (): ForwardResponse | undefined => {
-      const deciding = byName.map(responseOf).find((reply) => reply && (isFinal(reply) || isKnown(reply)))
-      return deciding?.isDuplicate ? deciding : best(leading.map(responseOf))
-    }
-    // Reads of `pending` go to the first master, so wait for it too: a caller that has the hash must find the
-    // transaction counted there. A batch waits for a slow master only once.
-    const awaited = [...leading.slice(0, 1), ...byName.slice(0, 1)].filter(
-      (link) => !order.isBehind(batch, link),
-    )
-    const haveAccepted = (): boolean => awaited.every((link) => responseOf(link)?.kind === 'result')
-    await until(() => open === 0 || haveAccepted(), { changed, clock, timeMs: slowAfterMs(links) })
-    // A rejection waits for the other nodes at the head: a caller that receives it must not find the
-    // transaction in a block later.
-    const isDecided = (): boolean => {
-      const response = ofLeading()
-      if (response === undefined) return open === 0 || best(responses)?.kind === 'result'
-      return leadingOpen === 0 || isFinal(response) || isKnown(response)
-    }
-    await until(isDecided, { changed, clock, timeMs: Math.max(0, untilMs - clock.nowMs()) })
-    if (open === 0 && best(responses) === undefined) return [...reached]
-    for (const [link, request] of unfinished) order.precede(batch, link, request)
-    const response = ofLeading() ?? best(responses)
-    if (response?.isDuplicate && (isKnown(response) || isNonceUsed(response))) return response
-    // A node that is behind may have passed the transaction on.
-    if (response && isKnown(response) && best(responses)?.kind === 'result') return best(responses)
-    // A node at the head whose response was lost may have accepted it, and a caller that receives a
-    // rejection may sign another transaction. If no node is at the head, that holds for all.
-    const deciding = leading.length > 0 ? leading : [...reached]
-    return deciding.every(responseOf) ? response : afterLoss(response, params)
-  }
+/** Orders the nodes for a sender. The masters of one node stay together, and all gateways know them by the same names. */
+function rankFor(from = '', nodes: readonly NodeSource[]): readonly NodeSource[] {
+  if (nodes.length < 2) return nodes
+  const scored = nodes.map((node) => {
+    const name = node.link?.member.name ?? String(node.id)
+    return { node, score: toHex(keccak256(utf8(`${from} ${node.client?.chain?.clientId ?? name}`))) + name }
+  })
+  return scored.sort((a, b) => (a.score < b.score ? -1 : 1)).map(({ node }) => node)
 }
 
 /**
@@ -228,23 +321,12 @@ function best(responses: readonly (ForwardResponse | undefined)[]): ForwardRespo
   return responses.filter((reply) => reply !== undefined).sort((a, b) => rank(a) - rank(b))[0]
 }
 
-/** Returns what a response means if a node may have accepted the same request without responding. */
-function afterLoss(reply: ForwardResponse | undefined, params: unknown): Submitted | undefined {
-  const response = reply && knownIsAccepted(reply, params)
-  return response && isFinal(response) ? { ...response, mayBeSent: true } : undefined
-}
-
-/** Returns true for a response that holds whatever another node has done with the transaction. */
-function isFinal(response: ForwardResponse): boolean {
-  return response.kind === 'result' || isNonceUsed(response)
-}
-
 /** Returns true for the rejection of a transaction that is in the pool already. */
 export function isKnown({ errorKind }: ForwardResponse): boolean {
   return errorKind === 'alreadyKnown'
 }
 
-/** Returns true for the only final rejection: a block includes this transaction, or another one with its nonce. */
+/** Returns true if a block includes this transaction, or another one with its nonce. */
 function isNonceUsed({ errorKind }: ForwardResponse): boolean {
   return errorKind === 'nonceTooLow'
 }
@@ -252,23 +334,6 @@ function isNonceUsed({ errorKind }: ForwardResponse): boolean {
 /** Returns the error message of a rejection, or undefined for an acceptance. */
 export function errorMessageOf({ kind, json }: ForwardResponse): string | undefined {
   return kind === 'error' ? String(JSON.parse(json).message) : undefined
-}
-
-/** Resolves when `isDone` returns true or the time is up. It is re-evaluated on every change. */
-async function until(
-  isDone: () => boolean,
-  deps: { readonly changed: Set<() => void>; readonly clock: Clock; readonly timeMs: number },
-): Promise<void> {
-  if (isDone()) return
-  const { promise, resolve } = Promise.withResolvers<void>()
-  const check = (): void => {
-    if (isDone()) resolve()
-  }
-  const timer = deps.clock.after(deps.timeMs, resolve)
-  deps.changed.add(check)
-  await promise
-  timer.cancel()
-  deps.changed.delete(check)
 }
 
 function knownIsAccepted(reply: ForwardResponse, params: unknown): ForwardResponse {

@@ -79,9 +79,6 @@ test('a rejection is not final while another node may have accepted the transact
   ] as const) {
     await using stage = await rig([rejecting(rejection), () => undefined])
     assert.match(await stage.call('eth_sendRawTransaction', [await signed(0)]), expected)
-    for (const master of stage.masters) master.client = { ...master.client, number: 1 }
-    await stage.clock.advance(200)
-    assert.match(await stage.call('eth_sendRawTransaction', [await signed(0)]), expected, 'all are behind')
   }
 })
 

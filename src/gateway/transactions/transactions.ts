@@ -13,7 +13,7 @@ import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { ForwardRequest } from '#gateway/forward/master-request.ts'
 import type { SearchedRange } from '#gateway/forward/transaction-lookup.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
-import type { CallLimits } from '#gateway/routing/route-loop.ts'
+import type { CallLimits, RouteLoop } from '#gateway/routing/route-loop.ts'
 import type { InternalReader } from '#gateway/forward/internal-reads.ts'
 import { hasTrait } from '#rpc/method-table.ts'
 import { pendingNonce, requestClientHead, transactionStatus } from './pending-queries.ts'
@@ -33,6 +33,7 @@ export function startTransactions(
     readonly masters: MasterSelector
     readonly relays: readonly Endpoint[]
     readonly forward: Forwarder
+    readonly loop: RouteLoop
     readonly router: Pick<Router, 'head' | 'boundNow'>
     readonly reader: InternalReader
     readonly clock: Clock

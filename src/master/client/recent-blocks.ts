@@ -36,6 +36,15 @@ export async function recentBlocks(
   return blocks
 }
 
+/** Like {@link recentBlocks}, but reads no ancestors. A head that is among the `known` blocks may be an older one. */
+export function extendBlocks(known: Blocks, head: ClientHead | undefined): Blocks {
+  if (head === undefined || hasBlock({ blocks: known }, head)) return known
+  const [own, parent] = [{ number: head.number, hash: head.hash }, parentOf(head)]
+  if (parent === undefined) return [own]
+  if (!hasBlock({ blocks: known }, parent)) return [own, parent]
+  return [own, ...known.slice(known[0].number - parent.number).slice(0, RECENT_BLOCKS - 1)]
+}
+
 function parentOf({ number, parentHash }: ClientHead): BlockRef | undefined {
   return number > 0 && HASH.test(String(parentHash))
     ? { number: number - 1, hash: parentHash as BlockHash }

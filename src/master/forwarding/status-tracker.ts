@@ -14,6 +14,7 @@ import type { ChainView } from './sent-transactions.ts'
 import { isOtherClient } from '#master/profile/remedies.ts'
 import { type ClientChain, hasBlock } from '#chain/block/client-chain.ts'
 import type { TraceFormat } from '#chain/trace-format.ts'
+import { extendBlocks } from '#master/client/recent-blocks.ts'
 import type { StatusListener } from '#link/server-deps.ts'
 
 const OFF_FEED = ['feed/unreachable', 'feed/silent', 'master/pipeline-failed'] as const
@@ -127,7 +128,8 @@ export function createStatusTracker(session: () => Session): StatusTracker {
 }
 
 function clientChainOf(session: Session, readBack: ReadBack): MasterStatusSnapshot['clientChain'] {
-  const { polledChain, options, stopped, finality, conditions } = session
+  const { polledChain: polled, unpolledHead, options, stopped, finality, conditions } = session
+  const polledChain = polled && { ...polled, blocks: extendBlocks(polled.blocks, unpolledHead) }
   const [heads, trust] = [readBack.heads(), readBack.trust()]
   if (polledChain === undefined || heads === undefined) return undefined
   if (finality?.hasConflict || conditions.has('master/reorg-too-deep')) return undefined

@@ -16,6 +16,7 @@ import type { ClientCareTracker } from './client-care-status.ts'
 import type { AnnouncedHeads } from '#master/announced-heads.ts'
 import type { Notify } from '#master/notify.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
+import type { ClientHead } from '#master/client/fetch.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'
 import type { ExecutorClient } from '#master/execute/messages.ts'
 import type { ProfileTracker } from '#master/profile/tracker.ts'
@@ -115,6 +116,8 @@ export interface Session {
   /** The node's chain at the last poll. */
   polledChain?: Pick<ClientChain, 'blocks' | 'blockTimeMs'> &
     Record<'safe' | 'finalized', BlockRef | undefined>
+  /** The node's head, if it was announced after the last poll began. */
+  unpolledHead?: ClientHead | undefined
   /** Returns the last block that this master has proven, once it follows the node. */
   provenHead?: () => BlockRef
   /** Receives the node's safe and finalized blocks, once this master follows the node. It must not block. */

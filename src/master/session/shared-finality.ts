@@ -30,6 +30,8 @@ export class SharedFinality {
   #polled: FinalityPoll | undefined
   /** The newest finalized block of the feed that was on the node's chain at the last poll. */
   #confirmed: BlockRef | undefined
+  /** The outcome of the last check that could be made. */
+  #hasConflicted = false
   #epoch = 0
 
   constructor(client: ExecutionClient, ofFeed: () => BlockRef | undefined) {
@@ -39,9 +41,13 @@ export class SharedFinality {
 
   /** Returns undefined while no block is known to be finalized at both. */
   now(): Finality | undefined {
-    const { finalized, connection } = this.#polled ?? {}
+    const { head, finalized, connection } = this.#polled ?? {}
     if (finalized === undefined || connection !== this.#client.connection?.().id) return undefined
-    const shared = isSame(this.#ofFeed(), finalized) ? finalized : this.#confirmed
+    const ofFeed = this.#ofFeed()
+    // A node that has yet to reach the feed's finalized block cannot be checked, but one chain has only one finality.
+    const isBehind = head !== undefined && ofFeed !== undefined && head.number < ofFeed.number
+    const shared =
+      isSame(ofFeed, finalized) || (isBehind && !this.#hasConflicted) ? finalized : this.#confirmed
     // Block 0 stands for a feed without finality.
     const number = Math.min(shared?.number ?? 0, finalized.number)
     return number > 0 ? { number, epoch: this.#epoch } : undefined
@@ -64,8 +70,9 @@ export class SharedFinality {
     const own =
       isChecked && (sameBlock(wanted, finalized) ? wanted : await fetchRef(this.#client, wanted.number))
     this.hasConflict = typeof own === 'object' && !isSame(wanted, own)
+    if (own) this.#hasConflicted = this.hasConflict
     if (own && !this.hasConflict) this.#confirmed = wanted
-    else this.#reset()
+    else if (wanted !== undefined) this.#reset()
     this.#polled = poll
   }
 

@@ -95,6 +95,10 @@ const CASES: Readonly<Record<Exclude<ErrorKind, 'reverted'>, readonly (readonly 
     ['nonce too low: next nonce 70, tx nonce 0'],
     ['nonce too low', '-32001 Nonce too low', 'INTERNAL_ERROR: nonce too low', '-32010 OldNonce, Current: 7'],
   ],
+  poolConflict: [
+    ['replacement transaction underpriced', 'Replacement transaction underpriced', 'ReplacementNotAllowed'],
+    ['address already reserved', 'pending transaction type conflict'],
+  ],
   poolPolicy: [
     ['txpool is full', '-32003 txpool is full', 'INTERNAL_ERROR: pending sub-pool is full'],
     ['transaction underpriced', 'FEE_TOO_LOW: underpriced', '-32010 FeeTooLowToCompete'],
@@ -127,7 +131,6 @@ const CASES: Readonly<Record<Exclude<ErrorKind, 'reverted'>, readonly (readonly 
       'INTERNAL_ERROR: insufficient funds',
       '-32003 EVM error: OutOfFunds',
     ],
-    ['replacement transaction underpriced', 'Replacement transaction underpriced', 'ReplacementNotAllowed'],
     [
       'intrinsic gas too low',
       '-32003 Intrinsic gas exceeds gas limit',
@@ -163,7 +166,6 @@ const CASES: Readonly<Record<Exclude<ErrorKind, 'reverted'>, readonly (readonly 
     ['blob transaction of type create', '-32003 blob transaction is a create transaction'],
     ['EIP-7702 transaction with empty auth list', 'no items in authorization list for EIP7702 transaction'],
     ['gapped-nonce tx from delegated accounts', 'delegation nonce gap'],
-    ['address already reserved', 'pending transaction type conflict'],
     ['authority already reserved', 'delegation authority has pending transaction'],
     ['rlp: the transaction cannot be decoded', '-32602 failed to decode signed transaction'],
     ['out of gas', '-32003 out of gas: gas required exceeds: 30000', '-32015 OutOfGas'],

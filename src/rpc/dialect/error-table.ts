@@ -36,6 +36,8 @@ export type ErrorKind =
   | 'alreadyKnown'
   /** A block includes the transaction, or another one with its nonce. */
   | 'nonceTooLow'
+  /** The pool has another transaction of the sender, which this one may neither replace nor join. */
+  | 'poolConflict'
   /** This node's pool or settings reject the transaction. Another node may accept it. */
   | 'poolPolicy'
   /** Any other failure of a call or transaction, which every execution client reports. */
@@ -107,8 +109,12 @@ const VALIDATION: readonly Row[] = [
   [/^insufficient funds for gas \* price \+ value: have (\d+) want (\d+)$/, 'rejected', shortfall],
   [/^insufficient funds for (gas \* price \+ value|transfer)/i, 'rejected'],
   [/^insufficient ?funds($|,)|^upfront (gas )?cost exceeds|^EVM error:? OutOfFunds/i, 'rejected', NO_FUNDS],
-  [/^replacement transaction underpriced/i, 'rejected'],
-  [/^ReplacementNotAllowed|^could not replace existing/, 'rejected', 'replacement transaction underpriced'],
+  [/^replacement transaction underpriced/i, 'poolConflict'],
+  [
+    /^ReplacementNotAllowed|^could not replace existing/,
+    'poolConflict',
+    'replacement transaction underpriced',
+  ],
   [/^intrinsic gas too low|^max fee per gas less than block base fee/i, 'rejected'],
   [/^intrinsic gas exceeds gas limit|^IntrinsicGas$/i, 'rejected', 'intrinsic gas too low'],
   [/^gas price below current base fee/i, 'rejected', 'max fee per gas less than block base fee'],
@@ -136,7 +142,8 @@ const VALIDATION: readonly Row[] = [
   [/^blob transaction is a create transaction/, 'rejected', 'blob transaction of type create'],
   [/^no items in authorization list|^EIP-7702 transactions with an empty/, 'rejected', NO_AUTHORIZATIONS],
   [/^delegation nonce gap/, 'rejected', 'gapped-nonce tx from delegated accounts'],
-  [/^pending transaction type conflict|^can't replace blob-txn/, 'rejected', 'address already reserved'],
+  [/^pending transaction type conflict|^can't replace blob-txn/, 'poolConflict', 'address already reserved'],
+  [/^address already reserved/, 'poolConflict'],
   [
     /^delegation authority has pending|^EIP-7702 .* already reserved/,
     'rejected',

@@ -7,20 +7,20 @@
  * A fetch waits out a short stall of a master or its node. Its timeout counts from the start of the silence, so
  * fetches fail quickly during a long one. A heavy call that a node may have run goes to no other (P11).
  */
+import { LRUCache } from 'lru-cache'
 import { utf8 } from '#lib/bytes.ts'
 import type { BufferPool } from '#lib/buffer-pool.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { type Link, openLink, type Status } from '#link/client.ts'
 import type { Logger } from '#io/logger.ts'
 import type { DialDeps } from '#net/dial.ts'
-import type { HistoryMark } from '#link/codec/master-status.ts'
+import type { MasterStatus } from '#link/codec/master-status.ts'
 import { measureMaster } from '#link/measure.ts'
 import { distanceMs, isFarther, SAME_DISTANCE_MS } from '#net/distance.ts'
 import { parseResponse } from '#link/streaming/parse-response.ts'
-import { classifyError, isMissingData } from '#rpc/dialect/client-errors.ts'
-import type { RpcError } from '#rpc/errors.ts'
+import { needOf } from '#rpc/need.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import type { ErrorKind } from '#rpc/dialect/error-table.ts'
+import { type ClientResponse, NodeResponses } from './node-responses.ts'
 import type { ExecutionClientRpc } from './state-fetcher.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import { isHeavy } from '#rpc/node-load/workload.ts'
@@ -35,6 +35,8 @@ const STALL_RETRY_MS = 250
 const REDIAL_WAIT_MS = 500
 /** The shortest interval between two searches for a nearer master. */
 const MEASURE_EVERY_MS = 60_000
+/** More masters than any cluster has. */
+const STATUSES_MAX = 256
 
 export interface MasterClientDeps extends DialDeps {
   readonly chunks: BufferPool
@@ -65,12 +67,16 @@ export function createMasterClient(
   /** When each master or its node was first found silent. The master's next healthy status removes the entry. */
   const silentSinceMs = new Map<string, number>()
 
+  /** The last status of each master. It outlasts the link. */
+  const statuses = new LRUCache<string, MasterStatus>({ max: STATUSES_MAX })
+
   const markSilent = (address: string, sinceMs = deps.clock.nowMs()): void => {
     if (!silentSinceMs.has(address)) silentSinceMs.set(address, sinceMs)
   }
   const silentMs = (address: string): number =>
     Math.max(0, deps.clock.nowMs() - (silentSinceMs.get(address) ?? Infinity))
-  const onStatus = ({ address }: Link, status: Status): void => {
+  const onStatus = ({ address, member }: Link, status: Status): void => {
+    if (status.kind === 'masterStatus' && !member.isDevNode) statuses.set(address, status)
     if (status.kind === 'masterStatus' && status.client.state === 'silent') markSilent(address)
     else silentSinceMs.delete(address)
   }
@@ -168,12 +174,7 @@ export function createMasterClient(
     const deadlineMs = method.startsWith('debug_traceBlock') ? BLOCK_TRACE_DEADLINE_MS : DEADLINE_MS
     const [first, untilMs] = [preferred, deps.clock.nowMs() + deadlineMs]
     let rounds = 1
-    /**
-     * A result from a node that may have pruned the data. It counts only if all the others have responded, and
-     * a list never does.
-     */
-    let incomplete: unknown
-    const responded = new Set<number>()
+    const responses = new NodeResponses(needOf({ method, params }), (address) => statuses.get(address))
     for (let i = 0; i < rounds * masters.length && !deps.signal.aborted; i++) {
       const index = (first + i) % masters.length
       if (i > 0 && index === first) await deps.clock.sleep(STALL_RETRY_MS)
@@ -187,22 +188,19 @@ export function createMasterClient(
         heavy && Number.isFinite(caller.untilMs) ? Number(caller.untilMs) - deps.clock.nowMs() : 0
       const sent = await send(address, { body, deadlineMs, client, awaitedMs, responseBytesMax }, onStalled)
       const response = sent === 'lost' ? undefined : sent
-      const kind = response?.error && (response.errorKind ?? classifyError(response.error))
-      if (response?.history === 'incomplete') incomplete = response.result
-      else if (response !== undefined && kind !== 'unsupported' && !isMissingData(kind)) {
+      if (response !== undefined && responses.add(address, response)) {
         if (index !== first) preferred = index
         void preferNearer()
         return response.result
       }
-      if (response !== undefined) responded.add(index)
       if (response === undefined && preferred === index) preferred = (index + 1) % masters.length
       const isLost = sent === 'lost' && heavy
       if (isLost) onLost?.()
       if (isLost || deps.clock.nowMs() >= untilMs) break
     }
-    if (responded.size === masters.length && incomplete !== undefined)
-      return Array.isArray(incomplete) ? undefined : incomplete
-    if (responded.size === 0 || incomplete !== undefined) onUnavailable?.()
+    const end = responses.conclude(masters)
+    if (end !== 'unavailable') return end.result
+    onUnavailable?.()
     return undefined
   }
   let inFlight = 0
@@ -222,11 +220,4 @@ export function createMasterClient(
         }
     }
   }
-}
-
-interface ClientResponse {
-  readonly result?: unknown
-  readonly error?: RpcError
-  readonly errorKind?: ErrorKind
-  readonly history?: HistoryMark
 }

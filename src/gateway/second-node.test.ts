@@ -1,0 +1,181 @@
+/**
+ * A second node that disagrees with the first, in virtual time. These tests assert the waits, and
+ * test/differential/second-node/ compares the responses of real nodes.
+ */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import '#test/support/wasm.ts'
+import type { ClientStatus } from '#link/codec/master-status.ts'
+import { METHOD_NAMES } from '#rpc/compare/example-calls.ts'
+import { methodOf } from '#rpc/method-table.ts'
+import { Wallet } from '#test/e2e/geth/wallet.ts'
+import { chainAt } from './testing/client-chain.ts'
+import { openHarness, rpc, type StubHandler } from './testing/harness.ts'
+import type { StubMaster } from './testing/stub-master.ts'
+import { block } from './testing/stub-replica.ts'
+import { transactionHash } from './transactions/raw-transaction.ts'
+
+const SEND = 'eth_sendRawTransaction'
+const UNSUPPORTED = { error: { code: -32601, message: 'the method x does not exist/is not available' } }
+const at = (number: number, fork?: number): ClientStatus => ({
+  state: 'connected',
+  number,
+  behind: 105 - number,
+  chain: chainAt(number, { ...(fork && { fork }), clientId: 'second', finalized: block(0), safe: block(0) }),
+})
+/** The served head is block 105, and the replica has the blocks from 50 on. */
+const WORSE = { 'two behind': at(103), 'on a sibling': at(105, 105), 'far behind': at(40) }
+const rejecting = (message: string) => () => ({ error: { code: -32000, message } })
+const accepting: StubHandler = (_, params) => ({ result: transactionHash(params) })
+const hanging: StubHandler = () => new Promise(() => {})
+
+async function open(masters: StubHandler[], respond: StubHandler = () => undefined) {
+  const stage = await openHarness({ replicas: [{ respond, chainFrom: 50 }], masters, timeoutMs: 30_000 })
+  const report = (index: number, client: Partial<ClientStatus>, forMs = 1_000) => {
+    const master = stage.masters[index] as StubMaster
+    master.client = { ...master.client, ...client }
+    master.changed()
+    return stage.clock.advance(forMs)
+  }
+  for (const i of masters.keys()) await report(i, { number: 105 }, 10)
+  return { ...stage, report }
+}
+
+for (const [name, status] of Object.entries(WORSE))
+  for (const [behaviour, second] of Object.entries<StubHandler>({
+    hangs: hanging,
+    'has left': () => ({ retry: 'left' }),
+  }))
+    test(`no read waits a second for a node that is ${name} and ${behaviour}, once the good one has answered`, async () => {
+      await using stage = await open([second, () => UNSUPPORTED])
+      await stage.report(0, status, 1)
+      const reads = METHOD_NAMES.filter(
+        (method) => methodOf(method)?.forwarded && methodOf(method)?.repeatable,
+      )
+      const responses = Promise.all(reads.map((method) => stage.begin(rpc(method, ['0x69', '0x69', '0x69']))))
+      await stage.clock.advance(31_000)
+      assert.deepEqual(
+        (await responses).flatMap(({ ms, json }, i) =>
+          ms >= 1_000 || json.error?.code === -32005 ? `${reads[i]}` : [],
+        ),
+        [],
+      )
+    })
+
+test('a node with a short index does not deny a transaction that a node which is down may have', async () => {
+  const profile = (tx: number) =>
+    ({
+      version: '',
+      source: '',
+      sideChains: 'kept',
+      oldest: { blocks: 0, receipts: 0, tx },
+      oldestReceipts: 0,
+    }) as const
+  for (const [oldest, status] of [
+    [0, 503],
+    [85, 200],
+  ] as const) {
+    await using stage = await open([() => ({ result: null }), hanging])
+    await stage.report(0, { profile: profile(90) })
+    await stage.report(1, { profile: profile(oldest) })
+    await stage.masters[1]?.port.close()
+    for (const method of ['eth_getTransactionReceipt', 'drover_transactionStatus', 'debug_traceTransaction'])
+      assert.equal((await stage.post(rpc(method, [block(1).hash]))).status, status, method)
+  }
+})
+
+const wallets = Array.from({ length: 8 }, (_, i) => new Wallet(`sender ${i}`))
+const RAWS = await Promise.all(
+  wallets.map((wallet) => wallet.sign({ to: wallet.address, nonce: 3, value: 1n })),
+)
+const [RAW] = RAWS
+
+/** Returns the index of the master that decides for `RAW`. */
+async function findDecider(): Promise<number> {
+  await using stage = await open([0, 1].map(() => rejecting('nonce too low')))
+  await stage.post(rpc(SEND, [RAW]))
+  return stage.masters.findIndex(({ received }) => received.length > 0)
+}
+const DECIDER = await findDecider()
+const ranked = (first: StubHandler, next: StubHandler) => (DECIDER === 0 ? [first, next] : [next, first])
+
+test('every gateway lets the same node decide for a sender, and senders are spread over the nodes', async () => {
+  await using stage = await open([0, 1].map((i) => rejecting(`nonce too low at ${i}`)))
+  const deciders = []
+  for (const { post } of [stage, await stage.addGateway()])
+    for (const raw of RAWS) deciders.push((await post(rpc(SEND, [raw]))).json.error.message)
+  assert.deepEqual(deciders.slice(0, RAWS.length), deciders.slice(RAWS.length))
+  assert.equal(new Set(deciders).size, 2)
+})
+
+for (const [verdict, isFinal] of [
+  ['nonce too low', true],
+  ['already known', true],
+  ['replacement transaction underpriced', true],
+  ['address already reserved', true],
+  ['txpool is full', false],
+  ['transaction underpriced', false],
+  ['nonce too high', false],
+  ['insufficient funds for gas * price + value', false],
+  ['a message that is in no table', false],
+] as const)
+  test(`after "${verdict}" ${isFinal ? 'no other' : 'the next'} node decides`, async () => {
+    await using stage = await open(ranked(rejecting(verdict), accepting))
+    const { json } = await stage.post(rpc(SEND, [RAW]))
+    assert.equal(json.result ?? json.error.message, isFinal ? verdict : transactionHash([RAW]))
+  })
+
+test("the next node decides after a second's silence, and the others get a transaction only once it is accepted", async () => {
+  await using stage = await open(ranked(hanging, accepting))
+  const response = stage.begin(rpc(SEND, [RAW]))
+  await stage.clock.advance(990)
+  assert.deepEqual(stage.masters[1 - DECIDER]?.received, [])
+  await stage.clock.advance(20)
+  assert.equal((await response).json.result, transactionHash([RAW]))
+})
+
+test('a deciding node that has just fallen behind is waited for, but only for half a second', async () => {
+  for (const [catchesUpMs, expected] of [
+    [300, 'nonce too low at the first'],
+    [5_000, 'nonce too low at the next'],
+  ] as const) {
+    await using stage = await open(
+      ranked(rejecting('nonce too low at the first'), rejecting('nonce too low at the next')),
+    )
+    await stage.report(DECIDER, { number: 104 }, 1)
+    stage.clock.after(
+      catchesUpMs,
+      () => void Object.assign(stage.masters[DECIDER] ?? assert.fail(), { client: at(105) }).changed(),
+    )
+    const { json, ms } = await stage.post(rpc(SEND, [RAW]))
+    assert.deepEqual([json.error.message, ms <= 520], [expected, true])
+  }
+})
+
+const account =
+  (nonce: string, balance: string): StubHandler =>
+  (method) => ({ result: method === 'eth_getBalance' ? balance : nonce })
+const RICH = account('0x3', `0x${'f'.repeat(20)}`)
+
+for (const [name, status] of Object.entries(WORSE))
+  for (const [what, replica, node, expected] of [
+    ['a used nonce', account('0x4', '0x0'), accepting, /^nonce too low: next nonce 4, tx nonce 3$/],
+    ['a sender who cannot pay by now', account('0x3', '0x1'), accepting, /try again$/],
+    ['a sender whom no replica knows', () => undefined, accepting, /try again$/],
+    [
+      'a sender who has been funded since',
+      RICH,
+      rejecting('insufficient funds for gas * price + value'),
+      /try again$/,
+    ],
+    ['a nonce that only its branch has used', RICH, rejecting('nonce too low'), /try again$/],
+    ['a nonce that its pool has', RICH, rejecting('replacement transaction underpriced'), /^replacement/],
+    ['a good transaction', RICH, accepting, /^0x/],
+  ] as const)
+    test(`the only node is ${name}, and gets ${what}`, async () => {
+      await using stage = await open([node, hanging], replica)
+      await stage.report(0, status, 10)
+      await stage.report(1, { state: 'unreachable' }, 5_000)
+      const { json } = await stage.post(rpc(SEND, [RAW]))
+      assert.match(json.result ?? json.error.message, expected)
+    })
