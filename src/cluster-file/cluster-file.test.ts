@@ -243,6 +243,7 @@ test('each kind of mistake is reported with its line, whichever machine it conce
     ['stateHistory: 256', 'blockHistory: some', /^11: replica.blockHistory must be a number of blocks/],
     ['stateHistory: 256', 'trustedProxies: [nowhere]', /^11: trustedProxies/],
     ['stateHistory: 256', 'corsOrigins: ["*"]', /^11: .*gateway\.corsOrigins/],
+    ['gateway: { ', 'gateway: { rpcPrefix: rpc, ', /^12: rpcPrefix must be a path that starts with/],
     ['gateway: { ', 'gateway: { corsOrigins: ["https://a/"], ', /^12: corsOrigins has "https:..a.", but/],
     ['{ stateHistory: 256 }', 'yes', /^11: replica must be a mapping/],
     ['"${ARCHIVE}"', '${ARCHIVE}', /^12: invalid YAML: inside brackets, put/],

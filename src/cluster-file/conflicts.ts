@@ -9,6 +9,7 @@ import { GOSSIP_LOCATION } from '#snapshot/options.ts'
 import { checkRetention } from '#feed/server/retention.ts'
 import { checkForwardLists } from '#gateway/forward/policy.ts'
 import { MAX_LAG_FORMS, parseMaxLag } from '#gateway/group/freshness.ts'
+import { checkRpcPrefix } from '#gateway/auth/caller.ts'
 import { parseCorsOrigins } from '#rpc/cors.ts'
 import { parseCosts } from '#gateway/rate-limit/costs.ts'
 import { isLocal } from '#io/net/transport.ts'
@@ -201,6 +202,7 @@ function checksOf({ topology, role, options }: Process): Record<string, () => un
     'trusted-proxies': () => checkProxies(values),
     group: () => parseGroupName(values.group),
     'cors-origins': () => parseCorsOrigins(values),
+    'rpc-prefix': () => checkRpcPrefix(values),
   }
 }
 

@@ -1,7 +1,10 @@
 /** P11 from a gateway's port to the node, through a master's real forwarder. The node only records its calls. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { createPublicClient, custom, toHex, toRlp } from 'viem'
 import '#test/support/wasm.ts'
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { SYSTEM_CONTRACTS } from '#chain/ethereum/reported-names.ts'
 import { openHarness, rpc } from '#gateway/testing/harness.ts'
 import { block } from '#gateway/testing/stub-replica.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
@@ -9,13 +12,14 @@ import { Fault } from '#lib/fault.ts'
 import { createPrng } from '#lib/prng.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
 import { createForwarder } from '#master/forwarding/forwarder.ts'
+import { NodeGate } from '#master/forwarding/node-gate.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { FORWARD_REASONS, type ForwardReason } from '#rpc/forward-reasons.ts'
 import { methodOf, METHODS } from '#rpc/method-table.ts'
 import { isHeavy } from '#rpc/node-load/workload.ts'
 import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
-import { drawParams, type ReceivedCall, violationOf } from '#test/support/node-limits.ts'
+import { drawParams, type ReceivedCall, RECIPIENT, violationOf } from '#test/support/node-limits.ts'
 import { TRACE_FORMATS, type TraceFormat } from '#chain/trace-format.ts'
 import type { ClientProfile } from '#master/profile/profile.ts'
 import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
@@ -27,6 +31,21 @@ const CHAIN = { number: 50, hash: block(50).hash, transaction: block(51).hash, r
 const NAMES = [...Object.keys(METHODS), ...PASS_THROUGH.keys()]
 const TRACE = rpc('debug_traceBlockByNumber', ['0x5', { tracer: 'callTracer' }])
 const OWN_TRACE = rpc('debug_traceCall', [{}, '0x5', { tracer: 'callTracer' }])
+
+/** The node's head, for calls on its pending block. */
+const HEAD = 5_000
+
+const word = (value: number) => toHex(value, { size: 32 })
+const address = (value: number) => toHex(value, { size: 20 })
+const slots = (count: number) =>
+  Object.fromEntries(Array.from({ length: count }, (_, i) => [word(i), word(1)]))
+const simulation = (...blockStateCalls: object[]) => rpc('eth_simulateV1', [{ blockStateCalls }, '0x5'])
+const overriding = (at: string, account: object) => ({ stateOverrides: { [at]: account } })
+const emptyBlocks = (count: number): object[] => Array(count).fill({})
+const blobs = (count: number) => Array<`0x${string}`>(count).fill(`0x${'00'.repeat(131_072)}`)
+/** An unsigned blob transaction with its sidecar, which has a version since EIP-7594. */
+const blobSend = (count: number, ...version: `0x${string}`[]) =>
+  rpc('eth_sendRawTransaction', [`0x03${toRlp([['0x01'], ...version, blobs(count), [], []]).slice(2)}`])
 
 type Node = (method: string, params: readonly unknown[]) => RpcOutcome | undefined | Promise<RpcOutcome>
 
@@ -41,11 +60,22 @@ function usualResult(method: string, [first]: readonly unknown[]): unknown {
 
 /** Starts a gateway whose replica passes every call on, in front of two nodes. */
 async function open(
-  options: { reason?: ForwardReason; node?: Node; forwardMethods?: string[]; traceFormat?: TraceFormat } = {},
+  options: {
+    reason?: ForwardReason
+    node?: Node
+    forwardMethods?: string[]
+    traceFormat?: TraceFormat
+    head?: BlockRef
+  } = {},
 ) {
   const { reason = 'old_state', node, forwardMethods = ['*'] } = options
   const none = () => undefined
-  const stage = await openHarness({ replicas: [{ respond: none }], masters: [none, none], forwardMethods })
+  const stage = await openHarness({
+    replicas: [{ respond: none }],
+    masters: [none, none],
+    forwardMethods,
+    bodyBytesMax: 2 ** 20,
+  })
   const received: (ReceivedCall & { readonly node: number })[] = []
   for (const [i, master] of stage.masters.entries())
     master.forward = createForwarder({
@@ -62,6 +92,7 @@ async function open(
           stateproofs: { kind: 'offered' },
           witness: { kind: 'refused' },
         }) as ClientProfile,
+      polledHead: () => options.head,
       clientState: () => master.client.state,
       metrics: createMasterMetrics(createMeterRegistry()),
     })
@@ -232,14 +263,175 @@ test('the waiting calls of a batch are cancelled once its responses are too larg
   assert.equal(json.filter(({ error }: { error?: { code: number } }) => error?.code === -32003).length, 11)
 })
 
-test('a long simulation runs alone', async () => {
-  await using stage = await open({
-    node: (method) => (method === 'eth_simulateV1' ? new Promise(() => {}) : undefined),
+const WITH_OVERRIDES = [
+  (state: object, header?: object) => rpc('eth_call', [{}, 'pending', state, header]),
+  (state: object, header?: object) => rpc('eth_estimateGas', [{}, 'pending', state, header]),
+  (StateOverrides: object, BlockOverrides?: object) =>
+    rpc('debug_traceCall', [{}, 'pending', { tracer: 'noopTracer', StateOverrides, BlockOverrides }]),
+]
+
+test('the gate passes no more overrides, authorizations and blobs than their limits', async () => {
+  const gate = new NodeGate({ client: { request: async () => ({ result: null }) } })
+  const pass = async ({ method, params }: ReturnType<typeof rpc>) =>
+    gate.pass(gate.classify(method, params, { isTrusted: false }), async () => ({ result: 'received' }))
+  const withState = [
+    ...WITH_OVERRIDES,
+    (state: object) => rpc('eth_createAccessList', [{}, '0x5', state]),
+    (state: object) => rpc('eth_callMany', [[{ transactions: [{}] }], null, state]),
+  ]
+  const limits: (readonly [max: number, call: (count: number) => ReturnType<typeof rpc>])[] = [
+    ...withState.map(
+      (call) =>
+        [
+          20_000,
+          (n: number) =>
+            call({
+              [RECIPIENT]: {
+                stateDiff: Object.fromEntries(
+                  Array(n - 1)
+                    .fill(0)
+                    .entries(),
+                ),
+              },
+            }),
+        ] as const,
+    ),
+    [2_000, (n) => rpc('eth_createAccessList', [{ AuthorizationList: Array(n).fill({}) }])],
+    [9, (n) => rpc('eth_fillTransaction', [{ Blobs: blobs(n) }])],
+    [9, (n) => blobSend(n)],
+  ]
+  for (const [max, call] of limits) {
+    assert.deepEqual(await pass(call(max)), { result: 'received' })
+    await assert.rejects(pass(call(max + 1)), new RegExp(`more than ${max} |max=${max}`))
+  }
+})
+
+/** The largest or most unusual calls that pass, each with a neighbour that does not. None has any code to run. */
+function formPairs(): (readonly [known: ReturnType<typeof rpc>, unknown: ReturnType<typeof rpc>])[] {
+  const STOP = { code: '0x00' }
+  const withdrawal = { index: '0x0', validatorIndex: '0x0', address: RECIPIENT, amount: '0x0' }
+  const reserved = [
+    ...SYSTEM_CONTRACTS.map(([, , at]) => at),
+    ...[address(1), address(0x1000), `0x42${address(0x15).slice(4)}`, `0x0000${RECIPIENT.slice(6)}`],
+  ]
+  const pair = <T>(call: (value: T) => ReturnType<typeof rpc>, known: T, unknown: T) =>
+    [call(known), call(unknown)] as const
+  return [
+    ...reserved.flatMap((at) =>
+      [STOP, { state: {} }, { stateDiff: slots(1) }].map((account) =>
+        pair(
+          (fields) => simulation(overriding(at, fields)),
+          { balance: '0x1', nonce: '0x1' } as object,
+          account,
+        ),
+      ),
+    ),
+    pair(
+      (at) => simulation({ STATEOVERRIDEſ: { [at.toUpperCase()]: { Code: '0x00' } } }),
+      RECIPIENT,
+      address(10),
+    ),
+    pair(
+      (from) => simulation({ calls: [{ from }] }),
+      RECIPIENT,
+      '0x0B799C86a49DEeb90402691F1041aa3AF2d3C875',
+    ),
+    pair((to) => simulation(overriding(address(1), { movePrecompileToAddress: to })), null, RECIPIENT),
+    pair((n) => simulation(overriding(RECIPIENT, STOP), ...emptyBlocks(n)), 15, 16),
+    pair<object>(
+      (account) => simulation({ ...overriding(RECIPIENT, account), blockOverrides: { Number: '0x7' } }),
+      { balance: '0x1' },
+      STOP,
+    ),
+    pair(
+      (n) => simulation(...[511, n].map((count) => overriding(RECIPIENT, { state: slots(count) }))),
+      511,
+      512,
+    ),
+    pair((n) => simulation({ blockOverrides: { withdrawals: Array(n).fill(withdrawal) } }), 1_024, 1_025),
+    pair((name) => simulation({ [name]: [] }), 'calls', 'laterField'),
+    pair(
+      (name) => rpc('eth_simulateV1', [{ blockStateCalls: [{}], [name]: true }]),
+      'validation',
+      'laterField',
+    ),
+    ...WITH_OVERRIDES.flatMap((call) => [
+      pair((n) => call({}, { NUMBER: toHex(n) }), HEAD - 1_024, HEAD - 1_025),
+      pair((n) => call({}, { number: toHex(n) }), 2n ** 64n + BigInt(HEAD), 2n ** 64n),
+    ]),
+    pair((at) => rpc('eth_call', [{}, at, {}, { number: '0x1' }]), '0x5', 'pending'),
+  ]
+}
+
+for (const reason of ['no_trie', 'stand_in'] as const)
+  test(`for the reason ${reason}, a node receives only known forms, unless the operator allows others`, async () => {
+    await using strict = await open({ reason, head: block(HEAD) })
+    await using trusting = await open({ reason, forwardMethods: ['unboundedCalls'] })
+    const reaches = async (stage: typeof strict, call: ReturnType<typeof rpc>) => {
+      const { json } = await stage.post(call)
+      const isReceived = stage.received
+        .splice(0)
+        .some(({ method, params }) => method === call.method && params.length > 0 && params[1] !== 'latest')
+      return isReceived || json.error?.message.match(/unboundedCalls/)?.[0] || json
+    }
+    for (const [known, unknown] of formPairs())
+      assert.deepEqual(
+        [await reaches(strict, known), await reaches(strict, unknown), await reaches(trusting, unknown)],
+        [true, 'unboundedCalls', true],
+        JSON.stringify(unknown).slice(0, 300),
+      )
   })
-  const long = rpc('eth_simulateV1', [{ blockStateCalls: [{ calls: Array(200).fill({}) }] }])
-  for (let i = 0; i < 8; i++) void stage.begin(long, { remote: `192.0.2.${i}` })
-  await stage.clock.advance(100)
-  assert.equal(stage.received.filter(({ method, node }) => method === long.method && node === 0).length, 1)
+
+test("every request of viem's simulateCalls reaches a node", async () => {
+  const node: Node = (method, [first]) => {
+    if (method !== 'eth_simulateV1') return method === 'eth_call' ? { result: word(0) } : undefined
+    const success = { status: '0x1', returnData: word(0), gasUsed: '0x0' }
+    const blocks = (first as { blockStateCalls: { calls: unknown[] }[] }).blockStateCalls
+    return { result: blocks.map(({ calls }) => ({ calls: calls.map(() => success) })) }
+  }
+  await using stage = await open({ node, reason: 'no_trie' })
+  const request = async ({ method, params }: { method: string; params: unknown[] }) => {
+    const { json } = await stage.post(rpc(method, params))
+    return json.result ?? assert.fail(json.error.message)
+  }
+  const permit2 = '0x000000000022D473030F116dDEE9F6B43aC78BA3'
+  const { assetChanges } = await createPublicClient({
+    transport: custom({ request }, { retryCount: 0 }),
+  }).simulateCalls({
+    account: RECIPIENT as `0x${string}`,
+    blockNumber: 5n,
+    calls: [{ to: permit2, value: 1n }],
+    stateOverrides: [
+      { address: RECIPIENT as `0x${string}`, balance: 1n, nonce: 1, code: `0xef0100${permit2.slice(2)}` },
+      { address: permit2, stateDiff: [{ slot: word(0), value: word(1) }] },
+    ],
+    traceAssetChanges: true,
+    traceTransfers: true,
+  })
+  assert.equal(assetChanges.length, 2)
+  assert.equal(stage.received.filter(({ method }) => method === 'eth_simulateV1').length, 2)
+})
+
+test('a call takes more permits for more simulated calls or blocks, and for blobs to prove', async () => {
+  for (const [call, running] of [
+    [simulation({ calls: [{}] }), 16],
+    [simulation({ calls: Array(200).fill({}) }), 1],
+    [simulation(...emptyBlocks(32)), 4],
+    [simulation({ blockOverrides: { number: '0x7' } }), 1],
+    [rpc('eth_fillTransaction', [{ to: RECIPIENT, gas: '0x5208', blobs: blobs(1) }]), 16],
+    [blobSend(1), 16],
+    [blobSend(1, '0x01'), 20],
+  ] as const) {
+    await using stage = await open({
+      node: (method) => (method === call.method ? new Promise(() => {}) : undefined),
+    })
+    for (let i = 0; i < 20; i++) void stage.begin(call, { remote: `192.0.2.${i}` })
+    await stage.clock.advance(100)
+    const counts = [0, 1].map(
+      (i) => stage.received.filter(({ method, node }) => method === call.method && node === i).length,
+    )
+    assert.equal(Math.max(...counts), running, JSON.stringify(call).slice(0, 200))
+  }
 })
 
 test("a node gets trace_* only if it has the cluster's format", async () => {
@@ -270,7 +462,10 @@ test('an upstream gets the same limits', async () => {
       },
     ],
   })
-  assert.match((await stage.post(OWN_TRACE)).json.error.message, /unboundedCalls/)
+  for (const call of [OWN_TRACE, simulation(overriding(address(1), { code: '0x00' }))])
+    assert.match((await stage.post(call)).json.error.message, /unboundedCalls/)
+  assert.ok((await stage.post(simulation(overriding(RECIPIENT, { code: '0x00' })))).json.result)
+  assert.equal(received.filter(({ method }) => method === 'eth_simulateV1').length, 1)
   assert.ok((await stage.post(rpc('debug_traceCall', [{}, '0x5', { Timeout: '1m' }]))).json.result)
   const traces = received.filter(({ method }) => method === 'debug_traceCall')
   assert.deepEqual(

@@ -18,6 +18,26 @@ export function assert(condition: boolean, invariant: string): asserts condition
 }
 
 /**
+ * The store that this thread read last, until that transaction ends. It is set by the store, because the code that
+ * decodes a row does not know where the row came from.
+ */
+export const lastRead: { store: { reportMismatch(invariant: string): void } | undefined } = {
+  store: undefined,
+}
+
+/**
+ * Asserts that rows which have just been read are well formed, or agree with other rows. If they do
+ * not, their store counts as damaged and is rebuilt, so never use it for a condition that an argument can break.
+ *
+ * @throws Fault store/damaged, or AssertionFailed if no store on disk counts as damaged
+ */
+export function assertStored(condition: boolean, invariant: string): asserts condition {
+  if (condition) return
+  lastRead.store?.reportMismatch(invariant)
+  throw new AssertionFailed(invariant)
+}
+
+/**
  * Throws in the default branch of an exhaustive switch. The call does not compile while a variant is
  * unhandled.
  */

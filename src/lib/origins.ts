@@ -34,7 +34,10 @@ export function isOriginPattern(text: string): boolean {
   return host !== undefined && !isSocket && host.split('*').length <= 2 && !(Number(port) > 65_535)
 }
 
-export type AllowedOrigins = Pick<OriginList, 'allowsAll' | 'allows'>
+export interface AllowedOrigins extends Pick<OriginList, 'allowsAll' | 'allows'> {
+  /** Further origins that may open a WebSocket. */
+  readonly ofSockets?: OriginList | undefined
+}
 
 /** Matches `Origin` headers against a list of patterns. */
 export class OriginList {

@@ -14,7 +14,7 @@ export const corsOptions = {
     default: '',
     value: 'origin,...',
     group: 'JSON-RPC',
-    help: 'Origins of the web pages that may use the public port, as in https://*.example.com, or * for all (default: none)',
+    help: "Origins of the web pages that may use the public port, as in https://*.example.com, or * for all (default: none, but WebSockets from this machine's name or localhost)",
   },
 } as const satisfies OptionTable
 
@@ -30,6 +30,12 @@ export function parseCorsOrigins({ corsOrigins }: { readonly corsOrigins: readon
     'options/invalid',
     `--cors-origins has "${invalid}", but each entry must be ${ORIGIN_FORMS}`,
   )
+}
+
+/** Returns the origins that may open a WebSocket without being listed: geth's defaults, if the list is empty. */
+export function socketOriginsOf(corsOrigins: readonly string[], hostname: string): OriginList {
+  const hosts = corsOrigins.length === 0 ? ['localhost', hostname] : []
+  return new OriginList(hosts.map((host) => `http://${host}:*`).filter(isOriginPattern))
 }
 
 /** Creates the function with which an HTTP server adds CORS headers to all its responses. */

@@ -73,8 +73,17 @@ export function handleHttp<R extends RpcHttpRequest>(
   if (path === '/' && isPost(request)) return handlePost(request, bodyBytesMax, endpoints)
   if (request.method === 'OPTIONS') return preflight(request)
   if (request.method !== 'GET' && request.method !== 'HEAD')
-    return path === '/' ? text(405, 'method not allowed') : text(404, 'not found')
-  return path === '/ready' ? endpoints.ready(request) : handleGet(path, endpoints)
+    return path === '/' ? text(405, 'method not allowed') : notFound(request)
+  return path === '/ready' ? endpoints.ready(request) : (handleGet(path, endpoints) ?? notFound(request))
+}
+
+/** Returns the 404 for a request, which names its path and the option that would serve it. */
+export function notFound(request: Pick<RpcHttpRequest, 'method' | 'target' | 'headers'>): RpcHttpResponse {
+  const hint =
+    isPost(request) || request.headers['upgrade'] !== undefined
+      ? "JSON-RPC is served at /, and under a gateway's --rpc-prefix"
+      : 'a gateway with --keys or --admin-port serves operator endpoints only on the latter'
+  return text(404, `${request.target.split('?', 1)[0]?.slice(0, 128)} not found: ${hint}`)
 }
 
 /** Returns true for a POST, and for the requests that geth treats as one, such as `curl -X GET --data`. */
@@ -97,7 +106,7 @@ type GetEndpoints = Omit<Endpoints<RpcHttpRequest>, 'post'>
 function handleGet(
   path: string,
   { metrics, more }: GetEndpoints,
-): RpcHttpResponse | Promise<RpcHttpResponse> {
+): RpcHttpResponse | Promise<RpcHttpResponse> | undefined {
   switch (path) {
     case '/': // health checks of load balancers
       return text(200, '')
@@ -108,7 +117,7 @@ function handleGet(
     default:
       return more !== undefined && Object.hasOwn(more, path)
         ? (more[path] as NonNullable<(typeof more)[string]>)()
-        : text(404, 'not found')
+        : undefined
   }
 }
 

@@ -52,6 +52,8 @@ function checkOrigin(head: HttpHead, origins: ListenOptions['origins']): string 
     return isSameOrigin ? undefined : 'origin not allowed: a reverse proxy must preserve the Host header'
   // As in geth, other origins only lack the CORS headers, so that wallet extensions work. But browsers apply no
   // CORS to a WebSocket, or to a page that has rebound its own name.
-  if (origins.allows(origin) || !(isSameOrigin || offersUpgrade(head, 'websocket'))) return undefined
+  const isSocket = offersUpgrade(head, 'websocket')
+  if (origins.allows(origin) || (isSocket ? origins.ofSockets?.allows(origin) : !isSameOrigin))
+    return undefined
   return 'origin not allowed: the operator can add it to --cors-origins'
 }

@@ -11,7 +11,7 @@ import { LayeredState } from '#chain/delta/layered-state.ts'
 import type { TrieReader } from '#chain/trie/rows.ts'
 import { stagedRows, updateStateTrie } from '#chain/trie/state-trie.ts'
 import { Lookup, type StateView } from '#chain/state-view.ts'
-import { assert } from '#lib/assert.ts'
+import { assert, assertStored } from '#lib/assert.ts'
 import { compareBytes, concatBytes, equalBytes, fromHex } from '#lib/bytes.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
 import { blockAnnexOf, encodeTransactionAnnexes } from './codec/annex.ts'
@@ -350,7 +350,7 @@ function receiptsOf({ block: { transactions, senders }, receipts }: Frame): read
   let firstLogIndex = 0
   return receipts.map((receipt, i): StoredReceipt => {
     const transaction = transactions[i]
-    assert(transaction !== undefined, 'every receipt must have a transaction')
+    assertStored(transaction !== undefined, 'every receipt must have a transaction')
     const contractAddress = contractAddressOf(transaction, senders[i] as Address, receipt)
     const created = contractAddress && { contractAddress }
     const stored = { ...receipt, ...created, gasUsed: receipt.cumulativeGasUsed - before, firstLogIndex }

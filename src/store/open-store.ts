@@ -6,7 +6,7 @@ import type { Part } from '#chain/part.ts'
 import type { BlockHash, BlockRef, Hash32 } from '#chain/block/block-ref.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import type { TrieReader } from '#chain/trie/rows.ts'
-import { assert } from '#lib/assert.ts'
+import { assert, assertStored } from '#lib/assert.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Pace } from '#lib/pace.ts'
 import type { Compressor } from '#io/compress.ts'
@@ -323,7 +323,11 @@ function bindSnapshot(
     localRows: (number, wanted) => readLocalRows(tx, positionOf(number), wanted),
     joinPoint: () => (isInGap(tx, status, head.number) ? undefined : readJoinPoint(tx)),
     hashAt,
-    header: (number) => (hasHeader(number) ? readHeader(tx, number) : undefined),
+    header(number) {
+      const header = hasHeader(number) ? readHeader(tx, number) : undefined
+      assertStored(header !== undefined || !hasBlock(number), 'a canonical block must have its header stored')
+      return header
+    },
     numberOf(hash) {
       const number = readNumber(tx, hash)
       return number !== undefined && hasHeader(number) ? number : undefined
@@ -404,7 +408,7 @@ function selectMaintenanceTask(
 /** Returns the hash of the store's start block. */
 function firstHash(tx: ReadTx, headersFrom: number): BlockHash {
   const hash = readBlockHash(tx, headersFrom)
-  assert(hash !== undefined, 'the header of the start block must be stored')
+  assertStored(hash !== undefined, 'the header of the start block must be stored')
   return hashText(hash)
 }
 
@@ -429,7 +433,7 @@ function readLogContext(tx: ReadTx, number: number): LogContext {
   const hashes = new BlockHashes(tx, number)
   const hash = hashes.block()
   const timestamp = readTimestamp(tx, number)
-  assert(
+  assertStored(
     hash !== undefined && timestamp !== undefined,
     'a canonical block must have its header and hashes stored',
   )

@@ -3,7 +3,7 @@
  * fragment the free list and slow down every commit. Keys are `prefix ‖ part 2`. All rows but the last are
  * full, so a shorter row ends the value. The last row may be empty.
  */
-import { assert } from '#lib/assert.ts'
+import { assert, assertStored } from '#lib/assert.ts'
 import { concatBytes, shortLived, shortLivedCopy } from '#lib/bytes.ts'
 import type { ReadTx, Table, WriteTx } from '#io/storage/key-value.ts'
 import { u32 } from './codec/bytes.ts'
@@ -67,7 +67,7 @@ export function getParts(tx: Reads, table: Table, prefix: Uint8Array): Uint8Arra
     key[prefix.length + 1] = part
     const row = tx.get(table, key)
     if (row === undefined) {
-      assert(part === 0, 'all parts of a value must be stored')
+      assertStored(part === 0, 'all parts of a value must be stored')
       return undefined
     }
     if (part === 0 && row.length < PART_BYTES) return row.slice()

@@ -4,7 +4,7 @@
  * part of the chain again. A retained block that turns out not to be on the chain is replaced.
  */
 import type { Header } from '#chain/header/header.ts'
-import { assert } from '#lib/assert.ts'
+import { assert, assertStored } from '#lib/assert.ts'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import type { Compressor } from '#io/compress.ts'
 import { type KeyValue, type ReadTx, reading, type Table, type WriteTx } from '#io/storage/key-value.ts'
@@ -108,7 +108,7 @@ function removeNewest(tx: WriteTx, compress: Compressor): void {
   const [top, ...older] = readRetained(tx)
   assert(top !== undefined, 'a block must be retained')
   const [header, receipts] = [readHeader(tx, top.to), readStoredReceipts(tx, top.to, { compress })]
-  assert(header !== undefined && receipts !== undefined, 'a retained block must be stored in full')
+  assertStored(header !== undefined && receipts !== undefined, 'a retained block must be stored in full')
   if (top.to <= top.indexed) unindexBlock(tx, top.to)
   removeBlock(tx, header, receipts)
   putRetained(tx, [{ ...top, to: top.to - 1, indexed: Math.min(top.indexed, top.to - 1) }, ...older])

@@ -6,7 +6,7 @@ import type { Block, BlockFrame, Frame } from '#chain/block/frame.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
 import type { Log, Receipt } from '#chain/transaction/receipt.ts'
 import { decodeAnyTransaction } from '#chain/transaction/transaction-rlp.ts'
-import { assert } from '#lib/assert.ts'
+import { assertStored } from '#lib/assert.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
 import type { Compressor } from '#io/compress.ts'
 import type { ReadTx } from '#io/storage/key-value.ts'
@@ -130,7 +130,7 @@ export function readFrame(
   delta: () => Pick<Frame, 'delta' | 'before'>,
 ): Frame {
   const found = readBlockFrame(tx, number, compress)
-  assert(found !== undefined, 'a block above the base must have its body and receipts stored')
+  assertStored(found !== undefined, 'a block above the base must have its body and receipts stored')
   return { ...found.frame, ...delta(), ...found.provenance }
 }
 

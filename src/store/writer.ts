@@ -7,7 +7,7 @@
 import type { Part } from '#chain/part.ts'
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { isHealFrame, refOf } from '#chain/block/frame.ts'
-import { assert } from '#lib/assert.ts'
+import { assert, assertStored } from '#lib/assert.ts'
 import { concatBytes } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { WriteTx } from '#io/storage/key-value.ts'
@@ -86,7 +86,7 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
       const frame = readFrame(tx, head.number, compress, () => undoDelta(tx, status, context))
       removeBlock(tx, frame.block.header, frame.receipts)
       const parent = readHeader(tx, head.number - 1)
-      assert(parent?.hash === frame.block.header.parentHash, 'the parent of the head must be stored')
+      assertStored(parent?.hash === frame.block.header.parentHash, 'the parent of the head must be stored')
       status.heads = { ...status.heads, head: refOf(parent) }
       status.repairedAt = Math.min(status.repairedAt, parent.number)
       if (trieKeys === undefined) undoInTrie(tx, head.number)

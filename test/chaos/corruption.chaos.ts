@@ -16,7 +16,8 @@ const PARTS: Readonly<Record<string, (options: ChaosOptions) => Promise<ChaosRep
 
 export const scenario: ChaosScenario = {
   name: 'corruption',
-  summary: 'after a flipped bit, a zeroed page or a truncated file, each read is right or an error',
+  summary:
+    'after a flipped bit, a zeroed or outdated page, or a truncated file, each read is right or an error',
   flags: ['part', 'seed'],
   missing: ({ part }) => (part === 'files' ? undefined : needs('geth').skip),
   async run(options) {

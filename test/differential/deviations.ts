@@ -36,10 +36,12 @@ export const DEVIATIONS = {
   ...KNOWN_DIFFERENCES,
   /**
    * No replica can serve a trace of transactions that are not mined, a vmTrace or a long range, and the node cannot
-   * limit its output (P11).
+   * limit its output (P11). The same holds for a simulation of a form that the gate does not know.
    */
   'unbounded-call': ({ request, ours }) =>
     (/^(debug_trace(Call|Block)|trace_(call(Many)?|rawTransaction|filter))$/.test(request.method) ||
+      (request.method === 'eth_simulateV1' &&
+        /"(code|state|stateDiff|move\w+)"/i.test(jsonText(request.params))) ||
       /"(pending|vmTrace)"/i.test(jsonText(request.params))) &&
     (ours.error?.message ?? '').includes('set --forward-methods unboundedCalls'),
   /** A standalone replica reports that it has no pending block. A gateway forwards to a master. */

@@ -381,30 +381,33 @@ const JOIN_POINTS = messages(
 /** The values fit into a page, and need a page of their own. */
 const VALUES = [bytesOf(1), new Uint8Array(2_900).fill(2)]
 const openFile = (path: string) => openLmdb({ path, mode: 'writer', durable: true, mapBytes: 16 << 20 })
-const lmdb = files('lmdb', {
-  rows: ['LMDB stores'],
-  isReproducible: false,
-  async write(dir) {
-    const kv = openFile(dir)
-    kv.write((tx) =>
-      TABLES.forEach((table) => VALUES.forEach((value, i) => tx.put(table, utf8(`${table}${i}`), value))),
-    )
-    await kv.close()
-    rmSync(join(dir, 'lock.mdb'))
-  },
-  check(dir, scope) {
-    const kv = openFile(dir)
-    scope.defer(() => kv.close())
-    const filled = reading(kv, (tx) =>
-      TABLES.filter((table) => tx.get(table, utf8(`${table}0`)) !== undefined),
-    )
-    assert.ok(filled.length >= 20, 'a later release may add tables, but must find these')
-    for (const table of filled)
-      reading(kv, (tx) =>
-        VALUES.forEach((value, i) => assertSame(tx.get(table, utf8(`${table}${i}`)), value)),
+/** Since the second name, each reference to a page has a tag. */
+const lmdb = ['lmdb', 'lmdb-tagged'].map((name) =>
+  files(name, {
+    rows: ['LMDB stores'],
+    isReproducible: false,
+    async write(dir) {
+      const kv = openFile(dir)
+      kv.write((tx) =>
+        TABLES.forEach((table) => VALUES.forEach((value, i) => tx.put(table, utf8(`${table}${i}`), value))),
       )
-  },
-})
+      await kv.close()
+      rmSync(join(dir, 'lock.mdb'))
+    },
+    check(dir, scope) {
+      const kv = openFile(dir)
+      scope.defer(() => kv.close())
+      const filled = reading(kv, (tx) =>
+        TABLES.filter((table) => tx.get(table, utf8(`${table}0`)) !== undefined),
+      )
+      assert.ok(filled.length >= 20, 'a later release may add tables, but must find these')
+      for (const table of filled)
+        reading(kv, (tx) =>
+          VALUES.forEach((value, i) => assertSame(tx.get(table, utf8(`${table}${i}`)), value)),
+        )
+    },
+  }),
+)
 
 const synced = rows(
   'synced',
@@ -446,7 +449,7 @@ export const STORE_FORMATS: Format[] = [
   {
     name: 'store',
     version: meta.SCHEMA,
-    samples: [chain, progress, sideChain, cleared, ...MARKERS, ...JOIN_POINTS, lmdb],
+    samples: [chain, progress, sideChain, cleared, ...MARKERS, ...JOIN_POINTS, ...lmdb],
   },
   {
     name: 'syncedState',

@@ -16,7 +16,7 @@ export interface Authority {
    *
    * @param days the validity period; -1 yields an expired certificate
    */
-  issue(name: string, days?: number): CertificateFiles
+  issue(name: string, days?: number, keyType?: 'ec' | 'rsa'): CertificateFiles
 }
 
 const KEY = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:prime256v1', '-nodes']
@@ -26,13 +26,14 @@ export function makeAuthority(dir: string, name: string): Authority {
   const [ca, caKey] = [fileOf('pem'), fileOf('key')]
   openssl('req', '-x509', ...KEY, '-keyout', caKey, '-out', ca, '-subj', `/CN=${name}`, '-days', '2')
   return {
-    issue(holder, days = 2) {
+    issue(holder, days = 2, keyType = 'ec') {
       const [cert, key, request] = ['pem', 'key', 'csr'].map((kind) => fileOf(`${holder}.${kind}`)) as [
         string,
         string,
         string,
       ]
-      openssl('req', ...KEY, '-keyout', key, '-out', request, '-subj', `/CN=${holder}`)
+      const newKey = keyType === 'ec' ? KEY : ['-newkey', 'rsa:2048', '-nodes']
+      openssl('req', ...newKey, '-keyout', key, '-out', request, '-subj', `/CN=${holder}`)
       const signing = ['-CA', ca, '-CAkey', caKey, '-CAcreateserial', '-days', String(days)]
       openssl('x509', '-req', '-in', request, '-out', cert, ...signing)
       return { cert, key, ca }

@@ -5,7 +5,7 @@
  * The row contains the RLP exactly as it is hashed. In the common case, a changed child keeps its length, so
  * the update overwrites 32 bytes and leaves the other children untouched.
  */
-import { assert } from '#lib/assert.ts'
+import { assertStored } from '#lib/assert.ts'
 import { shortLived } from '#lib/bytes.ts'
 import { type Branch, branchRlp, emptyBranch, isLeaf, type Reference, referenceIn } from './reference.ts'
 
@@ -58,14 +58,14 @@ export class BranchRow {
     }
     starts[VALUE] = at
     const rlpEnd = HEAD_BYTES + (((bytes[0] as number) << 8) | (bytes[1] as number))
-    assert(at + 1 === rlpEnd && bytes[at] === EMPTY, 'branch row must start with its RLP')
+    assertStored(at + 1 === rlpEnd && bytes[at] === EMPTY, 'branch row must start with its RLP')
     at = rlpEnd
     for (let i = 0; i < 16; i++) {
       starts[RESTS + i] = at
       if (this.has(i)) at += 1 + (bytes[at] as number)
     }
     starts[END] = at
-    assert(at === row.length, 'branch row length must match its references')
+    assertStored(at === row.length, 'branch row length must match its references')
     return this
   }
 

@@ -4,7 +4,7 @@
  * leaves, in the layout of `rows.ts`.
  */
 import { keccak256 } from '#wasm/keccak.ts'
-import { assert } from '#lib/assert.ts'
+import { assert, assertStored } from '#lib/assert.ts'
 import { equalBytes, fromHex } from '#lib/bytes.ts'
 import { EMPTY_TRIE_ROOT } from './trie-root.ts'
 import { nibbleAt, nibblesOf, setNibble, sharedNibbles } from './nibbles.ts'
@@ -106,7 +106,7 @@ function removeBelow(
 /** Reads and decodes the branch at the first `depth` nibbles of `path`. The branch must exist. */
 export function readBranch(rows: TrieReader, owner: Owner, path: Uint8Array, depth: number): Branch {
   const row = rows.get(branchKey(owner, path, depth))
-  assert(row !== undefined, 'referenced branch must have a row')
+  assertStored(row !== undefined, 'referenced branch must have a row')
   return decodeBranch(row)
 }
 
@@ -194,7 +194,7 @@ class Update {
     const path = this.#keyOf(from)
     const key = branchKey(this.#owner, path, at)
     const row = this.#rows.get(key)
-    assert(row !== undefined, 'referenced branch must have a row')
+    assertStored(row !== undefined, 'referenced branch must have a row')
     const branch = this.#branches.at(at).load(row)
     let nibbles = 0
     const before: (Reference | undefined)[] = []

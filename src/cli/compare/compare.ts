@@ -1,6 +1,7 @@
 /** `drover compare`: sends the same requests to a node and a gateway, and reports how their responses differ. */
 import { defineCommand } from '#cli/command.ts'
 import { compareOptions, runComparison } from '#compare/compare.ts'
+import { installCommittedWasm } from '#runtime/wasm.ts'
 import { renderSummary } from './report.ts'
 
 /** Nearly all of `ruleProbes`. */
@@ -28,6 +29,7 @@ export const compareCommand = defineCommand({
   ],
   options: compareOptions,
   async run({ values }) {
+    installCommittedWasm() // judging a refused simulation needs its hash functions
     const { summary, notes, ...run } = await runComparison(values)
     const { same, different, refused, known } = summary.total
     if (same + different + refused + known === 0) notes.push('No call could be compared.')

@@ -3,8 +3,10 @@
  * the gateway.
  */
 import { ANONYMOUS, API_KEY_PATTERN } from '#control/client/api-keys.ts'
-import type { HttpHead, HttpRequest } from '#io/net/http.ts'
+import { type HttpHead, type HttpRequest, offersUpgrade } from '#io/net/http.ts'
+import { Fault } from '#lib/fault.ts'
 import type { Caller } from '#link/requests.ts'
+import { isPost } from '#rpc/http.ts'
 import type { ForwardLists } from '#rpc/pass-through/table.ts'
 import type { Account } from '#gateway/rate-limit/token-bucket.ts'
 
@@ -15,7 +17,7 @@ export interface CallerIdentity {
   readonly address: string
   /** Undefined if the key is unknown, or if the gateway uses no API keys. */
   readonly account: Account | undefined
-  /** The request path without the API key. */
+  /** The request path without the API key and `--rpc-prefix`. */
   readonly path: string
 }
 
@@ -23,18 +25,32 @@ export interface CallerIdentity {
  * Finds the API key of a request. The path takes precedence, then `X-Api-Key`, then a bearer token, because a
  * proxy may use `Authorization` for its own login.
  */
-export function extractApiKey({ target, headers }: HttpHead): {
-  readonly key: string | undefined
-  readonly path: string
-} {
-  const path = pathOf(target)
+export function extractApiKey(
+  { headers }: HttpHead,
+  path: string,
+): { readonly key: string | undefined; readonly path: string } {
   const segment = path.slice(1, path.endsWith('/') ? -1 : undefined)
   if (API_KEY_PATTERN.test(segment)) return { key: segment, path: '/' }
   return { key: headers['x-api-key'] ?? /^bearer +(\S+)$/i.exec(headers['authorization'] ?? '')?.[1], path }
 }
 
-export function pathOf(target: string): string {
-  return target.includes('?') ? target.slice(0, target.indexOf('?')) : target
+/**
+ * Returns the path of a request. As in geth, a call may have any path that starts with `prefix`. Its path is then `/`,
+ * unless its last segment has the form of an API key and `hasKeys` is set.
+ */
+export function pathOf(head: HttpHead, prefix: string | undefined, hasKeys: boolean): string {
+  const { target } = head
+  const path = target.includes('?') ? target.slice(0, target.indexOf('?')) : target
+  if (prefix === undefined || !path.startsWith(prefix)) return path
+  if (path !== prefix && !isPost(head) && !offersUpgrade(head, 'websocket')) return path
+  const last = path.slice(prefix.length).split('/').findLast(Boolean) ?? ''
+  return hasKeys && API_KEY_PATTERN.test(last) ? `/${last}` : '/'
+}
+
+/** Checks `--rpc-prefix`. @throws Fault options/invalid */
+export function checkRpcPrefix({ rpcPrefix = '/' }: { readonly rpcPrefix?: string | undefined }): void {
+  if (!/^\/[^?#\s]*$/.test(rpcPrefix))
+    throw new Fault('options/invalid', '--rpc-prefix must be a path that starts with /, such as /rpc')
 }
 
 export function extractRequestId({ headers }: HttpHead): string | undefined {

@@ -12,7 +12,7 @@ import { openHarness, requestOf, rpc } from '#gateway/testing/harness.ts'
 import { Accounts, hashApiKey } from './accounts.ts'
 import { createAudit } from './audit.ts'
 import { parseCosts } from '#gateway/rate-limit/costs.ts'
-import { Guard } from './guard.ts'
+import { Guard, type GuardOptions } from './guard.ts'
 import { LimitAuthority, SharedLimits } from './shared-limits.ts'
 import { createGatewayMetrics } from '#gateway/metrics.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
@@ -36,6 +36,7 @@ async function rig(
   role: 'alone' | 'worker' = 'alone',
   origins = ['*'],
   denyMethods?: string[],
+  options: Partial<GuardOptions> = {},
 ) {
   const stage = await openHarness({
     denyMethods,
@@ -54,7 +55,7 @@ async function rig(
   const costs = parseCosts(['eth_call=7'])
   const audit = createAudit({ level: 'events', costs }, { clock, append: (line) => lines.push(line) })
   const guard = new Guard(
-    { costs, trustedProxies: ['10.0.0.1'], pages: 'public', origins: new OriginList(origins) },
+    { costs, trustedProxies: ['10.0.0.1'], pages: 'public', origins: new OriginList(origins), ...options },
     { accounts, sharedLimits, audit, clock, random: createPrng(1), metrics: gateway.metrics },
   )
   const socket = createTestSocket()
@@ -439,6 +440,43 @@ test("a key's origins replace the gateway's, over HTTP and WebSocket, and exclud
   edge.accounts.set(new Map([['shop', { ...shop, origins: [ours] }]]))
   assert.equal(edge.socket.closed[0]?.[0], 1008)
   assert.equal(edge.guard.origins.allows(theirs), false)
+})
+
+test('a path under the prefix is like /, and may end with a key', async () => {
+  for (const rpcPrefix of ['/eth', '/']) {
+    await using edge = await rig({}, 'alone', ['*'], undefined, { rpcPrefix })
+    const headers = { 'x-api-key': KEY }
+    for (const [target, more, expected] of [
+      ...['/', '/eth', '/eth/', '/eth/mainnet?a', '/ethereum'].map((path) => [path, headers, 200] as const),
+      ...[`/${KEY}`, `/eth/${KEY}`, `/eth/mainnet/${KEY}/`].map((path) => [path, {}, 200] as const),
+      ['/eth', {}, 401],
+      [`/eth/${OTHER_KEY}`, headers, 401],
+      ['/rpc', headers, rpcPrefix === '/' ? 200 : 404],
+    ] as const) {
+      const upgrade = { ...UPGRADE, target, headers: { ...UPGRADE.headers, ...more } }
+      assert.deepEqual(
+        [await edge.status(BALANCE, { target, headers: more }), await edge.status('', upgrade)],
+        [expected, expected === 200 ? 101 : expected],
+        target,
+      )
+    }
+    const get = (target: string) => edge.send('', { method: 'GET', target })
+    assert.deepEqual([(await get(rpcPrefix)).status, (await get('/live')).body], [200, 'live'])
+    assert.match((await get('/metrics')).body, /^\/metrics not found: .*--admin-port/)
+  }
+})
+
+test("a key without origins opens a WebSocket from the gateway's default ones", async () => {
+  const socketOrigins = new OriginList(['localhost'])
+  const headers = { origin: 'http://localhost:1' }
+  for (const [terms, expected] of [
+    [{}, 101],
+    [{ origins: ['app.example'] }, 403],
+  ] as [KeyPolicy, number][]) {
+    await using edge = await rig(terms, 'alone', [], undefined, { socketOrigins })
+    assert.equal(await edge.status('', { ...UPGRADE, headers: { ...UPGRADE.headers, ...headers } }), expected)
+    assert.equal(await edge.status(BALANCE, { headers }), 403)
+  }
 })
 
 test('the usage of a key counts calls, errors, forwarded calls and bytes, over HTTP and WebSocket', async () => {

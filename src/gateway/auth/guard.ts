@@ -23,7 +23,7 @@ import {
 import type { ServedWebSocket } from '#io/net/web-socket.ts'
 import type { Random } from '#io/random.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
-import { isPost, json, withHeader } from '#rpc/http.ts'
+import { isPost, json, notFound, withHeader } from '#rpc/http.ts'
 import type { Accounts } from './accounts.ts'
 import type { Audit, AuditedRequest } from './audit.ts'
 import {
@@ -57,11 +57,6 @@ import { errorText } from '#rpc/errors.ts'
 const UNMETERED_BODY_BYTES_MAX = 4_096
 /** Health checks are never delayed, because a load balancer may share its address with a flooding caller. */
 const HEALTH_PATHS: readonly string[] = ['/', '/live', '/ready']
-const NOT_FOUND = {
-  status: 404,
-  headers: { 'content-type': 'text/plain' },
-  body: 'not found: operator endpoints are served on --admin-port',
-}
 /** RFC 6455 §7.4.1. */
 const POLICY_VIOLATION = 1008
 const SOCKET_UNITS = 10
@@ -77,6 +72,9 @@ export interface GuardOptions {
   readonly trustedProxies: readonly string[]
   /** `--cors-origins`. */
   readonly origins: OriginList
+  /** The origins that may also open a WebSocket. */
+  readonly socketOrigins?: OriginList
+  readonly rpcPrefix?: string | undefined
   /** `public` hides the operator endpoints. */
   readonly pages: 'all' | 'public'
 }
@@ -127,6 +125,7 @@ export class Guard {
     const { origins } = options
     this.origins = {
       allowsAll: origins.allowsAll,
+      ofSockets: options.socketOrigins,
       allows: (origin) => origins.allows(origin) || deps.accounts?.origins.allows(origin) === true,
     }
     this.#tarpit = new Tarpit(deps.clock)
@@ -324,21 +323,25 @@ export class Guard {
 
   #serveEndpoint(
     request: HttpRequest,
-    { path, address }: CallerIdentity,
+    caller: CallerIdentity,
     inner: HttpHandler<HandlerResponse>,
   ): HandlerResponse | Promise<HandlerResponse> {
+    const { path, address } = caller
+    if (request.target === this.#options.rpcPrefix && !offersUpgrade(request, 'websocket'))
+      return inner(new AdmittedRequest(request, caller, undefined))
     if (HEALTH_PATHS.includes(path)) return inner(request)
     // A page learns why its request fails only if the preflight passes.
     const response =
-      this.#options.pages === 'all' || request.method === 'OPTIONS' ? inner(request) : NOT_FOUND
+      this.#options.pages === 'all' || request.method === 'OPTIONS' ? inner(request) : notFound(request)
     return this.#deps.accounts === undefined ? response : this.#tarpit.pass(address, response)
   }
 
   #callerOf(head: HttpHead): CallerIdentity {
     const { accounts } = this.#deps
     const address = this.#addressOf(head)
-    if (accounts === undefined) return { address, account: undefined, path: pathOf(head.target) }
-    const { key, path } = extractApiKey(head)
+    const given = pathOf(head, this.#options.rpcPrefix, accounts !== undefined)
+    if (accounts === undefined) return { address, account: undefined, path: given }
+    const { key, path } = extractApiKey(head, given)
     return {
       address,
       account: key === undefined ? accounts.findByAddress(address) : accounts.findByKey(key),
@@ -411,8 +414,11 @@ export class Guard {
     return checkRateLimit(units, account, { nowMs: clock.nowMs(), groupLimits })
   }
 
-  #checkOrigin({ headers }: HttpHead, account: Account): Rejection | undefined {
-    return checkOrigin(headers['origin'], account, this.#options.origins)
+  #checkOrigin(head: HttpHead, account: Account): Rejection | undefined {
+    const { origin } = head.headers
+    const { origins, socketOrigins } = this.#options
+    const isDefault = socketOrigins?.allows(origin) === true && offersUpgrade(head, 'websocket')
+    return checkOrigin(origin, account, isDefault ? socketOrigins : origins)
   }
 
   /** Counts a WebSocket in all processes before it opens, so that they cannot exceed the key's limit together. */

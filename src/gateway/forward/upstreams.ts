@@ -70,7 +70,10 @@ interface Deps {
  * send, or what cannot be limited.
  */
 function boundedParams(call: ForwardRequest): Pick<ForwardRequest, 'params' | 'mayStream'> | string {
-  const bound = boundOf(call, DEFAULT_SETTINGS.callGasMax)
+  const bound = boundOf(
+    { ...call, blockNumber: call.blockNumber ?? call.head?.head.number },
+    DEFAULT_SETTINGS.callGasMax,
+  )
   if (call.isTrusted || bound.kind === 'bounded') return call
   if (bound.kind === 'unbounded') return bound.what
   if (bound.of === 'block') return 'the struct logs of a whole block'

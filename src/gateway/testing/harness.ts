@@ -45,6 +45,7 @@ interface HarnessOptions {
   readonly maxLag?: GatewaySettings['maxLag']
   readonly isShort?: () => boolean
   readonly timeoutMs?: number
+  readonly bodyBytesMax?: number
   /** Puts the gateway into a group whose coordinator is another gateway. */
   readonly isInGroup?: boolean
   readonly failoverMs?: number
@@ -136,6 +137,7 @@ export async function openHarness(config: HarnessOptions) {
       id: 'test',
       secret: SECRET,
       ...LIMITS,
+      bodyBytesMax: config.bodyBytesMax ?? LIMITS.bodyBytesMax,
       requestTimeMaxMs: config.timeoutMs ?? LIMITS.requestTimeMaxMs,
       cacheBytes: config.cacheBytes ?? 0,
       maxLag: config.maxLag,

@@ -117,8 +117,6 @@ export function createForwarder(
     readonly profile?: () => ClientProfile | undefined
     readonly isProfileStale?: () => boolean
     readonly chain?: () => ChainView | undefined
-    /** Returns the node's head as of the last poll. */
-    readonly polledHead?: () => BlockRef | undefined
     readonly history?: HistoryCache
     /** Receives the node's own message. */
     readonly onTransactionRejected?: (message: string) => void
@@ -341,7 +339,11 @@ export function createForwarder(
     work.holdPermit(release)
     const spool = spoolFor(method, work.client, release)
     try {
-      const gated = gate.classify(method, list, { isTrusted: given.isTrusted === true, traceFormat })
+      const gated = gate.classify(method, list, {
+        ...given,
+        isTrusted: given.isTrusted === true,
+        traceFormat,
+      })
       const call = { ...given, ...gated, traceFormat, throttle, spool, isSent: false }
       const read = typeof finalized === 'number' ? history?.open({ ...call, finalized }) : undefined
       const response = await (history && read

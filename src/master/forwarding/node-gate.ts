@@ -13,12 +13,12 @@ import { toClientParams } from '#rpc/dialect/client-params.ts'
 import { CODE, RpcFailure } from '#rpc/errors.ts'
 import { METHODS } from '#rpc/method-table.ts'
 import { type Bound, boundOf, refusal, UNBOUNDED_CALLS, withStructLogLimit } from '#rpc/node-load/bounds.ts'
+import { weightOfSize } from '#rpc/node-load/forms.ts'
 import { nodeLimits } from '#rpc/node-load/limits.ts'
 import { timeoutMsOf, timeoutText, traceOptionsOf, withTraceOptions } from '#rpc/node-load/trace-options.ts'
 import { WEIGHTS, workloadOf } from '#rpc/node-load/workload.ts'
 import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
-import { objectsAt } from '#rpc/node-load/endpoint-limits.ts'
-import { CALL_PATHS } from '#rpc/pass-through/table.ts'
+import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { TraceFormat } from '#chain/trace-format.ts'
 import { ResponseSpool } from './response-spool.ts'
 
@@ -54,6 +54,8 @@ export interface GateDeps {
   readonly client: Pick<ExecutionClient, 'request'>
   /** The node's own gas cap, if it is known. 0 means none. */
   readonly gasCap?: () => number | undefined
+  /** Returns the node's head as of the last poll. */
+  readonly polledHead?: () => BlockRef | undefined
   readonly responseBytesMax?: number | undefined
   /** Changes when the node may have been replaced. */
   readonly connectionId?: () => number | undefined
@@ -71,12 +73,12 @@ export class NodeGate {
   /**
    * Classifies a call, and puts its parameters into the form that will be sent.
    *
-   * @throws RpcFailure if its timeout is invalid
+   * @throws RpcFailure if its timeout is invalid, or it has too many blobs
    */
   classify(
     method: string,
     given: readonly unknown[],
-    caller: Pick<GatedCall, 'isTrusted' | 'traceFormat'>,
+    caller: Pick<GatedCall, 'isTrusted' | 'traceFormat'> & { readonly blockNumber?: unknown },
   ): GatedCall {
     const { isTrusted, traceFormat } = caller
     const workload = workloadOf({ method, params: given })
@@ -91,13 +93,16 @@ export class NodeGate {
         { timeout, ...(isLong && !isTrusted && { reexec: undefined }) },
       )
     }
-    const bound = boundOf({ method, params }, this.#deps.gasCap?.() ?? DEFAULT_SETTINGS.callGasMax)
+    const blockNumber =
+      typeof caller.blockNumber === 'number' ? caller.blockNumber : this.#deps.polledHead?.()?.number
+    const bound = boundOf(
+      { method, params, blockNumber },
+      this.#deps.gasCap?.() ?? DEFAULT_SETTINGS.callGasMax,
+    )
     const weight =
       bound.kind === 'structLogs'
         ? STRUCT_LOGS_WEIGHT
-        : workload === 'simulation'
-          ? simulationWeight(params)
-          : WEIGHTS[workload]
+        : Math.max(WEIGHTS[workload], weightOfSize({ method, params }))
     return {
       method,
       params,
@@ -182,14 +187,6 @@ export class NodeGate {
       ? Math.max(1, Number(count))
       : FULL_BLOCK_TRANSACTIONS
   }
-}
-
-/**
- * Memory costs gas quadratically, but anew in each call. So the most that calls with a shared gas cap can return grows
- * with the square root of their number, and a long simulation runs alone.
- */
-function simulationWeight([simulation]: readonly unknown[]): number {
-  return Math.max(1, Math.ceil(Math.sqrt(objectsAt(simulation, CALL_PATHS.simulation).length / 2)))
 }
 
 /** Lists the struct logs of each transaction in the trace of a transaction, a call or a block. */

@@ -59,6 +59,13 @@ const edgeOptions = {
     group: 'JSON-RPC',
     help: 'How long requests may take to finish after --drain-delay. Those that still wait are answered with an error',
   },
+  rpcPrefix: {
+    flag: 'rpc-prefix',
+    type: 'text',
+    value: 'path',
+    group: 'JSON-RPC',
+    help: 'Also serve JSON-RPC, over HTTP and WebSocket, at every path that starts with this; / for all paths',
+  },
   adminPort: {
     flag: 'admin-port',
     type: 'integer',

@@ -4,7 +4,7 @@
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'
-import { assert } from '#lib/assert.ts'
+import { assertStored } from '#lib/assert.ts'
 import type { RoundTripView } from '#net/round-trip.ts'
 import type { Range } from '#store/base-state/entries.ts'
 import type { Snapshot } from '#store/snapshot.ts'
@@ -66,7 +66,7 @@ export function blockToRead(snapshot: Snapshot): Header {
   while (snapshot.isInGap(number)) number++
   if (number > snapshot.heads.head.number) throw notReady('a gap in the feed is being healed')
   const header = snapshot.header(number)
-  assert(header !== undefined, 'a store has the headers of all blocks whose state it can read')
+  assertStored(header !== undefined, 'a store has the headers of all blocks whose state it can read')
   return header
 }
 

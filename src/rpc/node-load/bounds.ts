@@ -10,6 +10,7 @@ import { withKind } from '#rpc/dialect/client-errors.ts'
 import { CODE, type RpcError } from '#rpc/errors.ts'
 import { needOf } from '#rpc/need.ts'
 import { type REPLICA_TRACERS, TRACER_OPTIONS, type Workload } from '#rpc/pass-through/table.ts'
+import { type ListedCall, unknownFormOf } from './forms.ts'
 import { nodeLimits } from './limits.ts'
 import { type TraceOptions, traceOptionsOf, withTraceOptions } from './trace-options.ts'
 import { type NodeCall, workloadOf } from './workload.ts'
@@ -51,8 +52,9 @@ const KEYS_BYTES_PER_GAS = 0.1
 /** The most gas with which a node lists the keys that a call reads. */
 export const KEYS_GAS_MAX = Math.floor(nodeLimits.nodeTraceBytesMax.value / KEYS_BYTES_PER_GAS) - 1
 
-type Check = (call: NodeCall & { readonly params: readonly unknown[] }, gasCap: number) => Bound
+type Check = (call: ListedCall, gasCap: number) => Bound
 
+/** These apply to a call whose form is known (forms.ts). */
 const CHECKS = {
   read: () => BOUNDED,
   call: () => BOUNDED,
@@ -87,13 +89,15 @@ const CHECKS = {
  * @param call with parameters from `toClientParams`, so that each field has one spelling
  * @param gasCap the node's, or 0 if it has none
  */
-export function boundOf({ method, params }: NodeCall, gasCap: number): Bound {
+export function boundOf(call: NodeCall & Pick<ListedCall, 'blockNumber'>, gasCap: number): Bound {
+  const { method, params, blockNumber } = call
   const list = params ?? []
   if (!Array.isArray(list)) return unbounded('a call with named parameters')
   // Without parameters there is nothing to execute, and the node has its own error for that.
-  return list.length === 0
-    ? BOUNDED
-    : CHECKS[workloadOf({ method, params })]({ method, params: list }, gasCap)
+  if (list.length === 0) return BOUNDED
+  const listed = { method, params: list, blockNumber }
+  const what = unknownFormOf(listed)
+  return what === undefined ? CHECKS[workloadOf(call)](listed, gasCap) : unbounded(what)
 }
 
 /** Returns the error for unbounded work. See {@link Bound} for `what`. */

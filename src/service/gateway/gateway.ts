@@ -7,6 +7,7 @@ import { openDirectory } from '#runtime/members.ts'
 import { followDirectory, publishTrends, warnOfOtherGateways } from '#service/gossip/gateway.ts'
 import { prepareJoin } from '#service/gossip/join.ts'
 import { checkForwardLists } from '#gateway/forward/policy.ts'
+import { checkRpcPrefix } from '#gateway/auth/caller.ts'
 import { parseCorsOrigins } from '#rpc/cors.ts'
 import { Fault } from '#lib/fault.ts'
 import { type MaxLag, MAX_LAG_FORMS, parseMaxLag } from '#gateway/group/freshness.ts'
@@ -43,6 +44,7 @@ export async function runGateway(
   checkMethodLists(values)
   checkProcesses(values)
   parseCorsOrigins(values)
+  checkRpcPrefix(values)
   const runtime = createRuntime(values.id, values)
   const { log, clock } = runtime
   checkGroupAddress(values)

@@ -1,4 +1,5 @@
 /** Opens a gateway's HTTP listeners: the public port, with access control, and the optional admin port. */
+import { hostname } from 'node:os'
 import type { ControlSettings } from '#service/control/open.ts'
 import type { Runtime } from '#runtime/runtime.ts'
 import { loadAddon } from '#runtime/wasm.ts'
@@ -11,7 +12,7 @@ import { parseCosts } from '#gateway/rate-limit/costs.ts'
 import { GroupLimits } from '#gateway/rate-limit/group-limits.ts'
 import { Guard } from '#gateway/auth/guard.ts'
 import type { Gateway } from '#gateway/gateway.ts'
-import { parseCorsOrigins } from '#rpc/cors.ts'
+import { parseCorsOrigins, socketOriginsOf } from '#rpc/cors.ts'
 import { json } from '#rpc/http.ts'
 import { type Access, openAccess } from './access.ts'
 import type { GatewayValues } from '#options/roles/gateway.ts'
@@ -70,7 +71,7 @@ function createGuard(
   access: Access,
   deps: Runtime & { readonly gateway: Gateway },
 ): Guard {
-  const { keys, adminPort, trustedProxies, audit: level } = values
+  const { keys, adminPort, trustedProxies, rpcPrefix, audit: level } = values
   const costs = parseCosts(values.costs, values.forwardMethods)
   const { accounts, sharedLimits, appendAudit: append } = access
   const audit = append && createAudit({ level, costs }, { clock: deps.clock, append })
@@ -80,8 +81,9 @@ function createGuard(
   const isShared = accounts !== undefined && (values as Partial<ControlSettings>).control !== undefined
   const groupLimits = isShared ? new GroupLimits(gatewayIdOf(values), deps.clock) : undefined
   if (groupLimits !== undefined) shareLimits(groupLimits)
+  const socketOrigins = socketOriginsOf(values.corsOrigins, hostname())
   return new Guard(
-    { costs, trustedProxies, pages, origins: parseCorsOrigins(values) },
+    { costs, trustedProxies, pages, rpcPrefix, origins: parseCorsOrigins(values), socketOrigins },
     { ...deps, metrics, accounts, sharedLimits, groupLimits, audit },
   )
 }

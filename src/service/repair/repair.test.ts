@@ -1,6 +1,14 @@
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
-import fs, { existsSync, mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
+import fs, {
+  existsSync,
+  globSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import { constants, tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -10,14 +18,16 @@ import { noopMeter } from '#sim/world/meter.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { Runtime } from '#runtime/runtime.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
+import { Trials } from '#io/storage/page-cache.ts'
 import { silent } from '#io/logger.ts'
 import { reading, type Table, TABLES } from '#io/storage/key-value.ts'
+import { assertStored } from '#lib/assert.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { openScope } from '#lib/scope.ts'
 import { SHORTEST_WINDOW } from '#replica/sync/follow/state-history.ts'
 import { checkStore } from '#service/replica/check.ts'
-import { u32 } from '#store/codec/bytes.ts'
-import { dataFile, META_PAGES, PAGE_BYTES } from '#store/lmdb/data-file.ts'
+import { ByteReader, u32 } from '#store/codec/bytes.ts'
+import { dataFile, META_PAGES, PAGE_BYTES, readAt, readLastCommit, withFile } from '#store/lmdb/data-file.ts'
 import {
   finishRepair,
   markDamaged,
@@ -27,6 +37,7 @@ import {
   setAsideFiles,
   setAsideIfDamaged,
 } from '#store/lmdb/set-aside.ts'
+import { pageCache } from '#store/lmdb/page-loader.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { openRefillable, openWatched } from './open-refillable.ts'
 import { startRepair, storesIn } from './repair.ts'
@@ -73,6 +84,110 @@ test('scanStore finds and marks damage in every table', async (t) => {
     flipBit(path, table)
     await scan()
   }
+})
+
+test('the scrub finds each lost write of a page that is in use', async (t) => {
+  const path = newDirectory(t)
+  /** Rewrites a tree of three levels, and values that have pages of their own. Each round moves the same pages. */
+  const rewrite = async (round: number, durable: boolean): Promise<Buffer> => {
+    const kv = openRefillable({ path, mode: 'writer', durable, mapBytes: 16 << 20 })
+    kv.write((tx) => {
+      for (let i = 0; i < 120; i++)
+        tx.put('logs', new Uint8Array(480).fill(i), new Uint8Array(i % 20 === 0 ? 2_900 : 10).fill(round))
+    })
+    await kv.close()
+    return withFile(dataFile(path), 'r', (file) => readAt(file, 0, readLastCommit(path, file).usedBytes))
+  }
+  const isFound = async (image: Buffer): Promise<boolean> => {
+    writeFileSync(dataFile(path), image, { flag: 'r+' })
+    rmSync(join(path, 'damaged'), { force: true })
+    const scan = () => scanStoreAt({ path, mode: 'reader', durable: true })
+    await scrub(path, scan, async () => {}).catch(() => {})
+    return isMarked(path)
+  }
+  for (const durable of [true, false]) {
+    const images: Buffer[] = []
+    for (let round = 0; round < 7; round++) images.push(await rewrite(round, durable))
+    const [before, after] = images.slice(-2) as [Buffer, Buffer]
+    let lost = 0
+    for (let at = 2 * PAGE_BYTES; at < before.length; at += PAGE_BYTES) {
+      const old = before.subarray(at, at + PAGE_BYTES)
+      const withPage = (page: Buffer) =>
+        Buffer.concat([after.subarray(0, at), page, after.subarray(at + PAGE_BYTES)])
+      const isWritten = !old.equals(after.subarray(at, at + PAGE_BYTES))
+      if (!isWritten || !(await isFound(withPage(Buffer.alloc(PAGE_BYTES))))) continue
+      assert.ok(await isFound(withPage(old)), `page ${at / PAGE_BYTES}`)
+      lost++
+    }
+    assert.ok(lost > 20, `only ${lost} writes were lost`)
+    assert.equal(await isFound(after), false)
+  }
+})
+
+test('a failed assertion about rows marks the store that was read, unless a bug or a guess explains it', async (t) => {
+  const [path, other] = [await fill(newDirectory(t)), await fill(newDirectory(t))]
+  const readRow = async (then: () => void): Promise<void> => {
+    const stores = [other, path].map((each) => openRefillable({ path: each, ...WRITER }))
+    const open = stores.map((kv) => kv.read())
+    try {
+      for (const tx of open) tx.get('logs', KEY)
+      then()
+    } finally {
+      for (const tx of open) tx.release()
+      for (const kv of stores) await kv.close()
+    }
+  }
+  const fail = (): void => assertStored(false, 'a row must be stored')
+  const BUG = { name: 'AssertionFailed' }
+
+  await assert.rejects(
+    readRow(() => pageCache.run(Object.assign(new Trials(), { misses: 1 }), fail)),
+    BUG,
+  )
+  assert.throws(fail, BUG)
+  assert.deepEqual([path, other].map(isMarked), [false, false])
+
+  await assert.rejects(readRow(fail), { code: 'store/damaged', message: /a row must be stored/ })
+  assert.deepEqual([path, other].map(isMarked), [true, false])
+
+  await assert.rejects(readRow(fail), BUG)
+  finishRepair(path)
+  await assert.rejects(readRow(fail), BUG)
+  await assert.rejects(
+    readRow(() => new ByteReader(new Uint8Array()).u8()),
+    { code: 'store/damaged' },
+  )
+})
+
+/** The assertions that mention a store or a row, but that code can break by passing a wrong argument. */
+const PRECONDITIONS = [
+  'a block whose state can be read has its header',
+  'a new base snapshot must not be older than the swept rows',
+  'a segment must be selected before rows are moved',
+  'a storage trie is stored under the hash of its address',
+  'a stored block is complete',
+  'a stored integer must fit in 32 unsigned bits',
+  'a stored value must not exceed VALUE_BYTES_MAX',
+  'backfilled blocks must be stored without gaps',
+  'every block from the base to the head has its header',
+  'rows must be written in an open write transaction',
+  'the changes of one block to one branch must fit in a row',
+  'the sync marker must exist before values are stored',
+  'trie history must be keyed before rows are moved',
+]
+
+test('every other assertion about stored rows counts as damage', () => {
+  const cwd = join(import.meta.dirname, '../..')
+  const plain = globSync('{store,replica,chain/trie}/**/*.ts', {
+    cwd,
+    exclude: ['**/*.test.ts', '**/testing/**'],
+  })
+    .flatMap((file) => [
+      ...readFileSync(join(cwd, file), 'utf8').matchAll(/\bassert\([^;]*?(['"])([^\n]+)\1,?\s*\)\n/g),
+    ])
+    .map(([, , invariant = '']) => invariant)
+    .filter((invariant) => /\b(stored|rows?|headers?)\b/.test(invariant))
+  assert.deepEqual([...new Set(plain)].sort(), PRECONDITIONS)
 })
 
 test('scrub continues an interrupted pass, and starts over without a valid cursor', async (t) => {

@@ -9,7 +9,7 @@
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { keccak256 } from '#wasm/keccak.ts'
-import { assert } from '#lib/assert.ts'
+import { assert, assertStored } from '#lib/assert.ts'
 import { compareBytes, equalBytes } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { type KeyValue, reading, type ReadTx, type WriteTx } from '#io/storage/key-value.ts'
@@ -170,6 +170,6 @@ export function decodeRange({ packs, to }: PackedRange, from: Uint8Array): Range
 function packAt(tx: ReadTx, number: number): Uint8Array {
   putU32(packKey, 0, number)
   const bytes = tx.get(PACKS, packKey)
-  assert(bytes !== undefined, 'every indexed pack must be stored')
+  assertStored(bytes !== undefined, 'every indexed pack must be stored')
   return bytes
 }

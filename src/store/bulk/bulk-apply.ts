@@ -14,7 +14,7 @@
  */
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { updateHashedState } from '#chain/trie/state-trie.ts'
-import { assert } from '#lib/assert.ts'
+import { assert, assertStored } from '#lib/assert.ts'
 import { equalBytes, fromHex, release, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Compressor } from '#io/compress.ts'
@@ -239,7 +239,7 @@ export function dropAboveHead(kv: KeyValue, compress: Compressor): void {
   for (; last > heads.head.number; last--)
     kv.write((tx) => {
       const [header, receipts] = [readHeader(tx, last), readStoredReceipts(tx, last, { compress })]
-      assert(
+      assertStored(
         header !== undefined && receipts !== undefined,
         'the header and receipts of a block must be stored together',
       )

@@ -2,7 +2,7 @@
  * Binary encoding primitives of the store: big-endian integers, and byte strings with a four-byte length
  * prefix.
  */
-import { assert } from '#lib/assert.ts'
+import { assert, assertStored } from '#lib/assert.ts'
 
 /** Encodes an unsigned 32-bit integer, such as a block number or index, as four big-endian bytes. */
 export function u32(value: number): Uint8Array {
@@ -24,7 +24,7 @@ export function putU32(out: Uint8Array, at: number, value: number): void {
 
 /** Reads a big-endian unsigned 32-bit integer at offset `at`. */
 export function getU32(bytes: Uint8Array, at: number): number {
-  assert(at + 4 <= bytes.length, 'a row must not be shorter than its layout')
+  assertStored(at + 4 <= bytes.length, 'a row must not be shorter than its layout')
   return (
     (((bytes[at] as number) << 24) |
       ((bytes[at + 1] as number) << 16) |
@@ -105,7 +105,7 @@ export class ByteReader {
   }
 
   u8(): number {
-    assert(!this.ended, 'a row must not be shorter than its layout')
+    assertStored(!this.ended, 'a row must not be shorter than its layout')
     return this.#bytes[this.#at++] as number
   }
 
@@ -122,7 +122,7 @@ export class ByteReader {
   raw(length: number): Uint8Array {
     const from = this.#at
     this.#at += length
-    assert(this.#at <= this.#bytes.length, 'a row must not be shorter than its layout')
+    assertStored(this.#at <= this.#bytes.length, 'a row must not be shorter than its layout')
     return this.#bytes.subarray(from, this.#at)
   }
 

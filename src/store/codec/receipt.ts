@@ -6,7 +6,7 @@
  */
 import type { Address } from '#chain/block/block-ref.ts'
 import type { Log, Receipt } from '#chain/transaction/receipt.ts'
-import { assert } from '#lib/assert.ts'
+import { assertStored } from '#lib/assert.ts'
 import { shortLived } from '#lib/bytes.ts'
 import { ByteReader, ByteWriter, getU32, putU32 } from './bytes.ts'
 
@@ -100,7 +100,7 @@ export function decodeReceipts(bytes: Uint8Array): ReceiptRow[] {
   const from = new ByteReader(bytes)
   const rows: ReceiptRow[] = []
   for (let left = from.u32(); left > 0; left--) rows.push(readRow(from))
-  assert(from.ended, 'a receipts row must have no trailing bytes')
+  assertStored(from.ended, 'a receipts row must have no trailing bytes')
   return rows
 }
 
@@ -134,7 +134,7 @@ function writeOutcome(out: ByteWriter, outcome: Receipt['outcome']): void {
 function readOutcome(from: ByteReader): Receipt['outcome'] {
   const kind = from.u8()
   if (kind === STATE_ROOT) return { stateRoot: from.raw(32) }
-  assert(kind === 0 || kind === 1, 'a receipt outcome must be a status or a state root')
+  assertStored(kind === 0 || kind === 1, 'a receipt outcome must be a status or a state root')
   return { status: kind }
 }
 

@@ -6,7 +6,7 @@
  * order, stored in `meta`: `length 1 ‖ value after ‖ length 1 ‖ value before ‖ length 1 ‖ preimage`. Only a
  * partial-state store fills in the values before, and only a store with the full state the preimages of slots.
  */
-import { assert } from '#lib/assert.ts'
+import { assertStored } from '#lib/assert.ts'
 import { concatBytes, utf8 } from '#lib/bytes.ts'
 import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { getU32, u32 } from '#store/codec/bytes.ts'
@@ -185,7 +185,7 @@ function readRows(
   const out = new Uint8Array(length)
   for (let part = 0, at = 0; at < length; part++) {
     const row = tx.get(table, partKey(prefix, part))
-    assert(row !== undefined, 'all rows of a diff layer must be stored')
+    assertStored(row !== undefined, 'all rows of a diff layer must be stored')
     out.set(row.subarray(0, length - at), at)
     at += row.length
   }

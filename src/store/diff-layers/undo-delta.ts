@@ -5,7 +5,7 @@
 import { wordKey } from '#chain/codec/map-key.ts'
 import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
 import { ACCOUNT_BYTES } from '#chain/state-view.ts'
-import { assert } from '#lib/assert.ts'
+import { assertStored } from '#lib/assert.ts'
 import type { WriteTx } from '#io/storage/key-value.ts'
 import { newestRun } from '#store/history/segments.ts'
 import { isNoRow, unmarkCleared } from '#store/cleared-storage.ts'
@@ -44,7 +44,7 @@ export function undoDelta(
   status.diffLayers = { ...status.diffLayers, undone: (status.diffLayers.undone + 1) >>> 0 }
   const entries = readChanges(tx, number)
   const { keys, cleared, preimages } = changedKeys(entries)
-  assert(keys.length === restored.length, 'every listed change must have a history entry')
+  assertStored(keys.length === restored.length, 'every listed change must have a history entry')
   removeParts(tx, 'changes', u32(number))
   unmarkCleared(tx, status, cleared)
   // A delta lists no slots of a cleared account.
@@ -116,7 +116,7 @@ function valuesBefore(restored: readonly Restored[]): ValuesBefore {
 
 function readCode(tx: WriteTx, hash: Uint8Array): Delta['codes'][number] {
   const code = getParts(tx, 'code', hash)
-  assert(code !== undefined, 'code referenced by a change list must be stored')
+  assertStored(code !== undefined, 'code referenced by a change list must be stored')
   return { hash, code }
 }
 

@@ -4,7 +4,7 @@
  * be decoded on its own.
  */
 import type { DeltaPreimages } from '#chain/delta/delta.ts'
-import { assert } from '#lib/assert.ts'
+import { assertStored } from '#lib/assert.ts'
 import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { u32 } from '#store/codec/bytes.ts'
 import { PART_BYTES, partKey } from '#store/parts.ts'
@@ -134,7 +134,7 @@ function entriesOf(row: Uint8Array): Uint8Array[] {
   const entries: Uint8Array[] = []
   for (let at = 0; at < row.length; ) {
     const length = ENTRY_BYTES[row[at] as number]
-    assert(
+    assertStored(
       length !== undefined && at + length <= row.length,
       'a changes row must contain only complete entries',
     )

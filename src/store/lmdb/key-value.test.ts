@@ -4,8 +4,10 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync }
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
+import { reading } from '#io/storage/key-value.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
+import { createPrng } from '#lib/prng.ts'
 import { PAGE_BYTES } from './data-file.ts'
 import { openLmdb } from './key-value.ts'
 import { lmdb } from './load.ts'
@@ -275,4 +277,46 @@ test('a reader sets no timer, and pins no pages once it is released', async (t) 
   assert.doesNotMatch(other.readerList(), / \d+$/m, 'no reader has a transaction id')
   await other.close()
   await kv.close()
+})
+
+test('references to pages stay valid while a deep tree splits, merges and is cleared', async (t) => {
+  for (const durable of [true, false]) {
+    const kv = openLmdb({
+      path: join(directory, `deep-${durable}`),
+      mode: 'writer',
+      durable,
+      mapBytes: 256 << 20,
+    })
+    t.after(() => kv.close())
+    const [random, expected] = [createPrng(1), new Map<number, number>()]
+    // Long keys of several lengths give few children to a branch page, and make it split when a key is replaced.
+    const keyOf = (id: number) =>
+      Buffer.from(
+        String(id)
+          .padStart(4, '0')
+          .padEnd(40 + ((id * 97) % 440), 'x'),
+      )
+    for (let round = 0; round < 60; round++) {
+      kv.write((tx) => {
+        for (let i = random.pick([1, 30, 2_000]); i > 0; i--) {
+          const [id, length] = [random.between(0, 2_999), random.pick([1, 300, 2_900])]
+          if (random.chance(round % 20 < 10 ? 0.9 : 0.02)) {
+            tx.put('logs', keyOf(id), new Uint8Array(length))
+            expected.set(id, length)
+          } else assert.equal(tx.remove('logs', keyOf(id)), expected.delete(id))
+        }
+      })
+      if (round % 25 === 24) {
+        kv.clear('logs')
+        kv.sync() // the last checkpoint keeps its pages from being reused
+        expected.clear()
+      }
+      const found = new Map<number, number>()
+      reading(kv, (tx) => {
+        for (let row = tx.seek('logs', Uint8Array.of(0)); row; row = tx.next('logs'))
+          found.set(Number.parseInt(Buffer.from(row.key).toString(), 10), row.value.length)
+      })
+      assert.deepEqual(found, expected, `round ${round}`)
+    }
+  }
 })

@@ -25,6 +25,7 @@ import {
 } from './data-file.ts'
 import { Buffers, Instructions, type NativeTable } from './native.ts'
 import { createFloorCheck, diskLow, openReserve } from './reserve.ts'
+import { repairReason } from './set-aside.ts'
 import { type Context, Transaction, type Tables } from './transaction.ts'
 import { isPatched, lmdb } from './load.ts'
 import { pageCache } from './page-loader.ts'
@@ -261,7 +262,9 @@ function environmentOf(root: RootDatabase): Environment {
 /** Returns a fault if any thread has met a damaged page. The errors that follow from one have various codes. */
 function findDamage(root: RootDatabase, path: string): Fault | undefined {
   const page = environmentOf(root).info().damagedPage
-  return page === undefined ? undefined : damaged(path, `page ${page} does not match its checksum`)
+  return page === undefined
+    ? undefined
+    : damaged(path, `page ${page} does not match its checksum, or is outdated`)
 }
 
 function keyValue(options: LmdbOptions, { root, tables, usedBytesMax, unlock }: Opened): LmdbKeyValue {
@@ -271,7 +274,16 @@ function keyValue(options: LmdbOptions, { root, tables, usedBytesMax, unlock }: 
   const fail = (cause: unknown): never => {
     throw reported(options, findDamage(root, path) ?? cause)
   }
-  const context = { tables, buffers: new Buffers(tables.meta), fail }
+  const reportMismatch = (invariant: string): void => {
+    const fault = damaged(path, `assertion failed: ${invariant}`)
+    // If a new store fails in the same way, that is a bug, and another rebuild would not help.
+    const isRepeated = (['refilling', 'repaired'] as const).some(
+      (stage) => repairReason(path, stage) === fault.message,
+    )
+    // A trial that has missed a page runs on guesses.
+    if (!isRepeated && !pageCache.hasMissed) fail(fault)
+  }
+  const context = { tables, buffers: new Buffers(tables.meta), fail, reportMismatch }
   const read = (): ReadTx => {
     try {
       return bindReader(root, context)

@@ -15,7 +15,7 @@ export const storeLimits = {
     over: 'they pause too, until space is freed',
   },
   mapBytesMax: {
-    // A file on ext4 must be smaller than 16 TiB, and a replica maps up to three stores into 128 TiB.
+    // A file on ext4 must be smaller than 16 TiB, as must one of our LMDB, and a replica maps up to three stores into 128 TiB.
     value: 15 * 2 ** 40,
     unit: 'bytes',
     what: "size of a store's memory map without `--map-size`, which is otherwise twice that of its disk",

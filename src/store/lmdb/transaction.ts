@@ -2,7 +2,7 @@
  * An LMDB transaction over all tables: either a reader's snapshot, or the writer's transaction, which sees
  * its own writes.
  */
-import { assert } from '#lib/assert.ts'
+import { assert, lastRead } from '#lib/assert.ts'
 import { KEY_BYTES_MAX, type Row, type Table, VALUE_BYTES_MAX, type WriteTx } from '#io/storage/key-value.ts'
 import {
   type Buffers,
@@ -33,9 +33,12 @@ export interface Context {
   readonly buffers: Buffers
   /** Throws the fault that an error of lmdb stands for. */
   fail(cause: unknown): never
+  /** Throws `store/damaged` for a failed `assertStored`, unless the cause lies elsewhere. */
+  reportMismatch(invariant: string): void
 }
 
 export class Transaction implements WriteTx {
+  readonly reportMismatch: Context['reportMismatch']
   readonly #tables: Tables
   readonly #buffers: Buffers
   readonly #fail: Context['fail']
@@ -53,7 +56,12 @@ export class Transaction implements WriteTx {
 
   /** @param address address of a reader's transaction; 0 for the writer's
    *  @param instructions present only in a write transaction */
-  constructor({ tables, buffers, fail }: Context, address: number, instructions?: Instructions) {
+  constructor(
+    { tables, buffers, fail, reportMismatch }: Context,
+    address: number,
+    instructions?: Instructions,
+  ) {
+    this.reportMismatch = reportMismatch
     this.#tables = tables
     this.#buffers = buffers
     this.#fail = fail
@@ -89,6 +97,7 @@ export class Transaction implements WriteTx {
     assert(this.#open, 'a transaction must not be used after it has ended')
     const cursor = this.#positioned.has(table) ? this.#cursors.get(table) : undefined
     if (cursor === undefined) return undefined
+    lastRead.store = this
     beginReadOf(table, SCAN_READ_AHEAD)
     return this.#trackCursor(table, native.iterate(cursor.address))
   }
@@ -121,6 +130,7 @@ export class Transaction implements WriteTx {
   end(): void {
     assert(this.#open, 'a transaction must end only once')
     this.#open = false
+    if (lastRead.store === this) lastRead.store = undefined
     for (const cursor of this.#cursors.values()) cursor.close()
     for (const cursor of this.#backwards.values()) cursor.close()
   }
@@ -137,6 +147,7 @@ export class Transaction implements WriteTx {
     checkKey(key)
     assert(this.#open, 'a transaction must not be used after it has ended')
     this.#buffers.setKey(key)
+    lastRead.store = this
   }
 
   #cursor(cursors: Map<Table, Cursor>, table: Table): Cursor {

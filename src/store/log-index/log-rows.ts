@@ -4,7 +4,7 @@
  * being decoded.
  */
 import type { Log } from '#chain/transaction/receipt.ts'
-import { assert } from '#lib/assert.ts'
+import { assertStored } from '#lib/assert.ts'
 import { copyOf, release } from '#lib/bytes.ts'
 import type { ReadTx, Row } from '#io/storage/key-value.ts'
 import { getU32, putU32, u32 } from '#store/codec/bytes.ts'
@@ -44,10 +44,10 @@ export class LogRow implements StoredLog {
       this.#append(part)
       if (part.length < PART_BYTES) break
       const more = tx.next('logs')
-      assert(more !== undefined, 'all parts of a log must be stored')
+      assertStored(more !== undefined, 'all parts of a log must be stored')
       part = more.value
     }
-    assert(this.dataAt <= this.dataTo, 'a log row must not be shorter than its layout')
+    assertStored(this.dataAt <= this.dataTo, 'a log row must not be shorter than its layout')
   }
 
   /** Releases the buffer if it is oversized. Call this after the log has been read. */
@@ -126,7 +126,7 @@ function seekLog(tx: Seeks, number: number, logIndex: number): Row {
   putU32(key, 0, number)
   putU32(key, 4, logIndex)
   const row = tx.seek('logs', key)
-  assert(row !== undefined && getU32(row.key, 4) === logIndex, 'an indexed log must be stored')
+  assertStored(row !== undefined && getU32(row.key, 4) === logIndex, 'an indexed log must be stored')
   return row
 }
 
@@ -134,7 +134,7 @@ function seekLog(tx: Seeks, number: number, logIndex: number): Row {
 function nextLog(tx: Seeks, logIndex: number): Row {
   for (;;) {
     const row = tx.next('logs')
-    assert(row !== undefined && getU32(row.key, 4) <= logIndex, 'an indexed log must be stored')
+    assertStored(row !== undefined && getU32(row.key, 4) <= logIndex, 'an indexed log must be stored')
     if (getU32(row.key, 4) === logIndex) return row
   }
 }

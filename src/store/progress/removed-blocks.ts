@@ -7,7 +7,7 @@
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'
-import { assert } from '#lib/assert.ts'
+import { assertStored } from '#lib/assert.ts'
 import { concatBytes, equalBytes, fromHex, fromUtf8, utf8 } from '#lib/bytes.ts'
 
 export const REMOVED_SECONDS_MAX = 86_400
@@ -76,7 +76,7 @@ export function pruneRemoved(writer: Writer, nowSeconds: number): void {
     if (ends === undefined) return
     const { first, next } = ends
     const oldest = read<Entry>(writer, entryKey(first))
-    assert(oldest !== undefined, 'the queue of removed blocks must have no gaps')
+    assertStored(oldest !== undefined, 'the queue of removed blocks must have no gaps')
     if (next - first <= REMOVED_BLOCKS_MAX && nowSeconds - oldest.timestamp <= REMOVED_SECONDS_MAX) return
     writer.removeSide(frameKey(oldest.hash))
     writer.removeSide(entryKey(first))

@@ -11,7 +11,7 @@
  * group. They follow the offsets, and so can read this layout too.
  */
 import { type Block, type Frame, LEVELS, SOURCES } from '#chain/block/frame.ts'
-import { assert } from '#lib/assert.ts'
+import { assertStored } from '#lib/assert.ts'
 import { concatBytes, copyOf } from '#lib/bytes.ts'
 import type { Compressor } from '#io/compress.ts'
 import type { ReadTx } from '#io/storage/key-value.ts'
@@ -211,7 +211,10 @@ function decodeProvenance(bytes: Uint8Array): Provenance {
   const senders = from.u8() === 1 ? 'claimed' : 'recovered'
   const source = SOURCES[from.u8()]
   const level = LEVELS[from.u8()]
-  assert(source !== undefined && level !== undefined, 'a stored block must have a known source and level')
+  assertStored(
+    source !== undefined && level !== undefined,
+    'a stored block must have a known source and level',
+  )
   return { senders, source, level, deltaHash: from.raw(32) }
 }
 
@@ -223,6 +226,6 @@ export function pack(raw: Uint8Array, compress?: Compressor): Uint8Array {
 
 export function unpack(packed: Uint8Array, compress: Compressor): Uint8Array {
   const codec = CODECS[packed[0] as number]
-  assert(codec !== undefined, 'a packed row must have a known codec')
+  assertStored(codec !== undefined, 'a packed row must have a known codec')
   return compress.decompress(codec, packed.subarray(PACK_PREFIX_BYTES), getU32(packed, 1))
 }

@@ -6,7 +6,7 @@
  *   row          = kind 1 ‖ table 1 ‖ key length 2 ‖ value length 2 ‖ key ‖ value
  *   latest value = key ‖ value length 1 ‖ value
  */
-import { assert } from '#lib/assert.ts'
+import { assert, assertStored } from '#lib/assert.ts'
 import { TABLES, type Table, type WriteTx } from '#io/storage/key-value.ts'
 import { addLocation, type BlockSink } from './chain-rows.ts'
 
@@ -83,11 +83,11 @@ export function writePacked(tx: WriteTx, packed: Uint8Array): void {
   for (let at = 0; at < packed.length; ) {
     const kind = KINDS[packed[at] as number]
     const table = TABLES[packed[at + 1] as number]
-    assert(kind !== undefined && table !== undefined, 'a packed row must have a known kind and table')
+    assertStored(kind !== undefined && table !== undefined, 'a packed row must have a known kind and table')
     const keyFrom = at + HEAD_BYTES
     const keyTo = keyFrom + u16(packed, at + 2)
     at = keyTo + u16(packed, at + 4)
-    assert(at <= packed.length, 'packed rows must not be truncated')
+    assertStored(at <= packed.length, 'packed rows must not be truncated')
     const key = packed.subarray(keyFrom, keyTo)
     const value = packed.subarray(keyTo, at)
     if (kind === 'append') tx.append(table, key, value)

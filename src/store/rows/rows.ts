@@ -4,7 +4,7 @@
  * is prefixed with a tag.
  */
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#chain/state-view.ts'
-import { assert } from '#lib/assert.ts'
+import { assertStored } from '#lib/assert.ts'
 import { concatBytes, copyOf, fromHex } from '#lib/bytes.ts'
 
 /**
@@ -72,7 +72,10 @@ function isEmptyCode(hashes: Uint8Array, at: number): boolean {
 
 /** Writes the {@link ACCOUNT_BYTES} of a stored account to `out`. */
 export function decodeAccount(row: Uint8Array, out: Uint8Array): void {
-  assert(row.length > 0 && row.length <= ACCOUNT_VALUE_BYTES_MAX, 'a stored account must have a valid length')
+  assertStored(
+    row.length > 0 && row.length <= ACCOUNT_VALUE_BYTES_MAX,
+    'a stored account must have a valid length',
+  )
   const flags = row[0] as number
   const nonceEnd = 1 + (flags & 15)
   const codeEnd = nonceEnd + (flags & CONTRACT ? 32 : 0)

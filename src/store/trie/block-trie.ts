@@ -9,7 +9,7 @@ import { emptyBranch } from '#chain/trie/reference.ts'
 import { ACCOUNTS, isRootKey, positionOf, type TrieReader, type TrieRows } from '#chain/trie/rows.ts'
 import { updateStateTrie } from '#chain/trie/state-trie.ts'
 import { trieRootOf } from '#chain/trie/update.ts'
-import { assert } from '#lib/assert.ts'
+import { assertStored } from '#lib/assert.ts'
 import type { Prefetcher } from '#lib/prefetcher.ts'
 import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { historyKey, keyedTo, type Widening } from '#store/history/segments.ts'
@@ -63,7 +63,10 @@ export function stateRootOf(tx: Pick<ReadTx, 'get'>): Uint8Array {
 /** Restores the trie from before block `number`, the head, and removes the block's changes. */
 export function undoInTrie(tx: WriteTx, number: number): void {
   for (let row = firstChangeSetRow(tx, number); row?.block === number; row = changeSetRowAfter(tx, row.key)) {
-    assert(row.kind === INLINE, 'the trie changes of an unfinalized block must not have moved to trieHistory')
+    assertStored(
+      row.kind === INLINE,
+      'the trie changes of an unfinalized block must not have moved to trieHistory',
+    )
     for (const entry of row.entries) restoreEntry(tx, entry)
     tx.remove('trieChanges', row.key)
   }

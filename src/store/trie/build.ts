@@ -14,7 +14,7 @@ import { ACCOUNTS, accountOfRow, rootKey, storageOwner } from '#chain/trie/rows.
 import { updateHashedState } from '#chain/trie/state-trie.ts'
 import { BranchRows } from '#chain/trie/update.ts'
 import { keccak256 } from '#wasm/keccak.ts'
-import { assert } from '#lib/assert.ts'
+import { assert, assertStored } from '#lib/assert.ts'
 import { compareBytes, equalBytes } from '#lib/bytes.ts'
 import { type KeyValue, reading, type Row, type WriteTx } from '#io/storage/key-value.ts'
 import { BaseLayers, type BaseSources } from '#store/base-state/base-layers.ts'
@@ -325,7 +325,7 @@ function openBase(tx: WriteTx, status: Status, sources: BaseSources): BaseLayers
   }
   const first = () => {
     const hash = hashAt(chainFrom - 1)
-    assert(hash !== undefined, 'the header of the start block must be stored')
+    assertStored(hash !== undefined, 'the header of the start block must be stored')
     return { number: chainFrom - 1, hash }
   }
   const chain = {

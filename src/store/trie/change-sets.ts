@@ -12,7 +12,7 @@
  * The rows here then only list the moved references, so that these can be pruned.
  */
 import { type Reference, referenceBytes } from '#chain/trie/reference.ts'
-import { assert } from '#lib/assert.ts'
+import { assert, assertStored } from '#lib/assert.ts'
 import { compareBytes, concatBytes } from '#lib/bytes.ts'
 import { type ReadTx, type Row, VALUE_BYTES_MAX, type WriteTx } from '#io/storage/key-value.ts'
 import { getU32, u32 } from '#store/codec/bytes.ts'
@@ -190,7 +190,7 @@ function readEntry(bytes: Uint8Array, start: number, kind: number): { entry: Ent
     if (existed & (1 << nibble)) at += referenceBytes(bytes, at)
     before.push(at === from ? undefined : bytes.slice(from, at))
   }
-  assert(at <= bytes.length, 'a trieChanges row must contain only complete entries')
+  assertStored(at <= bytes.length, 'a trieChanges row must contain only complete entries')
   return { entry: { key: bytes.slice(start + 1, keyEnd), nibbles, before }, end: at }
 }
 
@@ -217,7 +217,7 @@ function copied(row: Row | undefined): ChangeSetRow | undefined {
 
 export function readChangeSetRow(value: Uint8Array): Pick<ChangeSetRow, 'kind' | 'entries'> {
   const kind = value[0] as number
-  assert(kind === INLINE || kind === KEYED, 'a trieChanges row must be inline or keyed')
+  assertStored(kind === INLINE || kind === KEYED, 'a trieChanges row must be inline or keyed')
   const entries: Entry[] = []
   for (let at = 1; at < value.length; ) {
     const { entry, end } = readEntry(value, at, kind)

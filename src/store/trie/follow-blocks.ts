@@ -8,7 +8,7 @@ import { type Frame, refOf } from '#chain/block/frame.ts'
 import { rootKey, storageOwner } from '#chain/trie/rows.ts'
 import { updateHashedState, updateStateTrie } from '#chain/trie/state-trie.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
-import { assert } from '#lib/assert.ts'
+import { assertStored } from '#lib/assert.ts'
 import type { Delta } from '#chain/delta/delta.ts'
 import { equalBytes, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
@@ -147,7 +147,7 @@ export function compareRoot(
   { heads: { head } }: Status,
 ): { readonly kind: 'verified' | 'mismatch'; readonly from: number } {
   const expected = readHeader(tx, head.number)?.stateRoot
-  assert(expected !== undefined, 'the header of the head must be stored')
+  assertStored(expected !== undefined, 'the header of the head must be stored')
   // anvil's block 0 always has the root of the empty state. Its block 1 has a correct root.
   const isPlaceholder = toHex(expected) === EMPTY_TRIE_ROOT && !readHasPartialState(tx)
   return {

@@ -10,7 +10,7 @@ import { emptyBranch, type Reference } from '#chain/trie/reference.ts'
 import { ACCOUNTS, isRootKey, positionOf, storageOwner, type TrieReader } from '#chain/trie/rows.ts'
 import { trieRootOf } from '#chain/trie/update.ts'
 import { keccak256 } from '#wasm/keccak.ts'
-import { assert } from '#lib/assert.ts'
+import { assertStored } from '#lib/assert.ts'
 import { toHex } from '#lib/bytes.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
 import type { ReadTx } from '#io/storage/key-value.ts'
@@ -123,6 +123,6 @@ function referencesAt(
  */
 function keyedBefore(tx: Reads, position: Uint8Array, block: number): Uint8Array {
   const before = tx.get('trieHistory', historyKey(position, block, KEYED_LEVEL))
-  assert(before !== undefined, 'a moved reference must have a row in trieHistory')
+  assertStored(before !== undefined, 'a moved reference must have a row in trieHistory')
   return before.slice()
 }

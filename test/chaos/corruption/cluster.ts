@@ -31,7 +31,7 @@ import { type JsonRpcResponse, result } from '#test/support/json-rpc.ts'
 import { postText } from '#test/support/post-text.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { keccak256 } from '#wasm/keccak.ts'
-import { damageFile, FAULTS } from './damage-file.ts'
+import { damageFile, FAULTS, restoreOldPage } from './damage-file.ts'
 
 const FAST = ['--sync-duty-cycle', '100', '--compute-threads', '0']
 /** Longer than the scrub's pause between two passes. */
@@ -46,7 +46,9 @@ interface Trial {
   readonly setup: Setup
   readonly folder: string
   readonly isStopped: boolean
-  damage(file: string, random: Prng, rig: AttachedRig): unknown
+  /** Set if `damage` needs the file as it was three blocks earlier. */
+  readonly looksBack?: true
+  damage(file: string, random: Prng, rig: AttachedRig, earlier: Buffer): unknown
 }
 
 function drawn(setup: Setup, folder: string, count: number): Trial[] {
@@ -83,6 +85,15 @@ function aimed(
   return { name: `flipped bit in ${what}`, setup: 'copy', folder, isStopped: true, damage }
 }
 
+const LOST_WRITE: Trial = {
+  name: 'old page in store, stopped',
+  setup: 'copy',
+  folder: 'store',
+  isStopped: true,
+  looksBack: true,
+  damage: (file, random, _, earlier) => restoreOldPage(file, earlier, random, contentOf(file)),
+}
+
 const lastRow = (table: Table) => (tx: ReadTx) => tx.seekBefore(table, LAST_KEY)?.value
 const packOf = (tx: ReadTx, ...keys: Hex[]) =>
   tx.get('storage', u32(packNumber(tx, concatBytes(...keys.map((key) => keccak256(fromHex(key))))) ?? -1))
@@ -104,8 +115,9 @@ const TRIALS: readonly Trial[] = [
   ...drawn('snapshot', 'store', 1),
   ...drawn('master', 'local-store/store', 2),
   ...drawn('master', 'local-store/synced-state', 3),
+  ...Array<Trial>(4).fill(LOST_WRITE),
 ]
-const QUICK = [0, 3, 8, 22, 27]
+const QUICK = [0, 3, 8, 22, 27, 32]
 
 /** Runs all trials, a few with `--quick`, or those whose numbers `--seed` lists. */
 export async function runClusterFaults({ quick, flags, log }: ChaosOptions): Promise<ChaosReport> {
@@ -186,7 +198,7 @@ class Cluster {
     return () => (stop.abort(), loop)
   }
 
-  async run({ setup, folder, isStopped, damage }: Trial, random: Prng): Promise<void> {
+  async run({ setup, folder, isStopped, looksBack, damage }: Trial, random: Prng): Promise<void> {
     const victim = (this.#victim = await this.#prepare(setup))
     const directory = join(victim.dataPath, folder)
     const isObject = folder.startsWith('snapshot/')
@@ -201,13 +213,14 @@ class Cluster {
         .filter((one) => one !== file)
         .map(identityOf)
     const [others, identity] = [othersNow(), identityOf(file)]
+    const earlier = looksBack ? await this.#outdatedCopy(victim, file) : Buffer.of()
     this.#damagedAt = (await result(this.#others.gateway.url, 'eth_blockNumber', [])) as Hex
     if (isStopped) await victim.process.stop()
     // A fault in a free page is harmless, so another one is drawn.
     const drawFault = async (): Promise<void> => {
       for (let draws = 0; identityOf(file) === identity && (await isIntact()); draws++) {
         assert.ok(draws < 200, 'the damage must be detectable')
-        await damage(file, random, this.#rig)
+        await damage(file, random, this.#rig, earlier)
       }
     }
     await drawFault()
@@ -239,6 +252,21 @@ class Cluster {
     assert.deepEqual(othersNow(), others, 'healthy stores must be kept')
     if (hasPeer) await this.#verify(peer ?? (await startPeer()))
     this.counts.healedFiles++
+  }
+
+  /** Copies a store between two runs, the second of which reuses the pages that the first has freed. */
+  async #outdatedCopy({ url, process }: PoolMember, file: string): Promise<Buffer> {
+    const waitForBlocks = async (): Promise<void> => {
+      const from = Number(await result(this.#others.gateway.url, 'eth_blockNumber', []))
+      const hasMoved = async () => Number(await result(url, 'eth_blockNumber', [])) >= from + 3
+      await waitFor('three blocks', HEAL_MS, async () => (await hasMoved()) || sleep(250))
+    }
+    await waitForBlocks()
+    await process.stop()
+    const copy = contentOf(file)
+    await process.start()
+    await waitForBlocks()
+    return copy
   }
 
   async #prepare(setup: Setup): Promise<PoolMember> {

@@ -1,9 +1,29 @@
 /** The faults of a bad disk. They change a file in place, so a process that has it open or mapped sees them too. */
 import { closeSync, ftruncateSync, openSync, readFileSync, writeSync } from 'node:fs'
 import type { Prng } from '#lib/prng.ts'
+import { withFile } from '#store/lmdb/data-file.ts'
 
 export const FAULTS = ['flipped bit', 'zeroed page', 'truncated file'] as const
 const PAGE_BYTES = 4_096
+
+/**
+ * Imitates a lost write: puts back a drawn page of an earlier copy of the file, and returns its offset. It spares a
+ * store's two meta pages, whose loss only takes the store back to an earlier commit.
+ */
+export function restoreOldPage(
+  path: string,
+  earlier: Buffer,
+  random: Prng,
+  bytes: Buffer = readFileSync(path),
+): number {
+  const pageAt = (from: Buffer, at: number): Buffer => from.subarray(at, at + PAGE_BYTES)
+  const changed: number[] = []
+  for (let at = 2 * PAGE_BYTES; at < earlier.length; at += PAGE_BYTES)
+    if (!pageAt(earlier, at).equals(pageAt(bytes, at))) changed.push(at)
+  const at = random.pick(changed)
+  withFile(path, 'r+', (file) => writeSync(file, pageAt(earlier, at), 0, PAGE_BYTES, at))
+  return at
+}
 
 /** Damages a drawn page that holds data, and returns the offset. A quarter of the draws hit the first two or the last. */
 export function damageFile(

@@ -53,6 +53,8 @@ import type { GroupHead } from '#gateway/head/leases/messages.ts'
 export interface Fixture {
   /** If the files may be the only copy, every error must name the damage with this code. */
   readonly code?: string
+  /** Names an earlier copy of the file. If it is set, the fault is a lost write. */
+  readonly earlier?: string
   /** Writes the files into an empty directory. */
   create(dir: string): unknown
   /** Opens the files, and returns the reads. One that reports a file as unusable must throw. */
@@ -384,6 +386,20 @@ const store = (end: 'closed' | 'power cut'): Fixture => ({
 })
 const [closedStore, cutStore] = [store('closed'), store('power cut')]
 
+/** Its last commits reuse the pages of earlier ones. */
+const rewrittenStore: Fixture = {
+  earlier: 'earlier.mdb',
+  open: closedStore.open,
+  async create(dir) {
+    for (const round of range(6)) {
+      if (round === 5) cpSync(dataFile(dir), join(dir, 'earlier.mdb'))
+      const kv = openLmdb({ path: dir, mode: 'writer', durable: true, mapBytes: 16 << 20 })
+      writeRound(kv, round % 2)
+      await kv.close()
+    }
+  },
+}
+
 /** Seeds take these in turn. Damage to a `dispensable` file, while nothing has it open, must not even cause an error. */
 export const KINDS: readonly (readonly [
   name: string,
@@ -415,4 +431,5 @@ export const KINDS: readonly (readonly [
   // Stores hold nearly all data, so they get more turns.
   ...range(4).map(() => ['LMDB store', closedStore, 'data.mdb'] as const),
   ...range(3).map(() => ['LMDB store with a checkpoint', cutStore, 'data.mdb'] as const),
+  ...range(4).map(() => ['LMDB store with a lost write', rewrittenStore, 'data.mdb'] as const),
 ]

@@ -3,13 +3,13 @@
  * and compares every read with that of an intact copy.
  */
 import assert from 'node:assert/strict'
-import { cpSync, existsSync, globSync, mkdirSync, rmSync, writeSync } from 'node:fs'
+import { cpSync, existsSync, globSync, mkdirSync, readFileSync, rmSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import { createPrng } from '#lib/prng.ts'
 import { openScope } from '#lib/scope.ts'
-import { damageFile, FAULTS } from './damage-file.ts'
+import { damageFile, FAULTS, restoreOldPage } from './damage-file.ts'
 import { type Fixture, KINDS } from './kinds.ts'
 
 export type Outcome = 'right' | 'with errors' | 'wrong'
@@ -36,11 +36,17 @@ for (let seed = Number(from); seed < Number(to); seed++) {
   intact.set(fixture, expected)
 
   const [random, dir] = [createPrng(seed), await copyOf(fixture, `seed-${seed}`)]
-  const [type, file] = [random.pick(FAULTS), random.pick(globSync(pattern, { cwd: dir }).sort())]
+  const [type, file] = [
+    fixture.earlier ? ('old page' as const) : random.pick(FAULTS),
+    random.pick(globSync(pattern, { cwd: dir }).sort()),
+  ]
   const isOpen = !dispensable && random.chance(0.4)
   let fault = ''
   const damage = (): void => {
-    const at = damageFile(join(dir, file), type, random)
+    const at =
+      type === 'old page'
+        ? restoreOldPage(join(dir, file), readFileSync(join(dir, `${fixture.earlier}`)), random)
+        : damageFile(join(dir, file), type, random)
     fault = `seed ${seed}, ${kind}: ${type} at byte ${at} of ${file}${isOpen ? ' while open' : ''}`
     print({ kind, fault })
   }

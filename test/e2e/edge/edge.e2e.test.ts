@@ -8,6 +8,7 @@ import { once } from 'node:events'
 import { copyFileSync, readFileSync, writeFileSync } from 'node:fs'
 import { request as plainRequest } from 'node:http'
 import { request } from 'node:https'
+import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
@@ -239,6 +240,26 @@ test('an edge gateway in front of partial replicas', {
     },
   )
 
+  await t.test("--rpc-prefix serves its paths, and WebSockets have geth's default origins", async () => {
+    const { http } = await start('gateway', '--replicas', link('r1'), '--rpc-prefix', '/eth')
+    await waitFor('a replica', WAIT_MS, () => result(`${http}/eth/mainnet`, 'eth_blockNumber'))
+    const missing = await post(`${http}/rpc?key=1`, rpc('eth_chainId'))
+    assert.match(`${missing.status} ${await missing.text()}`, /^404 \/rpc not found: .*--rpc-prefix/)
+    for (const [path, origin, expected] of [
+      ['/eth/ws', `http://localhost:${new URL(http).port}`, /open/],
+      ['/', 'http://localhost', /open/],
+      ['/', `http://${hostname()}:3000`, /open/],
+      ['/', 'https://localhost', /403/],
+      ['/', 'http://localhost.example', /403/],
+      ['/', http, /403/],
+      ['/ws', undefined, /404/],
+    ] as const) {
+      const socket = new WebSocket(http + path, { origin })
+      const outcome = await once(socket, 'open').then(() => (socket.close(), 'open'), String)
+      assert.match(outcome, expected, `${path} from ${origin}`)
+    }
+  })
+
   await t.test('--cors-origins applies to each kind of response, and to WebSockets', async () =>
     checkOrigins((await start('gateway', '--replicas', link('r1'), '--cors-origins', ORIGIN)).http),
   )
@@ -328,7 +349,7 @@ test('an edge gateway in front of partial replicas', {
 async function checkOrigins(url: string): Promise<void> {
   const session = connectHttp2(url)
   const tooLarge = { 'content-length': '999999999' }
-  for (const origin of [ORIGIN, 'https://other.example']) {
+  for (const origin of [ORIGIN, 'https://other.example', 'http://localhost']) {
     for (const [method, path, more] of [
       ['POST', '/', {}],
       ['POST', '/', tooLarge],

@@ -160,6 +160,10 @@ function contextOf({ cert, key, ticketKeys }: ServerCertificate): SecureContext 
     cert,
     key,
     ticketKeys: ticketKeys && Buffer.from(ticketKeys),
+    // These are the suites of TLS 1.2. All those of TLS 1.3 have forward secrecy and AEAD.
+    ciphers: 'ECDHE+AESGCM:ECDHE+CHACHA20',
+    honorCipherOrder: true,
+    minVersion: 'TLSv1.2',
     secureOptions: constants.SSL_OP_NO_RENEGOTIATION,
   })
 }

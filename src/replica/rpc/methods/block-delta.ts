@@ -6,7 +6,7 @@ import type { Address } from '#chain/block/block-ref.ts'
 import { row } from '#chain/delta/delta-builder.ts'
 import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
 import { keccak256 } from '#wasm/keccak.ts'
-import { assert } from '#lib/assert.ts'
+import { assertStored } from '#lib/assert.ts'
 import { bigintFrom, fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import type { Steps } from '#lib/steps.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
@@ -98,7 +98,7 @@ export function* selectKeys(
       })
   }
   if (preimages !== undefined)
-    assert(
+    assertStored(
       preimages.addresses.length === ADDRESS_BYTES * accounts && preimages.slotKeys.length === 32 * slots,
       'each key of a block must have one preimage',
     )

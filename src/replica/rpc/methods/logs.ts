@@ -5,7 +5,7 @@
  * turn is on the RPC thread, and a compute thread continues from there.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
-import { assert } from '#lib/assert.ts'
+import { assertStored } from '#lib/assert.ts'
 import { failed } from '#rpc/errors.ts'
 import { checkAlternatives, logFilter, type LogFilter, matches, mayMatch } from '#rpc/decode/filter.ts'
 import { encodedJson, JSON_TEXT, type JsonBytes, ownJsonBytes } from '#rpc/encode/json-bytes.ts'
@@ -322,13 +322,13 @@ function createLogWriter(
   const write = (number: number, log: StoredLog): void => {
     if (block?.number !== number) {
       block = snapshot.logContext(number)
-      assert(block !== undefined, 'the block of a log is stored')
+      assertStored(block !== undefined, 'the block of a log is stored')
       shared = createLogContext(block)
       start = { at: out.length + (count > 0 ? JSON_TEXT.comma.length : 0), count }
     }
     const { transactionIndex, logIndex } = log
     const transactionHash = block.transactionHash(transactionIndex)
-    assert(transactionHash !== undefined, 'the transaction of a log is stored')
+    assertStored(transactionHash !== undefined, 'the transaction of a log is stored')
     if (count > 0) out.put(JSON_TEXT.comma)
     writeRawLog(out, shared, log, { transactionHash, transactionIndex, logIndex })
   }

@@ -17,7 +17,7 @@ import {
   unknownCursor,
 } from '#rpc/subscriptions/resume/cursor.ts'
 import { utf8 } from '#lib/bytes.ts'
-import { assert } from '#lib/assert.ts'
+import { assertStored } from '#lib/assert.ts'
 import type { EncodedResult } from '#rpc/response.ts'
 import { checkAlternatives, type LogFilter, logFilter, matches } from '#rpc/decode/filter.ts'
 import { invalidArgument } from '#rpc/decode/geth-hex.ts'
@@ -216,7 +216,7 @@ function writeSegments(
       if ((number === segment.from && logIndex <= afterIndex) || !matches(filter, log)) return true
       if (block?.number !== number) [block, shared] = [snapshot.logContext(number), undefined]
       const transactionHash = block?.transactionHash(transactionIndex)
-      assert(block !== undefined && transactionHash !== undefined, 'the transaction of a log is stored')
+      assertStored(block !== undefined && transactionHash !== undefined, 'the transaction of a log is stored')
       if (count++ > 0) out.text(',')
       shared ??= createLogContext(block)
       writeRawLog(out, shared, log, {

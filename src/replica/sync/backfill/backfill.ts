@@ -11,7 +11,7 @@
  * that hash is held against a source. Any other just ends the round.
  */
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
-import { assert } from '#lib/assert.ts'
+import { assertStored } from '#lib/assert.ts'
 import { Backoff } from '#lib/backoff.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
@@ -394,7 +394,7 @@ function findMissing(
     const counts = { oldest, isOldestWithoutRules, left, gap, copied: Math.max(0, base + 1 - oldest) }
     if (left === 0) return counts
     const hash = snapshot.hashAt(oldest - 1)
-    assert(hash !== undefined, 'a store has the headers of its start block and its oldest block')
+    assertStored(hash !== undefined, 'a store has the headers of its start block and its oldest block')
     return { ...counts, next: { number: oldest - 1, hash } }
   })
 }

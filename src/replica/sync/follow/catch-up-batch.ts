@@ -7,7 +7,7 @@ import type { Part } from '#chain/part.ts'
 import { trimFrame } from '#store/rows/trim-frame.ts'
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { isProven } from '#chain/block/frame.ts'
-import { assert } from '#lib/assert.ts'
+import { assert, assertStored } from '#lib/assert.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Memory } from '#io/memory.ts'
 import type { FeedEffect, CompleteFrame } from '#feed/fork-choice/effects.ts'
@@ -203,11 +203,11 @@ export class CatchUpBatch {
 
   #bytesOf(hash: BlockHash): Uint8Array {
     const { sideChain } = this.#start
-    const snapshot = this.#deps.store.snapshot()
-    const bytes = sideChain.frame(hash, snapshot)
-    snapshot.release()
-    assert(bytes !== undefined, 'every complete frame is kept until it is applied or dropped')
-    return bytes
+    return inSnapshot(this.#deps.store, (snapshot) => {
+      const bytes = sideChain.frame(hash, snapshot)
+      assertStored(bytes !== undefined, 'every complete frame is kept until it is applied or dropped')
+      return bytes
+    })
   }
 
   #giveUp(block: BlockRef): false {

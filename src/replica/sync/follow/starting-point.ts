@@ -9,7 +9,7 @@ import { type GenesisBlock, type GenesisSource, loadGenesis } from '#chain/fork/
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
 import { Lookup } from '#chain/state-view.ts'
 import { keccak256 } from '#wasm/keccak.ts'
-import { assert } from '#lib/assert.ts'
+import { assert, assertStored } from '#lib/assert.ts'
 import { toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
@@ -226,7 +226,7 @@ export function isAheadOfFeed(store: Store, log: RecordLog): Promise<boolean> {
 
 function restore(snapshot: Snapshot): StartingPoint {
   const stored = snapshot.machine()
-  assert(stored !== undefined, 'an initialised store has fork-choice state')
+  assertStored(stored !== undefined, 'an initialised store has fork-choice state')
   const { decidedAt, machine: bytes } = decodeFeedProgress(stored)
   const plan = readPlan(snapshot)
   const machine = restoreFeedMachine(bytes, canonicalOf(snapshot, plan))

@@ -5,7 +5,7 @@
  */
 import type { Header } from '#chain/header/header.ts'
 import { isPlausibleBlockTime, medianGapMs } from '#chain/header/timestamps.ts'
-import { assert } from '#lib/assert.ts'
+import { assertStored } from '#lib/assert.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Compressor } from '#io/compress.ts'
 import type { Horizon } from '#lib/options.ts'
@@ -165,6 +165,6 @@ function blockSecondsBetween(older: Header | undefined, newer: Header | undefine
 
 function secondsOf(snapshot: Reads, number: number): number {
   const header = snapshot.header(number)
-  assert(header !== undefined, 'blocks from historyFrom to the head are stored')
+  assertStored(header !== undefined, 'blocks from historyFrom to the head are stored')
   return header.timestamp
 }

@@ -8,7 +8,7 @@
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { keccak256 } from '#wasm/keccak.ts'
-import { assert } from '#lib/assert.ts'
+import { assert, assertStored } from '#lib/assert.ts'
 import { concatBytes, fromHex, fromUtf8, utf8 } from '#lib/bytes.ts'
 import { invalidateRemoved } from '#store/progress/removed-blocks.ts'
 
@@ -49,7 +49,7 @@ export class SideChainStore {
     for (const [producer, stored] of unfinished) {
       const parts = Array.from({ length: stored }, (_, index) => {
         const bytes = reader.side(partKey(producer, index))
-        assert(bytes !== undefined, 'the parts that fork choice has seen are stored with its state')
+        assertStored(bytes !== undefined, 'the parts that fork choice has seen are stored with its state')
         return Uint8Array.from(bytes)
       })
       this.#unfinished.set(producer, { parts, stored })

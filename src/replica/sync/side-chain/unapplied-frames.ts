@@ -5,7 +5,7 @@
  */
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import type { Frame } from '#chain/block/frame.ts'
-import { assert } from '#lib/assert.ts'
+import { assertStored } from '#lib/assert.ts'
 import type { Compressor } from '#io/compress.ts'
 import type { Logger } from '#io/logger.ts'
 import type { CompleteFrame } from '#feed/fork-choice/effects.ts'
@@ -78,7 +78,7 @@ export class UnappliedFrames {
     const decoded = this.decoded(block)
     if (decoded !== undefined) return decoded
     const bytes = this.#sideChain.frame(block.hash, stored)
-    assert(bytes !== undefined, 'every complete frame is kept until it is applied or dropped')
+    assertStored(bytes !== undefined, 'every complete frame is kept until it is applied or dropped')
     return decodeFrame(bytes, this.#deps.compress)
   }
 
