@@ -349,6 +349,16 @@ function formPairs(): (readonly [known: ReturnType<typeof rpc>, unknown: ReturnT
       512,
     ),
     pair((n) => simulation({ blockOverrides: { withdrawals: Array(n).fill(withdrawal) } }), 1_024, 1_025),
+    pair(
+      (n) =>
+        simulation(
+          ...[5, n].map((count) => ({
+            calls: [{ to: RECIPIENT, blobVersionedHashes: Array(count).fill(word(1)) }],
+          })),
+        ),
+      4,
+      5,
+    ),
     pair((name) => simulation({ [name]: [] }), 'calls', 'laterField'),
     pair(
       (name) => rpc('eth_simulateV1', [{ blockStateCalls: [{}], [name]: true }]),

@@ -28,6 +28,18 @@ const WORSE = { 'two behind': at(103), 'on a sibling': at(105, 105), 'far behind
 const rejecting = (message: string) => () => ({ error: { code: -32000, message } })
 const accepting: StubHandler = (_, params) => ({ result: transactionHash(params) })
 const hanging: StubHandler = () => new Promise(() => {})
+const withIndexFrom = (tx: number) =>
+  ({
+    version: '',
+    source: '',
+    sideChains: 'kept',
+    oldest: { blocks: 0, receipts: 0, tx },
+    oldestReceipts: 0,
+  }) as const
+const account =
+  (nonce: string, balance: string): StubHandler =>
+  (method) => ({ result: method === 'eth_getBalance' ? balance : nonce })
+const RICH = account('0x3', `0x${'f'.repeat(20)}`)
 
 async function open(masters: StubHandler[], respond: StubHandler = () => undefined) {
   const stage = await openHarness({ replicas: [{ respond, chainFrom: 50 }], masters, timeoutMs: 30_000 })
@@ -63,25 +75,73 @@ for (const [name, status] of Object.entries(WORSE))
     })
 
 test('a node with a short index does not deny a transaction that a node which is down may have', async () => {
-  const profile = (tx: number) =>
-    ({
-      version: '',
-      source: '',
-      sideChains: 'kept',
-      oldest: { blocks: 0, receipts: 0, tx },
-      oldestReceipts: 0,
-    }) as const
   for (const [oldest, status] of [
     [0, 503],
     [85, 200],
   ] as const) {
     await using stage = await open([() => ({ result: null }), hanging])
-    await stage.report(0, { profile: profile(90) })
-    await stage.report(1, { profile: profile(oldest) })
+    await stage.report(0, { profile: withIndexFrom(90) })
+    await stage.report(1, { profile: withIndexFrom(oldest) })
     await stage.masters[1]?.port.close()
     for (const method of ['eth_getTransactionReceipt', 'drover_transactionStatus', 'debug_traceTransaction'])
       assert.equal((await stage.post(rpc(method, [block(1).hash]))).status, status, method)
   }
+})
+
+test('eth_capabilities leaves out a node that stays behind', async () => {
+  await using stage = await open([hanging, hanging], () => undefined)
+  const profile = (state: number) =>
+    ({ version: '', source: '', sideChains: 'kept', oldest: { state } }) as const
+  await stage.report(0, { ...at(40), profile: profile(0) })
+  await stage.replicas[0]?.port.close()
+  await stage.report(1, { profile: profile(30) })
+  assert.equal((await stage.post(rpc('eth_capabilities'))).json.result.state.oldestBlock, '0x1e')
+})
+
+const RECEIPT = rpc('eth_getTransactionReceipt', [block(1).hash])
+
+test('a node that has stopped early in its sync is not needed for a denial', async () => {
+  for (const state of ['unreachable', 'silent'] as const) {
+    await using stage = await open([() => ({ result: null }), hanging])
+    await stage.report(0, { profile: withIndexFrom(45) })
+    await stage.report(1, { ...at(40), state, profile: withIndexFrom(0) })
+    const { json, ms } = await stage.post(RECEIPT)
+    assert.deepEqual([json.result, ms < 1_000], [null, true], state)
+  }
+})
+
+test('a better node that trails each head is waited for, even if it never has the newest', async () => {
+  for (const [call, worse] of [
+    [RECEIPT, { result: null }],
+    [rpc('eth_getAccount', [`0x${'11'.repeat(20)}`, 'latest']), UNSUPPORTED],
+  ] as const) {
+    let wanted = Infinity
+    const trailing: StubHandler = () =>
+      (stage.masters[1]?.client.number ?? 0) < wanted ? { retry: 'left' } : { result: { blockNumber: '0x1' } }
+    await using stage: Awaited<ReturnType<typeof open>> = await open([() => worse, trailing])
+    const grow = async (number: number): Promise<void> => {
+      await stage.report(0, { number, profile: withIndexFrom(90) }, 0)
+      await stage.report(1, { number: number - 1, profile: withIndexFrom(0) }, 0)
+      await stage.grow()
+    }
+    for (let number = 106; number <= 110; number++) await grow(number).then(() => stage.clock.advance(200))
+    await grow((wanted = 111))
+    const response = stage.begin(call)
+    await stage.clock.advance(200)
+    await grow(112)
+    await stage.clock.advance(1_000)
+    assert.deepEqual((await response).json.result, { blockNumber: '0x1' }, call.method)
+  }
+})
+
+test('a call at the head waits for the only node while it passes through a shorter branch', async () => {
+  await using stage = await open([() => ({ result: '0x1' })])
+  await stage.clock.advance(6_000)
+  await stage.report(0, { number: 104 }, 1)
+  const response = stage.begin(rpc('erigon_blockNumber'))
+  await stage.clock.advance(100)
+  await stage.report(0, { number: 105 })
+  assert.equal((await response).json.result, '0x1')
 })
 
 const wallets = Array.from({ length: 8 }, (_, i) => new Wallet(`sender ${i}`))
@@ -134,6 +194,26 @@ test("the next node decides after a second's silence, and the others get a trans
   assert.equal((await response).json.result, transactionHash([RAW]))
 })
 
+test('a batch waits only once for a slow deciding node', async () => {
+  const slow: StubHandler = (...call) => stage.clock.sleep(1_500).then(() => accepting(...call))
+  await using stage: Awaited<ReturnType<typeof open>> = await open(ranked(slow, accepting))
+  const [wallet = assert.fail()] = wallets
+  const raws = await Promise.all([3, 4, 5, 6].map((nonce) => wallet.sign({ to: wallet.address, nonce })))
+  const { json, ms } = await stage.post(raws.map((raw) => rpc(SEND, [raw])))
+  assert.deepEqual([json.filter(({ result }: { result?: string }) => result).length, ms < 1_500], [4, true])
+})
+
+test('a node that is behind does not get a transaction that has been rejected while its sender was checked', async () => {
+  const late: StubHandler = () =>
+    stage.clock.sleep(1_050).then(rejecting('replacement transaction underpriced'))
+  const replica: StubHandler = (...call) => stage.clock.sleep(200).then(() => RICH(...call))
+  await using stage: Awaited<ReturnType<typeof open>> = await open([late, accepting], replica)
+  await stage.report(1, at(103))
+  assert.match((await stage.post(rpc(SEND, [RAW]))).json.error.message, /^replacement/)
+  await stage.clock.advance(1_000)
+  assert.deepEqual(stage.masters[1]?.received, [])
+})
+
 test('a deciding node that has just fallen behind is waited for, but only for half a second', async () => {
   for (const [catchesUpMs, expected] of [
     [300, 'nonce too low at the first'],
@@ -151,11 +231,6 @@ test('a deciding node that has just fallen behind is waited for, but only for ha
     assert.deepEqual([json.error.message, ms <= 520], [expected, true])
   }
 })
-
-const account =
-  (nonce: string, balance: string): StubHandler =>
-  (method) => ({ result: method === 'eth_getBalance' ? balance : nonce })
-const RICH = account('0x3', `0x${'f'.repeat(20)}`)
 
 for (const [name, status] of Object.entries(WORSE))
   for (const [what, replica, node, expected] of [

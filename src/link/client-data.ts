@@ -43,6 +43,6 @@ export function keepsMore(
   if (other?.profile === undefined || lacking === undefined) return false
   const [others, own] = [oldestAt(other, read), oldestAt(lacking, read)]
   const { from, to } = read.range ?? { from: others, to: others + 1 }
-  const isLonger = others === 0 || other.number - others > lacking.number - own + SKEW_BLOCKS
+  const isLonger = other.number - others > lacking.number - own + SKEW_BLOCKS
   return isLonger && others <= from && from < own && to <= other.number
 }

@@ -380,7 +380,11 @@ function startPublishing(
   const { folder } = deps
   session.clusterHead = () => readBack.heads()?.head.number
   if (!session.isDevNode)
-    session.finality = new SharedFinality(deps.client, () => readBack.heads()?.finalized)
+    session.finality = new SharedFinality(
+      deps.client,
+      () => readBack.heads()?.finalized,
+      () => readBack.startBlockNumber() ?? 0,
+    )
   session.heartbeatNow = () => publisher.heartbeat(buildHeartbeat(session))
   session.flushBeforeExit = () => publisher.flushed()
   opened(

@@ -194,7 +194,7 @@ export class Forwarder {
     const history = historyOf(call)
     const nodes = isPending
       ? masters.pendingSources()
-      : masters.sources(history && orderForHistory(masters.ordered(), history))
+      : masters.sources(history && orderForHistory(masters.ordered(), history), call.head?.head)
     const isLight = Object.hasOwn(METHODS, method) && methodOf(method)?.costClass === 'light'
     const hedgeAfterMsOf = (link: Link): number | undefined => {
       if (search === undefined) return isLight && history === undefined ? slowAfterMs([link]) : undefined

@@ -18,7 +18,7 @@ import type { SharedChoice } from '#gateway/shared-choice.ts'
 import type { Clock } from '#io/clock.ts'
 import { Listeners } from '#lib/listeners.ts'
 import type { Link, Status } from '#link/client.ts'
-import { hasHead } from '#link/client-data.ts'
+import { hasHead, SKEW_BLOCKS } from '#link/client-data.ts'
 import type { ClientStatus, MasterStatus } from '#link/codec/master-status.ts'
 import { nearestFirst } from '#net/distance.ts'
 
@@ -68,6 +68,8 @@ export class MasterSelector {
   #nodes: readonly Node[] = []
   #served: BlockRef | undefined
   #finalized = 0
+  /** The last served heads, oldest first. */
+  #recent: readonly { readonly block: BlockRef; readonly atMs: number }[] = []
   #refreshedMs = Infinity
 
   constructor(deps: Deps) {
@@ -80,6 +82,8 @@ export class MasterSelector {
 
   /** Call it with each served head. */
   onHead({ head, finalized }: HeadContext): void {
+    if (head.hash !== this.#served?.hash)
+      this.#recent = [...this.#recent.slice(-SKEW_BLOCKS), { block: head, atMs: this.#deps.clock.nowMs() }]
     ;[this.#served, this.#finalized] = [head, finalized.number]
     this.refresh()
   }
@@ -169,18 +173,25 @@ export class MasterSelector {
     return state === 'lagging' && this.#deps.clock.nowMs() >= sinceMs + CATCH_UP_MS
   }
 
-  /** Lists all nodes for a read that is pinned, which a node without the served head may serve too. */
-  sources(order = this.ordered()): NodeSource[] {
+  /**
+   * Lists all nodes for a read that is pinned, which a node without the served head may serve too.
+   *
+   * @param head the request's. On a fast chain, a node may reach each head only after the next is served.
+   */
+  sources(order = this.ordered(), head?: BlockRef): NodeSource[] {
     const sources = this.#inOrder(order).map((node): NodeSource => {
-      const { address: id, link, state, sinceMs, unreadySinceMs, client } = node
+      const { address: id, link, state, unreadySinceMs, client } = node
       const catchesUpByMs = state === 'ready' || state === 'down' ? -Infinity : unreadySinceMs + CATCH_UP_MS
-      const lacksHead = state === 'behind' && !link?.member.isDevNode
-      const source = { id, tier: 'node', link, client, sinceMs, lacksHead, catchesUpByMs } as const
-      if (!lacksHead) return { ...source, state: state === 'behind' ? 'ready' : state }
+      const source = { id, tier: 'node', link, client, catchesUpByMs } as const
+      if (state !== 'behind' || client === undefined) return { ...source, state, sinceMs: node.sinceMs }
+      if (link?.member.isDevNode || (head && hasHead(client, head)))
+        return { ...source, state: 'ready', sinceMs: node.sinceMs }
+      const reached = head ? this.#recent.findLastIndex(({ block }) => hasHead(client, block)) : -1
+      const laggingMs = reached < 0 ? -Infinity : (this.#recent[reached + 1]?.atMs ?? -Infinity)
+      const sinceMs = Math.max(node.sinceMs, unreadySinceMs, laggingMs)
       // After a reorg to a shorter branch, it is the served head that has to follow.
-      const isReorg = node.had?.hash === this.#served?.hash && (client?.number ?? 0) >= this.#finalized
-      if (isReorg) return { ...source, state: 'ready' }
-      return { ...source, state: 'lagging', sinceMs: Math.max(sinceMs, unreadySinceMs) }
+      const isReorg = node.had?.hash === this.#served?.hash && client.number >= this.#finalized
+      return { ...source, state: isReorg ? 'ready' : 'lagging', sinceMs, lacksHead: true }
     })
     return sources.sort((a, b) => Number(this.#staysBehind(a)) - Number(this.#staysBehind(b)))
   }

@@ -220,8 +220,9 @@ export class StandIn {
     const isNull = reply.kind === 'answer' && json === 'null' && hasTrait(call.method, 'everyBlock')
     const isOverLimit = errorKind === 'tooLarge' && traceOptionsOf(call) !== undefined
     const needsState = errorKind === 'prunedState' || errorKind === 'unbounded' || isOverLimit
-    const isOlder =
-      errorKind !== 'unsupported' && oldest < this.#oldestStored(needsState ? 'state' : 'blocks')
+    // Replicas compute trace_* from a node's state, too.
+    const isAnyAge = errorKind === 'unsupported' || (errorKind === 'unbounded' && hasTraceFormat(call.method))
+    const isOlder = !isAnyAge && oldest < this.#oldestStored(needsState ? 'state' : 'blocks')
     const kind = isNull ? 'tentative' : isOverLimit ? 'lacks' : reply.kind
     return { ...reply, kind, isBeyondReplicas: isClientOnly(call) || isOlder }
   }

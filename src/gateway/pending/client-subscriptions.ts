@@ -24,7 +24,7 @@ const OUTAGE_MS_MAX = gatewayLimits.outageWaitMaxMs.value
 const CHECK_INTERVAL_MS = 500
 
 interface Deps {
-  readonly masters: Pick<MasterSelector, 'atHead' | 'count' | 'ordered'>
+  readonly masters: Pick<MasterSelector, 'atHead' | 'count' | 'current' | 'ordered'>
   readonly forward: Pick<Forwarder, 'toAllNodes'>
   readonly coverage: Pick<Coverage, 'masterError'>
   readonly forwardLists: ForwardLists
@@ -98,6 +98,8 @@ function subscribeAtMaster(
     timer?.cancel()
     unsubscribe?.()
   }
+  /** A node that stays behind has nothing to notify, so it is left if another one has. */
+  const usable = (current = masters.current()) => (current.length > 0 ? current : masters.ordered())
   /** @param refusal the error of the first master */
   const attempt = ([link, ...others]: readonly Link[], refusal?: RpcError): void => {
     if (link === undefined) return reader.onEnded(refusal ?? coverage.masterError())
@@ -110,7 +112,7 @@ function subscribeAtMaster(
     const check = (availableMs: number): void => {
       if (clock.nowMs() - availableMs >= OUTAGE_MS_MAX) return onEnded(retryError('client_unavailable'))
       timer = clock.after(CHECK_INTERVAL_MS, () =>
-        check(masters.ordered().includes(link) ? clock.nowMs() : availableMs),
+        check(usable().includes(link) ? clock.nowMs() : availableMs),
       )
     }
     check(clock.nowMs())

@@ -247,10 +247,14 @@ function candidatesOf<S extends Source>(request: Request, view: View<S>): Candid
     if (source.tier === 'replica') return candidate
     const kind = candidate.last?.outcome.kind
     const isOpen = kind === undefined ? isUp(source) : kind === 'inFlight'
-    if (source.hasMore && (isOpen || (source.state !== 'lagging' && source.state !== 'behind')))
-      return candidate
     const briefly = (expectedUntilMs: number): Candidate<S> | [] =>
       view.nowMs < expectedUntilMs ? { ...candidate, isNeeded: false, expectedUntilMs } : []
+    if (source.hasMore && source.state === 'silent')
+      return { ...candidate, expectedUntilMs: source.sinceMs + OUTAGE_MS }
+    if (source.hasMore) {
+      const lacksHead = source.state === 'lagging' || source.state === 'behind'
+      return verdict && lacksHead && !isOpen ? briefly(source.sinceMs + HEAD_WAIT_MS) : candidate
+    }
     if (tentative !== undefined)
       return source.tier === 'node' && isOpen ? briefly(tentative.endedMs + (request.searchMs ?? 0)) : []
     if (verdict === undefined || kind === 'lost' || source.state === 'ready') return candidate

@@ -91,14 +91,17 @@ interface SubmitDeps {
 export function createSubmit(deps: SubmitDeps): Submit {
   const order = new DeliveryOrder<Link>()
   const delivered = new LRUCache<string, Set<string>>({ max: DELIVERED_MAX })
+  const overdue = new WeakMap<object, Set<unknown>>()
   return (params, untilMs, sender) =>
-    new Submission({ params, untilMs, sender }, { ...deps, order, delivered }).run()
+    new Submission({ params, untilMs, sender }, { ...deps, order, delivered, overdue }).run()
 }
 
 interface SubmissionDeps extends SubmitDeps {
   readonly order: DeliveryOrder<Link>
   /** The names of the masters whose nodes have had each transaction. */
   readonly delivered: LRUCache<string, Set<string>>
+  /** The nodes that have not decided in time on a transaction of each batch. They come last for the rest of it. */
+  readonly overdue: WeakMap<object, Set<unknown>>
 }
 
 class Submission {
@@ -125,7 +128,8 @@ class Submission {
   }
 
   async run(): Promise<Submitted | undefined> {
-    const { loop, order } = this.#deps
+    const { loop, order, overdue } = this.#deps
+    const { batch } = this.#sender
     const attempts = this.#attempts
     const end = await loop.run({
       limits: this.#limits,
@@ -136,7 +140,9 @@ class Submission {
     const decision = answerOf(end)
     if (decision !== undefined && (decision.kind === 'result' || isKnown(decision)))
       await this.#deliverToOthers()
-    for (const [link, request] of this.#inFlight) order.precede(this.#sender.batch, link, request)
+    for (const [link, request] of this.#inFlight) order.precede(batch, link, request)
+    for (const { source, outcome } of attempts.slice(0, -1))
+      if (outcome.kind === 'inFlight') overdue.set(batch, (overdue.get(batch) ?? new Set()).add(source.id))
     if (decision !== undefined) return { ...decision, mayBeSent: mayBeSent && !decision.isDuplicate }
     // A caller that receives a rejection may sign another transaction, so it must not find this one in a block later.
     return mayBeSent ? undefined : best(attempts.map(({ outcome }) => outcome.value))
@@ -149,8 +155,8 @@ class Submission {
 
   /** Lists the nodes in the order in which they decide. */
   #deciders(): Server<ForwardResponse>[] {
-    const { masters } = this.#deps
-    const ranked = rankFor(this.#sender.transaction?.senderNonce?.from, masters.sources())
+    const [{ masters, overdue }, { batch, transaction }] = [this.#deps, this.#sender]
+    const ranked = rankFor(transaction?.senderNonce?.from, masters.sources())
     const isAsked = ({ id }: NodeSource): boolean => this.#attempts.some(({ source }) => source.id === id)
     const isRejected = this.#attempts.some(({ outcome }) => outcome.kind === 'lacks')
     const sources = ranked.map((node, i): Server<ForwardResponse> & NodeSource => {
@@ -164,13 +170,15 @@ class Submission {
         hedgeAfterMs: DECISION_MS,
         send:
           link &&
-          (() =>
+          (({ caller }) =>
             masters.hasHead(link) || link.member.isDevNode
               ? this.#ask(link)
-              : this.#askWithoutHead(link, node)),
+              : this.#askWithoutHead(link, node, caller.signal)),
       }
     })
-    return sources.sort((a, b) => Number(a.lacksHead) - Number(b.lacksHead))
+    const placeOf = ({ id, lacksHead }: NodeSource): number =>
+      lacksHead ? 2 : Number(overdue.get(batch)?.has(id) ?? 0)
+    return sources.sort((a, b) => placeOf(a) - placeOf(b))
   }
 
   async #ask(link: Link): Promise<Reply<ForwardResponse>> {
@@ -190,10 +198,15 @@ class Submission {
   }
 
   /** Asks a node that lacks the served head. If it is not behind, the served head is about to follow it. */
-  async #askWithoutHead(link: Link, { lacksHead, client }: NodeSource): Promise<Reply<ForwardResponse>> {
+  async #askWithoutHead(
+    link: Link,
+    { lacksHead, client }: NodeSource,
+    decided: AbortSignal,
+  ): Promise<Reply<ForwardResponse>> {
     const isTransaction = this.#sender.transaction !== undefined
     const number = client?.number ?? 0
     const checked = await checkAtServedHead(this.#params, number, { ...this.#deps, limits: this.#limits })
+    if (decided.aborted) return { kind: 'deferred' }
     if (checked.rejection !== undefined) return { kind: 'answer', value: checked.rejection }
     if (!lacksHead) return this.#ask(link)
     if (isTransaction && !checked.isAllowed) return { kind: 'uninformed' }

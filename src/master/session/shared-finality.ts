@@ -27,14 +27,15 @@ export class SharedFinality {
   hasConflict = false
   readonly #client: ExecutionClient
   readonly #ofFeed: () => BlockRef | undefined
+  readonly #feedStart: () => number
   #polled: FinalityPoll | undefined
   /** The newest finalized block of the feed that was on the node's chain at the last poll. */
   #confirmed: BlockRef | undefined
-  /** The outcome of the last check that could be made. */
-  #hasConflicted = false
   #epoch = 0
 
-  constructor(client: ExecutionClient, ofFeed: () => BlockRef | undefined) {
+  /** @param feedStart returns the number of the block before the feed's first */
+  constructor(client: ExecutionClient, ofFeed: () => BlockRef | undefined, feedStart = () => 0) {
+    this.#feedStart = feedStart
     this.#client = client
     this.#ofFeed = ofFeed
   }
@@ -44,12 +45,11 @@ export class SharedFinality {
     const { head, finalized, connection } = this.#polled ?? {}
     if (finalized === undefined || connection !== this.#client.connection?.().id) return undefined
     const ofFeed = this.#ofFeed()
-    // A node that has yet to reach the feed's finalized block cannot be checked, but one chain has only one finality.
-    const isBehind = head !== undefined && ofFeed !== undefined && head.number < ofFeed.number
-    const shared =
-      isSame(ofFeed, finalized) || (isBehind && !this.#hasConflicted) ? finalized : this.#confirmed
+    const shared = isSame(ofFeed, finalized) ? finalized : this.#confirmed
+    // A node that is catching up cannot be compared with the feed, but a fork would hardly predate the feed's start.
+    const isBehind = head !== undefined && head.number < (ofFeed?.number ?? 0)
     // Block 0 stands for a feed without finality.
-    const number = Math.min(shared?.number ?? 0, finalized.number)
+    const number = Math.min(shared?.number ?? (isBehind ? this.#feedStart() : 0), finalized.number)
     return number > 0 ? { number, epoch: this.#epoch } : undefined
   }
 
@@ -70,7 +70,6 @@ export class SharedFinality {
     const own =
       isChecked && (sameBlock(wanted, finalized) ? wanted : await fetchRef(this.#client, wanted.number))
     this.hasConflict = typeof own === 'object' && !isSame(wanted, own)
-    if (own) this.#hasConflicted = this.hasConflict
     if (own && !this.hasConflict) this.#confirmed = wanted
     else if (wanted !== undefined) this.#reset()
     this.#polled = poll

@@ -3,7 +3,7 @@
  * (docs/operations/forwarding.md#what-limits-each-kind-of-work).
  *
  * Gas meters only the execution of the calls themselves, so everything else in a request has a limit here. A
- * simulation passes only if all its fields are listed, under the names that `toClientParams` gives them.
+ * simulation passes only if all fields outside its calls are listed, under the names that `toClientParams` gives them.
  */
 import { payloadFrom, payloadTo } from '#chain/codec/rlp-scan.ts'
 import { SYSTEM_CONTRACTS } from '#chain/ethereum/reported-names.ts'
@@ -82,7 +82,9 @@ function isKnownSimulation(simulation: unknown): boolean {
   const states = objectsAt(blocks, ['*', 'stateOverrides'])
   const isShort = countBlocks(simulation) <= nodeLimits.nodeSimulatedBlocksMax.value
   const entries = countEntries(states) + valuesOf(headers, 'withdrawals').flat().length
+  const calls = objectsAt(simulation, CALL_PATHS.simulation)
   return (
+    valuesOf(calls, 'blobVersionedHashes').flat().length <= nodeLimits.nodeBlobsMax.value &&
     entries <= nodeLimits.nodeSimulatedEntriesMax.value &&
     blocks.every((block) => hasOnly(block, BLOCK)) &&
     headers.every((header) => hasOnly(header, HEADER)) &&
@@ -92,9 +94,7 @@ function isKnownSimulation(simulation: unknown): boolean {
         ([at, fields]) =>
           hasOnly(fields, ACCOUNT) || (isShort && hasOnly(fields, CONTRACT) && isOrdinary(at)),
       ) &&
-    objectsAt(simulation, CALL_PATHS.simulation).every(
-      ({ from, to }) => to != null || from == null || !isReserved(firstContractOf(from)),
-    )
+    calls.every(({ from, to }) => to != null || from == null || !isReserved(firstContractOf(from)))
   )
 }
 

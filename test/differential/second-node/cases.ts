@@ -20,7 +20,7 @@ export type Reply = Pick<JsonRpcResponse, 'result' | 'error'>
 export const AGES = [...Object.keys(BUSY), 'sibling', 'finalized'] as readonly Age[]
 /** They describe one node or its pool, or print the addresses in its memory. */
 const EXEMPT =
-  /^(txpool_|net_peerCount$|eth_pendingTransactions$|drover_status$|debug_(getBadBlocks|printBlock)$)/
+  /^(txpool_|net_peerCount$|eth_(pendingTransactions|capabilities)$|drover_status$|debug_(getBadBlocks|printBlock)$)/
 /** `runFilters` and `runSends` call these, and a WebSocket is needed for the first. */
 const STATEFUL = /^eth_subscribe$|Filter/
 

@@ -11,6 +11,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { classifyError, isMissingData } from '#rpc/dialect/client-errors.ts'
 import { CODE } from '#rpc/errors.ts'
+import { hasTrait } from '#rpc/method-table.ts'
 import { needOf } from '#rpc/need.ts'
 import type { Cluster } from '#test/support/cluster.ts'
 import { scaled } from '#test/support/wait.ts'
@@ -78,8 +79,8 @@ export async function compareState(
     for (const [one, reply] of await askEverything(bed, cluster, cases)) {
       const expected = reference.get(one) as Reply
       if (isSame(reply, expected) || (await isOlderState(bed, one, { reply, expected }))) continue
-      // It says what the nodes that are up have.
-      if (!isUp && typeof one !== 'string' && one.method === 'eth_capabilities') continue
+      // The second node's pool has the sibling's transaction, or will once the node leaves that block.
+      if (typeof one !== 'string' && one.age === 'sibling' && hasTrait(one.method, 'readsPool')) continue
       const isRetryable = !isUp && reply.error?.code === CODE.limit
       if (isRetryable && !(await canBeAnswered(bed, cluster, { state, one, expected }))) continue
       differences.push(`${state}, good node ${isUp ? 'up' : 'down'}: ${describe(one, { expected, reply })}`)

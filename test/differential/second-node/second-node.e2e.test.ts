@@ -124,7 +124,9 @@ group('a cluster with two nodes', needs('geth'), () => {
     await checkOutage(
       (one) =>
         hasTrait(one.method, 'paged') ||
-        (one.age !== 'sibling' && !isAtHead(one) && one.method !== 'drover_transactionStatus'),
+        (one.age !== 'sibling' &&
+          !isAtHead(one) &&
+          !/^drover_(transactionStatus|callWithNearestRules)/.test(one.method)),
     )
 
     const pages: { logs: unknown[]; cursor: string; more: boolean }[] = []
