@@ -208,28 +208,38 @@ test('a node that is behind does not get a transaction that has been rejected wh
     stage.clock.sleep(1_050).then(rejecting('replacement transaction underpriced'))
   const replica: StubHandler = (...call) => stage.clock.sleep(200).then(() => RICH(...call))
   await using stage: Awaited<ReturnType<typeof open>> = await open([late, accepting], replica)
-  await stage.report(1, at(103))
+  await stage.report(1, at(103), 6_000)
   assert.match((await stage.post(rpc(SEND, [RAW]))).json.error.message, /^replacement/)
   await stage.clock.advance(1_000)
   assert.deepEqual(stage.masters[1]?.received, [])
 })
 
-test('a deciding node that has just fallen behind is waited for, but only for half a second', async () => {
-  for (const [catchesUpMs, expected] of [
-    [300, 'nonce too low at the first'],
-    [5_000, 'nonce too low at the next'],
+test('a node decides for its senders until it has been behind for five seconds, and is waited for only at first', async () => {
+  for (const [behindMs, expected, waitMs] of [
+    [1, 'at the first', 520],
+    [3_000, 'at the first', 20],
+    [6_000, 'at the next', 20],
   ] as const) {
-    await using stage = await open(
-      ranked(rejecting('nonce too low at the first'), rejecting('nonce too low at the next')),
-    )
-    await stage.report(DECIDER, { number: 104 }, 1)
-    stage.clock.after(
-      catchesUpMs,
-      () => void Object.assign(stage.masters[DECIDER] ?? assert.fail(), { client: at(105) }).changed(),
-    )
+    const conflict = (where: string) => rejecting(`replacement transaction underpriced ${where}`)
+    await using stage = await open(ranked(conflict('at the first'), conflict('at the next')), RICH)
+    await stage.report(DECIDER, { number: 104 }, behindMs)
     const { json, ms } = await stage.post(rpc(SEND, [RAW]))
-    assert.deepEqual([json.error.message, ms <= 520], [expected, true])
+    assert.deepEqual([json.error.message.endsWith(expected), ms <= waitMs], [true, true], `${behindMs} ms`)
   }
+})
+
+test('a deciding node that works through a queue, or whose status is late, keeps its turn', async () => {
+  let queue = Promise.resolve()
+  const queueing: StubHandler = () =>
+    (queue = queue.then(() => stage.clock.sleep(700))).then(rejecting('nonce too low'))
+  await using stage: Awaited<ReturnType<typeof open>> = await open(ranked(queueing, accepting))
+  const responses = Promise.all([1, 2, 3].map(() => stage.begin(rpc(SEND, [RAW]))))
+  await stage.clock.advance(100)
+  await stage.report(DECIDER, { state: 'silent' }, 3_000)
+  assert.deepEqual(
+    (await responses).map(({ json }) => json.error?.message),
+    Array(3).fill('nonce too low'),
+  )
 })
 
 for (const [name, status] of Object.entries(WORSE))

@@ -116,6 +116,10 @@ export class MasterSelector {
     return this.#nodes
   }
 
+  get head(): BlockRef | undefined {
+    return this.#served
+  }
+
   /** The number of the served head. */
   get served(): number {
     return this.#served?.number ?? 0

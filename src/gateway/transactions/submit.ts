@@ -4,8 +4,8 @@
  *
  * Every gateway ranks the nodes in the same way, by rendezvous hashing of the sender, and the planner goes through them.
  * An acceptance or a verdict on the nonce is final. After another rejection, or a second's silence, the next node decides.
- * One without the served head decides only if no other can, and only once the served head has been found to allow the
- * transaction (served-account.ts).
+ * One without the served head gets a transaction only if that head allows it (served-account.ts), and comes last if it
+ * stays behind.
  *
  * A caller's duplicate gets the node's error. Duplicates also arise within one request, by a retry or by gossip
  * between the nodes, and those count as accepted.
@@ -23,6 +23,7 @@ import {
   gatewayError,
 } from '#gateway/forward/master-request.ts'
 import { type MasterSelector, type NodeSource, slowAfterMs } from '#gateway/forward/master-selector.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
 import type { Endpoint } from '#gateway/forward/endpoint.ts'
 import type { InternalReader } from '#gateway/forward/internal-reads.ts'
 import { isIndependentOfHead } from '#rpc/dialect/client-errors.ts'
@@ -45,6 +46,8 @@ import { checkAtServedHead } from './served-account.ts'
 const SEND = 'eth_sendRawTransaction'
 /** How long a node may take to decide before the next one does. */
 const DECISION_MS = 1_000
+/** 5 s. */
+const RANK_KEPT_MS = gatewayLimits.outageWaitMaxMs.value
 /** Each rebroadcast renews its entry, so those of mined transactions are evicted first. */
 const DELIVERED_MAX = 16_384
 /** Rejections that reflect one node's pool or settings rather than the transaction itself. */
@@ -92,8 +95,9 @@ export function createSubmit(deps: SubmitDeps): Submit {
   const order = new DeliveryOrder<Link>()
   const delivered = new LRUCache<string, Set<string>>({ max: DELIVERED_MAX })
   const overdue = new WeakMap<object, Set<unknown>>()
+  const respondedMs = new WeakMap<Link, number>()
   return (params, untilMs, sender) =>
-    new Submission({ params, untilMs, sender }, { ...deps, order, delivered, overdue }).run()
+    new Submission({ params, untilMs, sender }, { ...deps, order, delivered, overdue, respondedMs }).run()
 }
 
 interface SubmissionDeps extends SubmitDeps {
@@ -102,6 +106,8 @@ interface SubmissionDeps extends SubmitDeps {
   readonly delivered: LRUCache<string, Set<string>>
   /** The nodes that have not decided in time on a transaction of each batch. They come last for the rest of it. */
   readonly overdue: WeakMap<object, Set<unknown>>
+  /** When each node last responded to a transaction. */
+  readonly respondedMs: WeakMap<Link, number>
 }
 
 class Submission {
@@ -155,30 +161,37 @@ class Submission {
 
   /** Lists the nodes in the order in which they decide. */
   #deciders(): Server<ForwardResponse>[] {
-    const [{ masters, overdue }, { batch, transaction }] = [this.#deps, this.#sender]
-    const ranked = rankFor(transaction?.senderNonce?.from, masters.sources())
-    const isAsked = ({ id }: NodeSource): boolean => this.#attempts.some(({ source }) => source.id === id)
+    const [{ masters, overdue, respondedMs, clock }, { batch, transaction }] = [this.#deps, this.#sender]
+    // Gateways do not all learn of a block at once, so a node keeps its rank until it is behind for all of them.
+    const isOut = ({ lacksHead, sinceMs }: NodeSource) => lacksHead && clock.nowMs() >= sinceMs + RANK_KEPT_MS
+    const placeOf = (node: NodeSource): number =>
+      isOut(node) ? 2 : Number(overdue.get(batch)?.has(node.id) ?? 0)
+    const ranked = rankFor(transaction?.senderNonce?.from, masters.sources(undefined, masters.head)).toSorted(
+      (a, b) => placeOf(a) - placeOf(b),
+    )
+    /** Returns until when a node keeps the transaction from those after it. One that works through a queue is not silent. */
+    const decidesByMs = ({ id, link, catchesUpByMs = -Infinity }: NodeSource): number => {
+      const last = this.#attempts.findLast(({ source }) => source.id === id)
+      if (last?.outcome.kind !== 'inFlight') return last === undefined ? catchesUpByMs : -Infinity
+      return Math.max(last.sentMs, (link && respondedMs.get(link)) ?? -Infinity) + DECISION_MS
+    }
     const isRejected = this.#attempts.some(({ outcome }) => outcome.kind === 'lacks')
-    const sources = ranked.map((node, i): Server<ForwardResponse> & NodeSource => {
-      const { link, lacksHead } = node
-      // Another gateway may already see a node at the head that this one still sees behind.
-      const awaited = (lacksHead ? ranked : ranked.slice(0, i + 1)).filter((one) => !isAsked(one))
-      return {
-        ...node,
-        ...(lacksHead && isRejected && { state: 'behind' }),
-        notBeforeMs: Math.max(...awaited.map(({ catchesUpByMs = -Infinity }) => catchesUpByMs)),
-        hedgeAfterMs: DECISION_MS,
-        send:
-          link &&
-          (({ caller }) =>
-            masters.hasHead(link) || link.member.isDevNode
-              ? this.#ask(link)
-              : this.#askWithoutHead(link, node, caller.signal)),
-      }
+    const isInFlight = (id: unknown): boolean =>
+      this.#attempts.some(({ source, outcome }) => source.id === id && outcome.kind === 'inFlight')
+    return ranked.flatMap((node, i): Server<ForwardResponse> | [] => {
+      const { link, id } = node
+      // A node at the head knows better, unless this one is about to be there too.
+      if (node.lacksHead && isRejected && clock.nowMs() >= (node.catchesUpByMs ?? 0) && !isInFlight(id))
+        return []
+      const send: Server<ForwardResponse>['send'] =
+        link &&
+        (({ caller }) =>
+          masters.hasHead(link) || link.member.isDevNode
+            ? this.#ask(link)
+            : this.#askWithoutHead(link, node, caller.signal))
+      const before = ranked.filter((one, at) => at <= i || isInFlight(one.id))
+      return { ...node, notBeforeMs: Math.max(...before.map(decidesByMs)), hedgeAfterMs: 0, send }
     })
-    const placeOf = ({ id, lacksHead }: NodeSource): number =>
-      lacksHead ? 2 : Number(overdue.get(batch)?.has(id) ?? 0)
-    return sources.sort((a, b) => placeOf(a) - placeOf(b))
   }
 
   async #ask(link: Link): Promise<Reply<ForwardResponse>> {
@@ -239,7 +252,7 @@ class Submission {
   }
 
   #deliver(link: Link): Promise<Reply<ForwardResponse>> {
-    const { order, delivered, clock } = this.#deps
+    const { order, delivered, respondedMs, clock } = this.#deps
     const { explain, batch, reportHeadFrom, transaction, method = SEND } = this.#sender
     const { name } = link.member
     const recipients = () => delivered.get(transaction?.hash ?? '') ?? new Set<string>()
@@ -254,6 +267,7 @@ class Submission {
         const { kind, value } = reply
         this.#inFlight.delete(link)
         if (kind === 'lost') this.#lost.add(name)
+        if (value !== undefined) respondedMs.set(link, clock.nowMs())
         if (transaction && value && (value.kind === 'result' || isKnown(value)))
           delivered.set(transaction.hash, recipients().add(name))
         return reply

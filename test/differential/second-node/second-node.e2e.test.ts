@@ -12,6 +12,7 @@ import { freePort } from '#test/support/free-port.ts'
 import { post, result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { sized } from '#test/support/size.ts'
+import { untilLinked } from '#test/support/wait-for-links.ts'
 import { waitFor } from '#test/support/wait.ts'
 import {
   attach,
@@ -153,7 +154,7 @@ group('a cluster with two nodes', needs('geth'), () => {
       t.after(() => other.stop())
       await other.start()
       const urls = [cluster.gateway.url, `http://127.0.0.1:${port}`]
-      for (const url of urls) await untilServed('replica', url)
+      for (const url of urls) await untilServed('replica', url).then(() => untilLinked(url))
       for (let sent = 0; sent < PAIRS.all; sent += PAIRS.atOnce) {
         const pairs = await Promise.all(
           bed.payers.map((payer) => {
@@ -171,9 +172,9 @@ group('a cluster with two nodes', needs('geth'), () => {
           replies.map(async (pair, i) => {
             const loser = await Promise.any(
               pair.map((reply, side) =>
-                reply.then(({ error }) => (error ? side : assert.fail('both were accepted'))),
+                reply.then(({ error }) => (error ? side : assert.fail())),
               ),
-            )
+            ).catch(() => assert.fail(`both transactions of pair ${sent + i} were accepted`))
             assert.equal((await pair[loser])?.error?.message, 'replacement transaction underpriced')
             return [pairs[i]?.[1 - loser] as Hex, pair[1 - loser] as Promise<Reply>] as const
           }),
