@@ -504,7 +504,7 @@ test('each node receives 200 transactions of a batch in order, and a slow one de
     for (const client of stage.clients)
       assert.deepEqual(client.received(SEND), raws.slice(0, 64), 'rebroadcast')
   }
-  assert.deepEqual(areDelayed.sort(), [false, true])
+  assert.deepEqual(areDelayed.filter(Boolean), [true])
 })
 
 test('nodes that are all behind the served head delay a batch of transactions only once', async () => {

@@ -202,7 +202,7 @@ test('a transaction goes to every master, tolerates one that is down or already 
   ]
   const outcomes = await Promise.all(knownAfterLoss.map(send))
   assert.deepEqual(
-    outcomes.map(({ response }) => response.result ?? response.error.message).sort(),
+    outcomes.map(({ response }) => String(response.result ?? response.error.message)).sort(),
     [HASH, 'already known'],
     'only a node that was asked first may have passed it on',
   )

@@ -201,15 +201,24 @@ function atLaterHead(
   const isPage = hasTrait(call.method, 'paged')
   if (item.kind === 'encoded' && !isPage) return item
   const json = item.kind === 'responded' ? item.json : fromUtf8(joinParts(item.parts))
-  const [code, cursor] = [errorCodeIn(json), isPage ? cursorOf(call) : undefined]
+  const code = errorCodeIn(json)
   if (code === CODE.limit || code === CODE.timeout || deniedBy(call, json, head) === 'hash') return undefined
+  if (code === undefined) return isPage ? pageAtLaterHead(call, { item, json }, { at, head }) : item
   // The node may have moved to a side chain, or have had the block of a cursor that the replica does not know.
-  if (code !== undefined)
-    return cursor || (code !== CODE.reverted && json.includes('canonical')) ? undefined : item
-  if (!isPage) return item
+  return (isPage && cursorOf(call)) || (code !== CODE.reverted && json.includes('canonical'))
+    ? undefined
+    : item
+}
+
+/** A page that ends at the replica's head is not the last. Returns undefined if it made no progress. */
+function pageAtLaterHead(
+  call: Call,
+  { item, json }: Required<Pick<EarlierRead, 'item'>> & { readonly json: string },
+  { at, head }: Record<'at' | 'head', HeadContext>,
+): EarlierRead['item'] {
   const { number: end = Infinity } = needOf(call, { head }).blocks[1] ?? {}
   if (!json.endsWith(LAST_PAGE) || Math.min(end, head.head.number) <= at.head.number) return item
-  // The rest of the range is not the replicas' to serve, and a page without progress would be requested in a loop.
+  const cursor = cursorOf(call)
   if (cursor?.block.hash === at.head.hash && cursor.logIndex === AFTER_ALL_LOGS) return undefined
   return { kind: 'responded', json: `${json.slice(0, -LAST_PAGE.length)}"more":true}}` }
 }

@@ -15,7 +15,7 @@ import type { Resource } from '#link/codec/master-status.ts'
 import { checkParams, hasClientParams } from '#rpc/check-params.ts'
 import { CODE, type RpcError, RpcFailure } from '#rpc/errors.ts'
 import { hasTrait, methodOf } from '#rpc/method-table.ts'
-import { type Need, needOf } from '#rpc/need.ts'
+import { type Need, needOf, type SelectedBlock } from '#rpc/need.ts'
 import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import { clientTracersOf } from '#rpc/pass-through/tracers.ts'
 import { checkAtHead, checkRange, parentSelectors, unknownBlockResponse } from './block-params.ts'
@@ -190,15 +190,8 @@ export class StandIn {
     const numbers = await this.#numbersOf(blocks, head, send)
     if (!Array.isArray(numbers)) return numbers
     const later = blocks.find((_, i) => (numbers[i] ?? 0) > head.head.number)
-    if (later !== undefined && !isClientOnly(call)) {
-      const unindexed = await reportOfShortIndex(call, numbers[0], send)
-      if (unindexed !== undefined) return unindexed
-      const checked = hasClientParams(call) ? await send({ method, params }) : undefined
-      if (checked && (checked.kind !== 'answer' || isInvalidParams(checked.value))) return checked
-      // Another node may have kept an older block with that hash.
-      const kind = later.named ? 'tentative' : 'answer'
-      return { kind, value: unknownBlockResponse(call, later, head), isDenial: true, isBeyondReplicas: true }
-    }
+    if (later !== undefined && !isClientOnly(call))
+      return deny(call, { block: later, number: numbers[0], head }, send)
     // Naming the head by its hash saves the master two calls to check `at`.
     const known = numbers.map((number, i) =>
       number === undefined
@@ -249,6 +242,21 @@ export class StandIn {
     }
     return blocks.map(({ number, named }) => (named ? numbers.get(`${named.by} ${named.hash}`) : number))
   }
+}
+
+/** Responds to a call whose `block` is unknown or later than the head. `number` is that of its first block. */
+async function deny(
+  call: Call,
+  { block, number, head }: { block: SelectedBlock; number: number | undefined; head: HeadContext },
+  send: Send,
+): Promise<StandInReply> {
+  const unindexed = await reportOfShortIndex(call, number, send)
+  if (unindexed !== undefined) return unindexed
+  const checked = hasClientParams(call) ? await send({ method: call.method, params: call.params }) : undefined
+  if (checked && (checked.kind !== 'answer' || isInvalidParams(checked.value))) return checked
+  // Another node may have kept an older block with that hash.
+  const kind = block.named ? 'tentative' : 'answer'
+  return { kind, value: unknownBlockResponse(call, block, head), isDenial: true, isBeyondReplicas: true }
 }
 
 /** Returns the error of geth's trace_* for a transaction that was not found, and may be older than its index. */

@@ -235,8 +235,6 @@ interface Candidate<S extends Source = Source> {
 function candidatesOf<S extends Source>(request: Request, view: View<S>): Candidate<S>[] {
   const reports = attemptsWith(request, 'tentative', 'lacks', 'partial')
   const verdict = reports.find(({ source }) => source.tier === 'node')
-  const [tentative] = attemptsWith(request, 'tentative')
-  const isPartial = attemptsWith(request, 'partial').length > 0
   // A source that has left the view, as in a drain, still finishes its requests.
   const leaving = attemptsWith(request, 'inFlight').flatMap(({ source }) =>
     view.sources.some(({ id }) => id === source.id) ? [] : (source as S),
@@ -244,29 +242,45 @@ function candidatesOf<S extends Source>(request: Request, view: View<S>): Candid
   return [...view.sources, ...leaving].flatMap((source): Candidate<S> | [] => {
     if (reports.some((report) => report.source.id === source.id)) return []
     const candidate = assess(isSpared(source, view) ? { ...source, state: 'busy' } : source, request)
-    if (source.tier === 'replica') return candidate
-    const kind = candidate.last?.outcome.kind
-    const isOpen = kind === undefined ? isUp(source) : kind === 'inFlight'
-    const briefly = (expectedUntilMs: number): Candidate<S> | [] =>
-      view.nowMs < expectedUntilMs ? { ...candidate, isNeeded: false, expectedUntilMs } : []
-    if (source.hasMore && source.state === 'silent')
-      return { ...candidate, expectedUntilMs: source.sinceMs + OUTAGE_MS }
-    if (source.hasMore) {
-      const lacksHead = source.state === 'lagging' || source.state === 'behind'
-      return verdict && lacksHead && !isOpen ? briefly(source.sinceMs + HEAD_WAIT_MS) : candidate
-    }
-    if (tentative !== undefined)
-      return source.tier === 'node' && isOpen ? briefly(tentative.endedMs + (request.searchMs ?? 0)) : []
-    if (verdict === undefined || kind === 'lost' || source.state === 'ready') return candidate
-    // While it has the call, nobody else may get it.
-    const isExclusive = source.isExclusive && view.sources.some(({ tier }) => tier === 'upstream')
-    if (kind === 'inFlight' && (isExclusive || !request.isRepeatable)) return candidate
-    // A node's error is what the caller would get without Drover, so it waits for no node that is away. A partial
-    // one does not either, but it may be wrong, so the request fails instead.
-    if (!isOpen && (source.state === 'down' || source.state === 'silent'))
-      return isPartial ? { ...candidate, last: undefined, retryMs: Infinity, expectedUntilMs: -Infinity } : []
-    return briefly(Math.max(source.sinceMs, isOpen ? verdict.endedMs : -Infinity) + HEAD_WAIT_MS)
+    if (source.tier === 'replica' || verdict === undefined) return candidate
+    const worth = worthOf(candidate, verdict, { request, view })
+    if (typeof worth !== 'number') return { ...candidate, ...worth }
+    return view.nowMs < worth ? { ...candidate, isNeeded: false, expectedUntilMs: worth } : []
   })
+}
+
+/**
+ * Weighs a node or an upstream against the first report of a node.
+ *
+ * @returns until when it is waited for if the report can do without it, or else what changes about it
+ */
+function worthOf(
+  { source, last }: Candidate,
+  verdict: Attempt,
+  { request, view }: { readonly request: Request; readonly view: View },
+): number | Partial<Omit<Candidate, 'source'>> {
+  const { state, sinceMs } = source
+  const kind = last?.outcome.kind
+  const isOpen = kind === undefined ? isUp(source) : kind === 'inFlight'
+  const lacksHead = state === 'lagging' || state === 'behind'
+  if (source.hasMore && state === 'silent') return { expectedUntilMs: sinceMs + OUTAGE_MS }
+  if (source.hasMore) return lacksHead && !isOpen ? sinceMs + HEAD_WAIT_MS : {}
+  const [tentative] = attemptsWith(request, 'tentative')
+  if (tentative)
+    return source.tier === 'node' && isOpen ? tentative.endedMs + (request.searchMs ?? 0) : -Infinity
+  if (kind === 'lost' || state === 'ready' || (kind === 'inFlight' && blocksOthers(source, request, view)))
+    return {}
+  if (isOpen) return Math.max(sinceMs, verdict.endedMs) + HEAD_WAIT_MS
+  if (lacksHead) return sinceMs + HEAD_WAIT_MS
+  // A node's error is what the caller would get without Drover, so it waits for no node that is away. A partial one
+  // does not either, but it may be wrong, so the request fails instead.
+  const isPartial = attemptsWith(request, 'partial').length > 0
+  return isPartial ? { last: undefined, retryMs: Infinity, expectedUntilMs: -Infinity } : -Infinity
+}
+
+/** Returns true if the call must not go on to another source while this one has it. */
+function blocksOthers({ isExclusive }: Source, { isRepeatable }: Request, { sources }: View): boolean {
+  return !isRepeatable || (isExclusive === true && sources.some(({ tier }) => tier === 'upstream'))
 }
 
 function isSpared({ id, tier, state }: Source, { stalled = [] }: View): boolean {

@@ -72,8 +72,8 @@ function renamed(params: string, { number }: Block, age: Age): string {
 
 /** The examples of the methods that only Drover has, and further ones for traces. */
 function ownExamples(block: Block): Readonly<Record<string, unknown[][]>> {
-  const { number, hash, miner, transactions } = block
-  const [{ from = miner, to, input, hash: transaction } = {}] = transactions
+  const { number, hash, transactions } = block
+  const { from, to, input, hash: transaction } = transactions[0] ?? {}
   const call = { from, to, input }
   const range = { fromBlock: toHex(Number(number) - 3), toBlock: number }
   return {

@@ -171,9 +171,7 @@ group('a cluster with two nodes', needs('geth'), () => {
         const winners = await Promise.all(
           replies.map(async (pair, i) => {
             const loser = await Promise.any(
-              pair.map((reply, side) =>
-                reply.then(({ error }) => (error ? side : assert.fail())),
-              ),
+              pair.map((reply, side) => reply.then(({ error }) => (error ? side : assert.fail()))),
             ).catch(() => assert.fail(`both transactions of pair ${sent + i} were accepted`))
             assert.equal((await pair[loser])?.error?.message, 'replacement transaction underpriced')
             return [pairs[i]?.[1 - loser] as Hex, pair[1 - loser] as Promise<Reply>] as const
