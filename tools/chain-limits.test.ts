@@ -24,7 +24,7 @@ const ON_CHAIN_DATA = {
   'state changes of one block': 'statePageKeysMax stateBacklogBytesMax',
   '`drover_getBlockDelta`': 'deltaKeysMax',
   'EVM memory': 'callMemoryBytesMax',
-  'block of a side chain': 'sideChainBlocksMax',
+  'state of a side chain': 'sideChainBlocksMax',
   'genesis file': 'genesisBytesMax genesisEntriesMax genesis:GENESIS_CHARACTERS_MAX',
   'struct logs from a node': 'nodeTraceBytesMax',
   'section of a frame': 'section:SECTION_BYTES_MAX client-json:BYTES_MAX chain-file:BLOCK_BYTES_MAX',

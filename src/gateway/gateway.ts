@@ -70,6 +70,7 @@ import { FreshnessChecker, type MaxLag } from './group/freshness.ts'
 import { GatewayGroup, type GatewayGroupDeps } from './group/gateway-group.ts'
 import type { GroupSettings } from './group/options.ts'
 import { readHash } from './group/read-hash.ts'
+import { gatewayLimits } from './limits.ts'
 import { createGatewayMetrics, GATEWAY_CONDITIONS, type GatewayMetrics } from './metrics.ts'
 import type { GatewayOptions } from './options.ts'
 import { createClientSubscriptions } from './pending/client-subscriptions.ts'
@@ -415,12 +416,17 @@ function createRouting({ options, deps, monitoring }: Context, cluster: Layers['
 function startServices(context: Context, cluster: Layers['cluster'], routing: Layers['routing']) {
   const { options, deps, monitoring, scope } = context
   const { clock, log } = deps
-  const { metrics, conditions, times } = monitoring
+  const { metrics, eventMetrics, conditions, times } = monitoring
   const { head, group, links, masters, standIn } = cluster
   const { forwarder: forward, relays, served } = routing
   const { router, reader } = served
   const request = reader.requester({ timeMaxMs: options.requestTimeMaxMs, isShared: true }, clock)
-  const events = createChainEvents({ request, clock, log, metrics: monitoring.eventMetrics }, scope)
+  const hasOutage = (): boolean =>
+    times.hasOutage(
+      [...links.members('replica'), ...links.members('master')],
+      gatewayLimits.filterTimeoutMs.value,
+    )
+  const events = createChainEvents({ request, hasOutage, clock, log, metrics: eventMetrics }, scope)
   const [tracking, stopping] = [deps.worker?.tracking, monitoring.shutdown.signal]
   const transactions = startTransactions(
     { options, tracking, masters, relays, forward, router, reader, clock, metrics, stopping },
@@ -437,6 +443,7 @@ function startServices(context: Context, cluster: Layers['cluster'], routing: La
   const pending = createPending({ clock, metrics })
   return {
     events,
+    hasOutage,
     transactions,
     pins,
     pending,
@@ -479,7 +486,6 @@ function connect({ deps, monitoring, scope }: Context, { cluster, routing, servi
   cluster.feedMoves.add((move) => events.addMove(move))
   cluster.newHeads.add((decided) => {
     masters.refresh(decided.head.number)
-    routing.earlier.noteServed(decided)
     times.headMoved(decided.head)
     if (isNodeHead(decided))
       for (const link of masters.alive()) events.addChain(clientOf(link)?.chain?.blocks ?? [])
@@ -499,7 +505,6 @@ function connect({ deps, monitoring, scope }: Context, { cluster, routing, servi
       if (status.kind === 'status') {
         if (status.phase === 'ready')
           times.recordApplied(link.member.name, status.head.head.hash, status.headAgeMs ?? 0)
-        routing.earlier.noteStored(status.chainFrom)
         publicCondition.update(link.address, status.conditions)
       } else pending.linked(link)
       const input = headInputOf(link, status, deps.clock)
@@ -560,7 +565,7 @@ function createTraffic(options: GatewaySettings, { clock, random, meter }: Gatew
 
 function createFilters({ deps, monitoring }: Context, { cluster, routing, services }: Layers): FilterService {
   const { clock, random } = deps
-  const { filterCache: known, heads, events, pending, pendingObjects } = services
+  const { filterCache: known, heads, events, hasOutage, pending, pendingObjects } = services
   const peers = deps.worker?.filters
   const newId = (): string => {
     const id = randomId(random)
@@ -573,6 +578,7 @@ function createFilters({ deps, monitoring }: Context, { cluster, routing, servic
     known,
     heads,
     events,
+    hasOutage,
     request,
     pending,
     pendingObjects,

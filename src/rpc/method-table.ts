@@ -493,7 +493,7 @@ export const METHODS = {
       'method:text, params:object[] → bytes: `eth_call` or `eth_estimateGas` under rules that are not trusted. The result may be wrong, and is only for `drover compare`',
   },
   drover_getLogs: {
-    ...scan('search', 'receipts', 'readsHead'),
+    ...scan('search', 'receipts', 'readsHead', 'revertsReorgs'),
     forwarded: false,
     ...sameAs('eth_getLogs'),
     about:

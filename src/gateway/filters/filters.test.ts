@@ -52,7 +52,10 @@ async function rig() {
     (task) => void task(new AbortController().signal),
   )
   const master = await startStubMaster('master:1', { transport, clock, pending })
-  master.respond = (_, [hash]) => ({ result: { hash, blockHash: null, maxFeePerGas: '0x9' } })
+  master.respond = (method, [hash]) =>
+    method === 'eth_getLogs'
+      ? { error: { code: -32000, message: 'unknown block' } }
+      : { result: { hash, blockHash: null, maxFeePerGas: '0x9' } }
   const announce = async (n: number): Promise<void> => {
     announced(`0x${(n * 16).toString(16).padStart(64, '0')}`)
     await clock.advance(1_500)
@@ -392,6 +395,10 @@ const LACKING: Readonly<Record<string, ResponseItem>> = {
     kind: 'responded',
     json: '{"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"unknown block"}}',
   },
+  'report a block as pruned': {
+    kind: 'responded',
+    json: '{"jsonrpc":"2.0","id":1,"error":{"code":4444,"message":"pruned history unavailable"}}',
+  },
   'refer a block to a node': {
     kind: 'forward',
     reason: 'unknown_block',
@@ -438,6 +445,23 @@ for (const [lack, item] of Object.entries(LACKING)) {
     await user.close()
   })
 }
+
+for (const role of ['replica', 'master'] as const)
+  test(`a filter outlasts the outage of a ${role} that may have its block, unless that is gone for good`, async () => {
+    const { open, grow, replicas, master, clock } = await rig()
+    const user = await open()
+    const { result: id } = await user.call('eth_newFilter', [{}])
+    await grow()
+    respondToAll(replicas, LACKING['report a block as unknown'] as ResponseItem)
+    await (role === 'master' ? master : replicas[0])?.port.close()
+    for (let minutes = 1; minutes <= 10; minutes++) {
+      await clock.advance(59_000)
+      await assert.rejects(user.poll(id), /try again/, `after ${minutes} minutes`)
+    }
+    await clock.advance(60_000)
+    await assert.rejects(user.poll(id), /filter not found/)
+    await user.close()
+  })
 
 test('a filter keeps its cursor while a header cannot be read', async () => {
   const { open, replicas, clock } = await rig()

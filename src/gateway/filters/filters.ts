@@ -32,7 +32,7 @@ import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
 
 /** Margin for gateways that receive the same transaction at different times. */
 const LATE_MS_MAX = 1_000
-/** How long a filter survives while no replica has the block it needs. Longer than a replica restart. */
+/** How long a filter survives while all members serve, and none has the block that it needs. */
 const STALLED_TIMEOUT_MS = 60_000
 const ID = /^0x[1-9a-f][0-9a-f]{0,31}$/
 
@@ -46,6 +46,8 @@ export interface FilterLimits {
 export interface FiltersDeps extends ChangesDeps {
   readonly settings: () => GatewayEnforced
   readonly known: FilterCache
+  /** Returns true while a member that is away may have a block that the others lack. */
+  readonly hasOutage: () => boolean
   readonly records: FilterRecords
   readonly pending: Pick<Pending, 'subscribe' | 'whenStarted' | 'from' | 'end'>
   readonly pendingObjects: FetchPendingTransactions
@@ -138,6 +140,7 @@ export class Filters {
       known.drop(id)
       throw notFound()
     }
+    if (this.#deps.hasOutage()) delete filter.cursor.stuckAtMs
     const changes = await this.#read(start, at, limits)
     if (changes === undefined) throw await this.#unreadable(id, filter, limits.caller)
     const reads = (earlier?.end ?? filter).reads + 1
@@ -186,9 +189,8 @@ export class Filters {
   }
 
   /**
-   * Handles a block that no reachable replica has. It may be on a replica that is down, so the filter is kept
-   * at first. But it may also be lost permanently, as after a rebase, and callers create a new filter only
-   * after `filter not found`. The gateway cannot distinguish the two cases, so the grace period is short.
+   * Handles a block that no reachable member has. One that is away may have it, so the filter outlasts an outage. But
+   * the block may also be lost for good, as after a rebase, and callers create a new filter only after `filter not found`.
    */
   async #unreadable(id: string, { cursor }: CachedFilter, caller: Caller): Promise<Error> {
     const { known, records, clock } = this.#deps

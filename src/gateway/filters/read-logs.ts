@@ -44,8 +44,8 @@ export async function readLogs(
       const { code } = error.error
       if (code === CODE.tooLarge && blocks.length > 1)
         return readHalves(blocks, criteria, { request, signal })
-      // Valid criteria and a block hash can fail with this code only if the block is missing.
-      if (code !== CODE.server) throw error
+      // Valid criteria and a block hash can fail with these codes only if the block is missing.
+      if (code !== CODE.server && code !== CODE.pruned) throw error
     }
   return undefined
 }

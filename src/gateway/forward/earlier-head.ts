@@ -22,7 +22,6 @@ import type { Call } from './calls.ts'
 import type { Forwarder } from './forward.ts'
 import { mayDeny } from './node-head.ts'
 import { toCheck } from './pin.ts'
-import type { FeedHead } from '#gateway/routing/members.ts'
 import { mayHaveMore } from '#gateway/routing/stored-data.ts'
 
 /** How long a node has to confirm the replicas' head. Without that, only their finalized blocks count. */
@@ -37,13 +36,6 @@ interface Deps {
 }
 
 export class EarlierHead {
-  /**
-   * True once a block was served that the replicas may never get: a reorg may remove a node head before they reach it,
-   * and another feed may start after the served block, or this one may skip past it.
-   */
-  mayHaveGaps = false
-  #feed: string | undefined
-  #servedNumber = Infinity
   readonly #deps: Deps
   readonly #checks = new WeakMap<
     HeadContext,
@@ -52,17 +44,6 @@ export class EarlierHead {
 
   constructor(deps: Deps) {
     this.#deps = deps
-  }
-
-  /** Call it with each served head. */
-  noteServed(head: FeedHead): void {
-    this.mayHaveGaps ||= isNodeHead(head) || head.feed !== (this.#feed ??= head.feed)
-    this.#servedNumber = head.head.number
-  }
-
-  /** Call it with the number of each replica's oldest block, before that replica's head is served. */
-  noteStored(chainFrom: number): void {
-    this.mayHaveGaps ||= chainFrom > this.#servedNumber + 1
   }
 
   /** Returns the newest block of the replicas that is known to be on a head's chain. */

@@ -1,6 +1,6 @@
 /**
  * The reads that the gateway itself makes for subscriptions, filters, sessions and transactions. They are about the
- * replicas' own blocks, so a node serves them only while no replica can, or in a retry if they may have missed one.
+ * replicas' own blocks, so a node serves them only while no replica can, or in a retry, because they may have missed one.
  */
 import type { ReplicaResponse } from '#gateway/routing/replica-sources.ts'
 import { BLOCK_READS } from '#gateway/routing/requirements.ts'
@@ -74,7 +74,7 @@ export class InternalReader {
       )
       const served =
         (await route.fromReplicas()) ??
-        (limits.avoided && this.#deps.earlier?.mayHaveGaps ? undefined : route.lack) ??
+        (limits.avoided ? undefined : route.lack) ??
         ((await limits.isAbsent?.(route)) ? toForwardResponse({ result: null }) : await route.fromAnyone())
       if (!isForwarded(served)) return served
       const json = success(call, served).json as string | ByteStream

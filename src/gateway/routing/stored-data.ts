@@ -29,7 +29,8 @@ export function mayHaveMore(
   const [other, own] = [coverageOf(link), coverageOf(lacking, prunedBelow)]
   if (link.group === lacking.group || feedOf(link.member) !== feedOf(lacking.member)) return false
   if (!covers(own.holds, part)) return true
-  if (hasTrait(method, 'revertsReorgs')) return reason !== 'old_state' || other.historyFrom < own.historyFrom
+  if (hasTrait(method, 'revertsReorgs') && reason !== 'old_block')
+    return reason !== 'old_state' || other.historyFrom < own.historyFrom
   if (need.isPending || (need.blocks.length === 0 && part === 'headers')) return false
   if (hasTrait(method, 'needsTrie') && other.keepsTrie !== own.keepsTrie) return other.keepsTrie
   // A fee history ends at the block that it selects.

@@ -13,6 +13,8 @@ import type { Clock } from '#io/clock.ts'
 const HEADS_KEPT = 16
 /** Members send at least two statuses per second. This timeout is for display only: routing reacts sooner. */
 const SILENT_MS = 1_000
+/** The state of a replica, and that of a master's node. */
+const SERVING: readonly unknown[] = ['ready', 'connected']
 /** A member may get a new address at each start. Above this, the one that left longest ago is forgotten. */
 export const MEMBERS_MAX = 2_048
 
@@ -58,6 +60,11 @@ export interface StatusTimestamps {
    * connected.
    */
   stateSeconds(address: string): number | null
+  /**
+   * Returns true if data that none of these members has served may only be out of reach: none of them serves, or one
+   * or its node has stopped serving within the last `withinMs`.
+   */
+  hasOutage(addresses: readonly string[], withinMs: number): boolean
 }
 
 export function createStatusTimestamps(clock: Clock): StatusTimestamps {
@@ -71,6 +78,10 @@ export function createStatusTimestamps(clock: Clock): StatusTimestamps {
   const isResponsive = (address: string): boolean => {
     const member = members.get(address)
     return member?.isLinked === true && clock.nowMs() - member.lastSeenMs < SILENT_MS
+  }
+  const stateMs = (address: string): number => {
+    const known = members.get(address)
+    return clock.nowMs() - (known?.[isResponsive(address) ? 'sinceMs' : 'lastSeenMs'] ?? startedMs)
   }
   return {
     upSeconds: () => Math.floor((clock.nowMs() - startedMs) / 1_000),
@@ -101,10 +112,10 @@ export function createStatusTimestamps(clock: Clock): StatusTimestamps {
       if (member !== undefined) member.isLinked = false
     },
     isResponsive,
-    stateSeconds(address) {
-      const known = members.get(address)
-      if (known === undefined) return null
-      return Math.floor((clock.nowMs() - (isResponsive(address) ? known.sinceMs : known.lastSeenMs)) / 1_000)
+    stateSeconds: (address) => (members.has(address) ? Math.floor(stateMs(address) / 1_000) : null),
+    hasOutage(addresses, withinMs) {
+      const away = addresses.filter((one) => !isResponsive(one) || !SERVING.includes(members.get(one)?.state))
+      return away.length === addresses.length || away.some((one) => stateMs(one) <= withinMs)
     },
   }
 }

@@ -34,7 +34,7 @@ export const replicaRpcLimits = {
   sideChainBlocksMax: {
     value: 64,
     unit: 'blocks',
-    what: 'length of a non-canonical branch up to a block that is requested by hash',
+    what: 'length of a non-canonical branch up to a block whose state is requested by hash',
     over: 'the call is forwarded',
   },
   threadRestartsMax: {

@@ -90,8 +90,8 @@ export interface ChainEvents {
    * Registers a consumer and first replays the events after `cursor`, which may come from another gateway.
    * Resolves when the replay ends, takes long, or has to wait for the consumer. `onLost` reports later failures.
    *
-   * @returns `later` if the cursor's head is not served here yet, or no
-   *   member responds; `unknown` if the missed blocks are too many or no longer available. In both cases the
+   * @returns `later` if the cursor's head is not served here yet, or a
+   *   member that may have a block does not respond; `unknown` if the missed blocks are too many or no longer available. In both cases the
    *   consumer is not registered.
    */
   resume(id: string, filter: SubscriptionFilter, consumer: Consumer, cursor: Cursor): Promise<ResumeOutcome>
@@ -101,6 +101,8 @@ export interface ChainEvents {
 
 export interface ChainEventsDeps {
   readonly request: BodyRequester
+  /** Returns true while a member that is away may have a block that the others lack. */
+  readonly hasOutage?: () => boolean
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: EventMetrics
@@ -169,12 +171,12 @@ class EventSystem implements ChainEvents {
   constructor(deps: ChainEventsDeps, scope: Scope) {
     this.#deps = deps
     this.#scope = scope
-    this.#blocks = createBlockReader(deps.request, deps.clock, scope.signal)
+    this.#blocks = createBlockReader(deps, scope.signal)
     this.#missedBlocks = shareReads(this.#blocks, deps.clock)
     this.#paths = createHeadPaths(this.#blocks)
     const onCountChange = (): void => this.#countSubscriptions()
     const request: BodyRequester = (body, signal, client) => deps.request(body, signal, client, 'state')
-    const blocks = createBlockReader(request, deps.clock, scope.signal)
+    const blocks = createBlockReader({ ...deps, request }, scope.signal)
     this.stateChanges = new StateStream({ ...deps, request, blocks, onCountChange }, scope)
     this.#broadcast = new Broadcast<Entry | undefined, Cursor>(deps.clock, {
       queueOf: (entry) => entry?.queue,
@@ -310,7 +312,7 @@ class EventSystem implements ChainEvents {
     const registered = this.#register(id, filter, { ...consumer, notify: (result, at) => live(result, at) })
     const now = await orAborted(registered, signal)
     const isEarly = now === undefined || isAheadOf(now, cursor)
-    const timeouts = this.#blocks.timeouts()
+    const unanswered = this.#blocks.unanswered()
     const isReplayed =
       !isEarly && (await orAborted(this.#replay(id, { filter, cursor, until: now }, consumer), signal))
     this.#resuming.release(consumer.client)
@@ -320,7 +322,7 @@ class EventSystem implements ChainEvents {
     live = this.#consumers.has(id) ? consumer.notify : () => undefined
     replayed.resolve()
     if (isReplayed) return 'resumed'
-    return isEarly || this.#blocks.timeouts() > timeouts ? 'later' : 'unknown'
+    return isEarly || this.#blocks.unanswered() > unanswered ? 'later' : 'unknown'
   }
 
   /** Waits for a permit to replay. Returns false if the consumer is closed first. */

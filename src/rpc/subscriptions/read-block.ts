@@ -45,12 +45,15 @@ export interface BlockReader {
    */
   part(block: BlockHash, part: BlockPart): Promise<string | undefined>
   parentOf(block: BlockRef): Promise<BlockRef | undefined>
-  /** Returns the number of reads that have timed out. Their blocks may still exist. */
-  timeouts(): number
+  /** Returns the number of reads that have timed out, or have failed during an outage. Their blocks may still exist. */
+  unanswered(): number
 }
 
-export function createBlockReader(request: BodyRequester, clock: Clock, signal: AbortSignal): BlockReader {
-  let timeouts = 0
+export function createBlockReader(
+  { request, clock, hasOutage }: { request: BodyRequester; clock: Clock; hasOutage?: () => boolean },
+  signal: AbortSignal,
+): BlockReader {
+  let unanswered = 0
   const read = async (method: string, block: BlockHash): Promise<string | undefined> => {
     const bodyWith = (param: unknown) =>
       utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params: [param] }))
@@ -74,7 +77,7 @@ export function createBlockReader(request: BodyRequester, clock: Clock, signal: 
       else backoffMs = Math.min(2 * backoffMs, BACKOFF_MS_MAX)
       await clock.sleep(backoffMs, signal).catch(() => {}) // on abort, the loop condition ends the read
     }
-    if (absent < ABSENT_MAX) timeouts++
+    if (absent < ABSENT_MAX || hasOutage?.()) unanswered++
     return undefined
   }
   const header = async (block: BlockHash): Promise<Readonly<Record<string, string>> | undefined> => {
@@ -82,7 +85,7 @@ export function createBlockReader(request: BodyRequester, clock: Clock, signal: 
     return json === undefined ? undefined : JSON.parse(json)
   }
   return {
-    timeouts: () => timeouts,
+    unanswered: () => unanswered,
     async part(block, part) {
       if (part === 'receipts') return read('eth_getBlockReceipts', block)
       const found = await header(block)

@@ -453,7 +453,7 @@ test('whatever would show a transaction outside the roots is forwarded, and subs
 
     const handle = handlerOn(store)
     const request: BodyRequester = async (body) => (await handle(body, new AbortController())) as RpcResponse
-    const reader = createBlockReader(request, createVirtualClock(), new AbortController().signal)
+    const reader = createBlockReader({ request, clock: createVirtualClock() }, new AbortController().signal)
     assert.deepEqual(
       JSON.parse((await reader.part(frame.block.header.hash, 'receipts')) ?? ''),
       client.receipts,

@@ -826,7 +826,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     // also receives each status 30 ms late, which is not a bug but widens the window.
     name: 'subscribers follow the fastest replica instead of the served head',
     file: 'src/gateway/gateway.ts',
-    find: 'const events = createChainEvents({ request, clock, log, metrics: monitoring.eventMetrics }, scope)',
+    find: 'const events = createChainEvents({ request, hasOutage, clock, log, metrics: eventMetrics }, scope)',
     replace: `let newest = -1, isOpen = false
       const { take } = head
       head.take = (input) => clock.after(30, () => take(input))

@@ -156,7 +156,12 @@ test('drover_getLogs resumes from a mid-reorg subscription cursor until its bloc
   assert.equal(short(page({ toBlock: '0x3' }, cursorText(cursor))), '-2.1 -3.0 +2.0 +3.0')
   assert.throws(() => page({}, cursorText({ ...cursor, to: { position: 99, head } })), /try again/)
   store.commit((writer) => pruneRemoved(writer, Number.MAX_SAFE_INTEGER))
-  assert.throws(() => page({}, cursorText(cursor)), /finalized block 0/)
+  assert.throws(
+    () => page({}, cursorText(cursor)),
+    ({ fallback }: ForwardRequired) =>
+      fallback.reason === 'unknown_block' &&
+      /discard the logs above.*finalized block 0/.test(JSON.stringify(fallback)),
+  )
 })
 
 test('drover_getStorageRange returns the slots of its block, including ones deleted later or on another branch', () => {

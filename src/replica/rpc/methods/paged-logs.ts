@@ -6,8 +6,7 @@
  * points into. It then reports the logs of reorged blocks as removed, oldest first, and continues along the
  * canonical chain.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import { refOf } from '#chain/block/frame.ts'
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import {
   AFTER_ALL_LOGS,
   type Cursor,
@@ -33,12 +32,12 @@ import {
 import { encodedJson, type JsonBytes } from '#rpc/encode/json-bytes.ts'
 import { createLogContext, writeRawLog } from '#rpc/encode/receipt-bytes.ts'
 import { failed } from '#rpc/errors.ts'
-import type { LogContext, Snapshot } from '#store/snapshot.ts'
+import type { LogContext } from '#store/snapshot.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+import { type Chain, chainOf } from './cursor-chain.ts'
 import { olderLogPage } from './older-log-pages.ts'
 import { hasCostlySearch, visitCandidates } from './logs.ts'
 import { type RpcContext, findNumber, headerAt } from '#replica/rpc/view/rpc-context.ts'
-import { branchTo } from '#replica/rpc/view/side-chain.ts'
 import { retryFailure } from '#rpc/retry-reasons.ts'
 
 const PAGE_BYTES_MAX = replicaRpcLimits.logPageBytesMax.value
@@ -54,7 +53,7 @@ const SHAPE = [
 
 /** A block range on one branch whose logs are either all added or all removed. */
 interface Segment {
-  readonly snapshot: Snapshot
+  readonly chain: Chain
   readonly from: number
   readonly to: number
   /** The caller already has the logs of block `from` up to this index. */
@@ -77,6 +76,7 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
     throw invalidArgument(0, 'paging requires a block range, not a blockHash')
   const { from: first = LATEST, to: last = LATEST } = filter.where
   const { snapshot, head } = context
+  const [given] = params as [object]
   // A tag as the start of the range applies only to the first page.
   const lowest = after === undefined || first.kind === 'number' ? numberAt(context, first) : 0
   const end = Math.min(numberAt(context, last), head.head.number)
@@ -86,7 +86,6 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
   // A store has the hash of its first block, but not its logs.
   const unread = Math.max(lowest, after ? after.block.number + Number(after.logIndex === AFTER_ALL_LOGS) : 0)
   if (unread < snapshot.chainFrom && after?.isRemoved !== true) {
-    const [given] = params as [object]
     const page = olderLogPage(context, {
       filter: given,
       after,
@@ -100,13 +99,13 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
   }
   if (end - unread >= INLINE_BLOCKS_MAX || hasCostlySearch(filter, { from: unread, to: end }))
     context.offloadNow?.()
-  const { segments, reached } = after ? pathToCanonical(context, after) : { segments: [], reached: 0 }
+  const { segments, reached } = after ? pathToCanonical(context, after, given) : { segments: [], reached: 0 }
   const from = Math.max(lowest, reached + 1)
   if (Math.min(from, unread) < snapshot.chainFrom) throw unknownCursor(head.finalized)
   const to = Math.min(Math.max(from - 1, Math.min(end, from + blocksMax - 1)), head.head.number)
   return encodedJson((out) => {
     out.text('{"logs":[')
-    const full = writeSegments(out, [...segments, { snapshot, from, to }], {
+    const full = writeSegments(out, [...segments, { chain: chainOf(head.head, given, context), from, to }], {
       filter,
       limit,
       lowest,
@@ -139,44 +138,30 @@ function numberAt(context: RpcContext, selector: NumberSelector): number {
 function pathToCanonical(
   context: RpcContext,
   { from, to, block, isRemoved, logIndex }: Cursor,
+  filter: object,
 ): { readonly segments: readonly Segment[]; readonly reached: number } {
   if (to.position > context.head.position) throw retryFailure('cursor_ahead')
   const left = isRemoved ? from.head : block
-  const snapshot = chainOf(context, left)
-  if (snapshot.hashAt(block.number) !== block.hash || block.number > left.number)
-    throw unknownCursor(context.head.finalized)
-  const tip = isRemoved
-    ? commonAncestor(context, snapshot, chainOf(context, to.head), Math.min(left.number, to.head.number))
-    : block
-  const join = commonAncestor(context, snapshot, context.snapshot, tip.number)
-  const begun = { snapshot, from: block.number, to: left.number, afterIndex: logIndex }
+  const chain = chainOf(left, filter, context)
+  if (chain.hashAt(block.number) !== block.hash) throw unknownCursor(context.head.finalized)
+  const ancestor = (other: BlockRef, from: number): BlockRef => {
+    const { hashAt } = chainOf(other, filter, context)
+    for (let number = Math.min(from, other.number); ; number--) {
+      const hash = chain.hashAt(number)
+      if (hash === undefined) throw unknownCursor(context.head.finalized)
+      if (hash === hashAt(number)) return { number, hash }
+    }
+  }
+  const tip = isRemoved ? ancestor(to.head, left.number) : block
+  const join = ancestor(context.head.head, tip.number)
+  const begun = { chain, from: block.number, to: left.number, afterIndex: logIndex }
   return {
     segments: [
       { ...begun, ...(isRemoved && { removal: { left, join: tip } }) },
-      { snapshot, from: join.number + 1, to: tip.number, removal: { left: tip, join } },
+      { chain, from: join.number + 1, to: tip.number, removal: { left: tip, join } },
     ],
     reached: join.number,
   }
-}
-
-/** Returns a snapshot whose chain contains the block. */
-function chainOf(context: RpcContext, block: BlockRef): Snapshot {
-  const { snapshot, head } = context
-  const isAbove = block.number > head.head.number
-  if (!isAbove && snapshot.hashAt(block.number) === block.hash) return snapshot
-  const branch = branchTo(block.hash, head.head, context)
-  if (branch?.head.number === block.number) return branch.snapshot
-  throw isAbove ? retryFailure('cursor_ahead') : unknownCursor(head.finalized)
-}
-
-/**
- * Finds the common ancestor of two chains at or below `number`. Branch length is bounded, and so is the
- * recursion.
- */
-function commonAncestor(context: RpcContext, one: Snapshot, other: Snapshot, number: number): BlockRef {
-  const hash = one.hashAt(number)
-  if (hash === undefined) throw unknownCursor(context.head.finalized)
-  return hash === other.hashAt(number) ? { number, hash } : commonAncestor(context, one, other, number - 1)
 }
 
 interface Page {
@@ -202,51 +187,61 @@ function writeSegments(
   const { chainFrom } = context.snapshot // pruning may move it during the scan
   let count = 0
   for (const segment of segments) {
-    const { snapshot, afterIndex = -1, removal } = segment
-    const range = {
-      from: Math.max(segment.from, lowest, chainFrom),
-      to: Math.min(segment.to, highest),
-    }
-    let block: LogContext | undefined
-    let shared: ReturnType<typeof createLogContext> | undefined
-    let lastIndex = 0
-    const isComplete = visitCandidates(filter, range, { snapshot, pace }, (number, log) => {
-      pace()
-      const { transactionIndex, logIndex } = log
-      if ((number === segment.from && logIndex <= afterIndex) || !matches(filter, log)) return true
-      if (block?.number !== number) [block, shared] = [snapshot.logContext(number), undefined]
-      const transactionHash = block?.transactionHash(transactionIndex)
-      assert(block !== undefined && transactionHash !== undefined, 'the transaction of a log is stored')
+    const { chain, afterIndex = -1, removal } = segment
+    const isRemoved = removal !== undefined
+    let last: { readonly number: number; readonly logIndex: number } | undefined
+    /** Writes a log unless the caller has it, and returns whether the page has room for more. */
+    const add = (number: number, logIndex: number, write: () => void): boolean => {
+      if (number === segment.from && logIndex <= afterIndex) return true
       if (count++ > 0) out.text(',')
-      shared ??= createLogContext(block)
-      writeRawLog(out, shared, log, {
-        transactionHash,
-        transactionIndex,
-        logIndex,
-        isRemoved: removal !== undefined,
-      })
-      lastIndex = logIndex
-      return count < limit && out.length < PAGE_BYTES_MAX
-    })
-    if (!isComplete)
-      return cursorOfLog(
-        segment,
-        { number: (block as LogContext).number, logIndex: lastIndex },
-        head.position,
-      )
+      write()
+      if (count >= limit || out.length >= PAGE_BYTES_MAX) last = { number, logIndex }
+      return last === undefined
+    }
+    for (const part of chain.parts(
+      Math.max(segment.from, lowest, chainFrom),
+      Math.min(segment.to, highest),
+    )) {
+      if ('logs' in part)
+        part.logs.every((log) =>
+          add(part.from, Number(log.logIndex), () =>
+            out.raw(utf8(JSON.stringify({ ...log, removed: isRemoved }))),
+          ),
+        )
+      else {
+        const { snapshot } = part
+        let block: LogContext | undefined
+        let shared: ReturnType<typeof createLogContext> | undefined
+        visitCandidates(filter, part, { snapshot, pace }, (number, log) => {
+          pace()
+          const { transactionIndex, logIndex } = log
+          if (!matches(filter, log)) return true
+          return add(number, logIndex, () => {
+            if (block?.number !== number) [block, shared] = [snapshot.logContext(number), undefined]
+            const transactionHash = block?.transactionHash(transactionIndex)
+            assert(block !== undefined && transactionHash !== undefined, 'the transaction of a log is stored')
+            shared ??= createLogContext(block)
+            writeRawLog(out, shared, log, { transactionHash, transactionIndex, logIndex, isRemoved })
+          })
+        })
+      }
+      if (last !== undefined) return cursorOfLog(segment, last, head.position)
+    }
   }
   return undefined
 }
 
 function cursorOfLog(
-  { snapshot, removal }: Segment,
+  { chain, removal }: Segment,
   { number, logIndex }: { readonly number: number; readonly logIndex: number },
   position: number,
 ): Cursor {
-  const header = headerAt({ snapshot }, number)
-  const block = refOf(header)
+  const [block, parent] = [number, number - 1].map((at) => ({
+    number: at,
+    hash: chain.hashAt(at) as BlockHash,
+  })) as [BlockRef, BlockRef]
   return {
-    from: { position, head: removal?.left ?? { number: number - 1, hash: header.parentHash } },
+    from: { position, head: removal?.left ?? parent },
     to: { position, head: removal?.join ?? block },
     block,
     isRemoved: removal !== undefined,

@@ -334,6 +334,23 @@ test("a reorg has the ancestor's values at a replica that lacks them and never a
   assert.match(unknown.error.message, /lacks state/, 'an unknown value is never sent as zero')
 })
 
+for (const isPartial of [false, true])
+  test(`a reorg of 200 blocks is one event, at a replica with ${isPartial ? 'partial' : 'full'} state`, async () => {
+    await using replica = rig({ isPartial })
+    const copy = mirror({}, replica.stateAt)
+    const cursors = Array.from({ length: 200 }, (_, i) => replica.add(writes(1 + (i % 3), i + 2)))
+    for (const change of (await replica.page({ fromBlock: '0x1' })).changes) copy.apply(change)
+    replica.undo(200)
+    replica.add({})
+    const { changes } = await replica.page({}, cursors.at(-1))
+    changes.forEach(copy.apply)
+    assert.deepEqual(
+      changes.map(({ number, reorg }) => `${number} ${reorg}`),
+      ['0x0 true', '0x1 false'],
+    )
+    assert.equal(changes[0]?.storage[A]?.[ONE], ONE)
+  })
+
 test('an expired cursor and a gap get an error that names the oldest available block', async () => {
   await using replica = rig()
   const [expired, , kept] = [1, 2, 3].map((value) => replica.add(writes(1, value)))

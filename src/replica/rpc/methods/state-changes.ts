@@ -33,7 +33,7 @@ import {
   type RpcContext,
   tagNumber,
 } from '#replica/rpc/view/rpc-context.ts'
-import { branchTo } from '#replica/rpc/view/side-chain.ts'
+import { sideBlock } from '#replica/rpc/view/side-chain.ts'
 import { offloadLargeBlock } from './block.ts'
 import { type ChangedAccount, type ChangedKey, selectKeys, valuesAt } from './block-delta.ts'
 import { INLINE_BLOCKS_MAX, PAGE_LENGTH_MAX, pageBlocksMax } from './paged-logs.ts'
@@ -114,28 +114,41 @@ function* reorgEvent({ block, to }: Cursor, matcher: StateMatcher, context: RpcC
   const { head } = context
   // Positions of different feeds cannot be compared, but no gateway is ahead on another branch below the finalized block.
   if (to.position > head.position && block.number > head.finalized.number) throw retryFailure('cursor_ahead')
-  // The block has been served, even if the head is now below it.
-  const branch = branchTo(block.hash, block, context)
-  if (branch?.head.number !== block.number) throw unknownBlock(block, context)
-  const { snapshot } = branch
   const keys = new Map<string, ChangedKey>()
   const invalidated = new Map<string, ChangedAccount>()
-  let number = block.number
-  for (; snapshot.hashAt(number) !== hashAt(context, number); number--) {
+  /** What each key was before the oldest removed block that changed it, for a store that lacks the key. */
+  const before = new Map<string, Uint8Array | undefined>()
+  let { number, hash } = block
+  for (; hash !== hashAt(context, number); number--) {
+    if (block.number - number === INLINE_BLOCKS_MAX) context.offloadNow?.()
+    // The cursor's block has been served, even if the head is now below it.
+    const snapshot =
+      number < block.number && context.snapshot.hashAt(number) === hash
+        ? context.snapshot
+        : sideBlock({ number, hash }, block, context)
+    if (snapshot === undefined) throw unknownBlock(block, context)
     if (number < oldestStored(context) || !isExact(snapshot, number)) throw unavailable(number, context)
     const changed = yield* selectKeys(snapshot.changedBy(number), matcher.hashed, context)
-    for (const key of changed.keys) addKey(keys, toHex(key.tagged), key)
+    for (const key of changed.keys) {
+      if (context.isSliceOver?.()) yield
+      context.pace()
+      addKey(keys, toHex(key.tagged), key)
+      before.set(toHex(key.tagged), snapshot.valueAt(number - 1, key.tagged))
+    }
     for (const account of changed.cleared) addKey(invalidated, account.account, account)
     checkSize(keys.size, `the reorg of block ${block.number}`)
+    hash = headerAt({ snapshot }, number).parentHash
   }
-  if (snapshot.header(number) === undefined) throw unavailable(number, context)
+  if (context.snapshot.header(number) === undefined) throw unavailable(number, context)
+  const valueAt: Snapshot['valueAt'] = (at, key) =>
+    context.snapshot.valueAt(at, key) ?? before.get(toHex(key))
   const restored = [...keys.values()].filter(
     ({ account, slot }) => slot === undefined || !invalidated.has(account),
   )
   const changed = { keys: restored, cleared: [...invalidated.values()] }
   const { clearedStorage, hashedClearedStorage, ...values } = yield* valuesAt(number, changed, {
     ...context,
-    snapshot,
+    snapshot: { ...context.snapshot, valueAt },
   })
   const delta = {
     ...values,

@@ -9,8 +9,8 @@ import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { TraceFormat } from '#chain/trace-format.ts'
 import type { SpillState } from '#rpc/spill-buffer.ts'
 
-/** What is being traced: a block by its number, calls, or whatever the request selects. */
-export type Subject = number | 'calls' | 'request'
+/** What is being traced: a block by its number, calls, or whatever the request selects. `branch` is a cursor's side chain. */
+export type Subject = number | 'calls' | 'request' | 'branch'
 
 export type ClientCall = readonly [method: string, params: readonly unknown[]]
 

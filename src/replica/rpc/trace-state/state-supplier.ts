@@ -20,7 +20,7 @@ import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 const TIME_MAX_MS = replicaRpcLimits.traceStateFetchTimeoutMs.value
 /** Rounds of requests for single keys per traced block or call, after which it falls back to a node. */
 export const FETCH_ROUNDS_MAX = 16
-/** The same for a call that the node has failed to trace, so that it is no fallback. */
+/** The same for a call to which the node is no fallback, because it has failed to trace it or lacks the method. */
 export const UNAIDED_ROUNDS_MAX = 256
 /** Traces that fetch missing state concurrently. */
 export const CONCURRENT_FETCHES_MAX = 4
@@ -60,6 +60,7 @@ export function createStateSupplierFactory(deps: SupplierDeps): (account: FetchA
       if (need.of !== subject)
         fetchesMax = Math.min(account.fetches + FETCHES_MAX, SUBJECTS_MAX * FETCHES_MAX)
       if (need.of !== subject) [subject, rounds, responses] = [need.of, 0, new Map()]
+      if (need.of === 'branch') roundsMax = UNAIDED_ROUNDS_MAX
       if ((need.kind === 'keys' || need.kind === 'responses') && ++rounds > roundsMax) return undefined
       if (account.fetches + fetchesFor(need) > fetchesMax) return undefined
       const isWanted = (): boolean =>

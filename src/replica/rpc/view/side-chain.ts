@@ -1,10 +1,12 @@
 /**
  * Serves non-canonical blocks by hash. A reorg leaves the frames of the removed blocks in the side-chain
  * store. A call for such a block runs in a view of its branch: the canonical chain up to the fork point,
- * followed by the branch's blocks.
+ * followed by the branch's blocks. The view of a long branch has only its last blocks and no state, so its cost is
+ * bounded at any depth.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
+import type { Header } from '#chain/header/header.ts'
 import type { StateView } from '#chain/state-view.ts'
 import { fromHex } from '#lib/bytes.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
@@ -18,7 +20,7 @@ import { unconfirmedBlocks } from './fork-choice-state.ts'
 
 const BLOCKS_MAX = replicaRpcLimits.sideChainBlocksMax.value
 /** The longest branch that an RPC thread decodes and applies itself. Nearly all reorgs are this short. */
-const INLINE_BLOCKS_MAX = 2
+export const INLINE_BLOCKS_MAX = 2
 /** The longest branch on which a gateway's head is still served after a reorg. */
 const REMOVED_BLOCKS_MAX = 8
 
@@ -33,13 +35,41 @@ export interface Branch {
  * @returns undefined if the branch is not stored, has too few confirmations from masters, or has yet to be
  *   served. Above the served head, only blocks that a reorg to a shorter chain has removed are served.
  */
-export function branchTo(hash: BlockHash, served: BlockRef, reads: ReadContext): Branch | undefined {
-  const frames = framesTo(hash, served.number, reads)
+export function branchTo(
+  hash: BlockHash,
+  served: BlockRef,
+  reads: ReadContext,
+  blocksMax: number = BLOCKS_MAX,
+): Branch | undefined {
+  const frames = framesTo(hash, served.number, reads, blocksMax)
   const last = frames?.at(-1)
   if (frames === undefined || last === undefined) return undefined
   const unconfirmed = unconfirmedBlocks(reads.snapshot)
   if (frames.some(({ block }) => unconfirmed.has(block.header.hash))) return undefined
-  return { snapshot: branchSnapshot(reads.snapshot, frames, reads.pace), head: refOf(last.block.header) }
+  const base = startingAt((frames[0] as Frame).block.header, reads.snapshot)
+  return { snapshot: branchSnapshot(base, frames, reads.pace), head: refOf(last.block.header) }
+}
+
+/** Builds a view of one block of a side chain, for a caller that walks the branch. See {@link branchTo}. */
+export function sideBlock(block: BlockRef, served: BlockRef, reads: ReadContext): Snapshot | undefined {
+  const branch = branchTo(block.hash, served, reads, 1)
+  return branch?.head.number === block.number ? branch.snapshot : undefined
+}
+
+/** Hides the canonical chain, as if it were pruned, unless it has the parent of this block. */
+function startingAt({ number, parentHash }: Header, snapshot: Snapshot): Snapshot {
+  if (snapshot.hashAt(number - 1) === parentHash) return snapshot
+  const nothing = () => undefined
+  return {
+    ...snapshot,
+    chainFrom: number,
+    historyFrom: number,
+    hashAt: (at) => (at === number - 1 ? parentHash : undefined),
+    header: nothing,
+    valueAt: nothing,
+    trieRows: nothing,
+    isInGap: () => false,
+  }
 }
 
 /**
@@ -59,7 +89,7 @@ export function chainBeforeReorg(
   const frames = framesTo(head.hash, head.number, { snapshot, cache, pace: unpaced }, REMOVED_BLOCKS_MAX)
   if (frames === undefined) return undefined
   const fork = { number: head.number - frames.length, hash: (frames[0] as Frame).block.header.parentHash }
-  if (fork.number < snapshot.historyFrom) return undefined
+  if (fork.number < snapshot.historyFrom || snapshot.numberOf(fork.hash) !== fork.number) return undefined
   const branch = branchSnapshot(snapshot, frames)
   const { heads } = branch
   const states = new Map<number, StateView>()
@@ -93,12 +123,12 @@ interface ReadContext {
 /** Size of a frame in memory, as a multiple of its packed size. */
 const UNPACKED_FACTOR = 4
 
-/** Loads the branch's frames, oldest first, starting at the block whose parent is canonical. */
+/** Loads the branch's last frames, oldest first, back to the block whose parent is canonical or up to `blocksMax`. */
 function framesTo(
   hash: BlockHash,
   headNumber: number,
   { snapshot, cache, pace, offloadNow }: ReadContext,
-  blocksMax: number = BLOCKS_MAX,
+  blocksMax: number,
 ): readonly Frame[] | undefined {
   const frames: Frame[] = []
   for (let at = hash; frames.length < blocksMax; ) {
@@ -118,7 +148,7 @@ function framesTo(
       return number > headNumber ? undefined : frames.reverse()
     at = parentHash
   }
-  return undefined
+  return frames.reverse()
 }
 
 function wasRemoved(snapshot: Snapshot, hash: BlockHash): boolean {

@@ -102,9 +102,9 @@ export function stateCursorParam(text: string, index: number): Cursor {
 
 /**
  * Creates the error for a cursor that can no longer be resumed. It includes the finalized block, because logs
- * up to that block never change and the caller can restart there.
+ * up to that block never change and the caller can restart there. The caller may hold logs of a removed block below it.
  */
 export function unknownCursor({ number, hash }: BlockRef): RpcFailure {
-  const message = `unknown or expired cursor: fetch the logs by range up to the finalized block ${number}, then resume from there`
+  const message = `unknown or expired cursor: discard the logs above the last block that you knew to be finalized, fetch them again by range up to the finalized block ${number}, then resume from there`
   return failed('server', message, { finalized: { number: quantityText(number), hash } })
 }

@@ -12,7 +12,7 @@ import type { ServedPosition } from '#rpc/subscriptions/machine/served-move.ts'
 import type { SubscriptionFilter } from '#rpc/subscriptions/machine/subscriptions.ts'
 import { resultText } from '#rpc/errors.ts'
 import { createChainEvents, CURSOR_AGE_BLOCKS_MAX } from '#rpc/subscriptions/chain-events.ts'
-import { type Cursor, parseCursor, cursorText, NO_EVENT } from './cursor.ts'
+import { type Cursor, cursorAt, parseCursor, cursorText, NO_EVENT } from './cursor.ts'
 import { BLOCK_READ_TIMEOUT_MS, subscriptionLimits } from '#rpc/subscriptions/limits.ts'
 import { createEventMetrics } from '#rpc/subscriptions/metrics.ts'
 
@@ -54,11 +54,12 @@ function changeOf(from: Chain, to: Chain): HeadChange {
 function gatewayOf(chains: readonly Chain[], scope: Scope, data = '0x') {
   const parents = new Map(chains.flatMap((chain) => chain.map(({ hash }, i) => [hash, chain[i - 1]?.hash])))
   const clock = createVirtualClock()
-  const replicas = { isUnreachable: false, reads: 0, delayMs: 0 }
+  const replicas = { isUnreachable: false, lacksBlocks: false, hasOutage: false, reads: 0, delayMs: 0 }
   const events = createChainEvents(
     {
       clock: { ...clock, sleep: async (ms, signal) => (ms > 0 ? clock.sleep(ms, signal) : undefined) },
       log: silent,
+      hasOutage: () => replicas.hasOutage,
       metrics: createEventMetrics(createMeterRegistry()),
       async request(body) {
         const { method, params } = JSON.parse(fromUtf8(body))
@@ -66,6 +67,8 @@ function gatewayOf(chains: readonly Chain[], scope: Scope, data = '0x') {
         replicas.reads++
         if (replicas.delayMs > 0) await clock.sleep(replicas.delayMs, scope.signal)
         const [hash] = params
+        if (replicas.lacksBlocks)
+          return { batch: false, items: [{ kind: 'responded', json: resultText('1', 'null') }] }
         const logs = [0, 1].map((i) => ({
           address: '0x1',
           topics: [],
@@ -448,4 +451,24 @@ test('resume reports every subscription of a batch as resumed, although their re
   await gateway.clock.advance(1_000)
   assert.deepEqual(new Set(counts), new Set([2]))
   await scope.close()
+})
+
+test('a cursor in a block that no member has is final only if no member is away', async () => {
+  await using scope = openScope('test')
+  const block = (number: number, fork = 0): BlockRef => ({
+    number,
+    hash: `0x${String(10 * number + fork).padStart(64, '0')}` as BlockHash,
+  })
+  const gateway = gatewayOf([[block(0), block(1)]], scope)
+  gateway.serve(0)
+  const consumer = { notify: () => undefined, onLost: () => {} }
+  for (const [hasOutage, expected] of [
+    [true, 'later'],
+    [false, 'unknown'],
+  ] as const) {
+    Object.assign(gateway.replicas, { lacksBlocks: true, hasOutage })
+    const outcome = gateway.resume(expected, LOGS, consumer, cursorAt({ position: 0, head: block(1, 1) }))
+    await gateway.clock.advance(1_000)
+    assert.equal(await outcome, expected)
+  }
 })

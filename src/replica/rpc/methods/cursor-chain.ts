@@ -1,0 +1,84 @@
+/**
+ * The chain that ends in a block of a log cursor, which a reorg may have removed. Its side blocks are read one at a
+ * time, so the depth of the reorg does not matter. Those that the store lacks come from a node: a block that was served
+ * while the head followed the node may never reach the feed.
+ */
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+import { ClientCalls } from '#replica/rpc/trace-state/client-calls.ts'
+import { ForwardRequired, headerAt, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
+import { INLINE_BLOCKS_MAX, sideBlock } from '#replica/rpc/view/side-chain.ts'
+import { rawFilter } from '#rpc/decode/filter.ts'
+import { retryFailure } from '#rpc/retry-reasons.ts'
+import { unknownCursor } from '#rpc/subscriptions/resume/cursor.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+
+/** Each block takes two calls, and a cursor may name two branches. */
+const NODE_BLOCKS_MAX = replicaRpcLimits.stateFetchesMax.value / 4
+
+type NodeLogs = readonly { readonly logIndex: string }[]
+
+export interface Chain {
+  readonly hashAt: (number: number) => BlockHash | undefined
+  /** Yields a range's blocks in order, each with a snapshot that has them or with the node's matching logs. */
+  parts(
+    from: number,
+    to: number,
+  ): Iterable<Readonly<{ from: number; to: number } & ({ snapshot: Snapshot } | { logs: NodeLogs })>>
+}
+
+/**
+ * Finds the chain that ends in `tip`.
+ *
+ * @param filter the log filter as the caller sent it
+ * @throws RpcFailure; OffloadRequired; ForwardRequired, to call the node or to try another replica
+ */
+export function chainOf(tip: BlockRef, filter: object, context: RpcContext): Chain {
+  const { snapshot, head } = context
+  const hashes = new Map<number, BlockHash>()
+  const fromNode = new Map<number, NodeLogs>()
+  const unknown = () =>
+    new ForwardRequired({ reason: 'unknown_block', error: unknownCursor(head.finalized).error })
+  const parentAtNode = ({ number, hash }: BlockRef): BlockHash => {
+    context.offloadNow?.()
+    if (context.supplied === undefined || fromNode.size === NODE_BLOCKS_MAX) throw unknown()
+    const client = new ClientCalls(context, 'branch')
+    const { address, topics } = rawFilter(filter)
+    // The logs come first, because only their error for an unknown block leads on to the next node.
+    const [logs] = client.results(['eth_getLogs', [{ blockHash: hash, address, topics }]])
+    const [header] = Array.isArray(logs) ? client.results(['eth_getBlockByHash', [hash, false]]) : []
+    const found = header as { readonly number: string; readonly parentHash: BlockHash } | undefined
+    if (!found || Number(found.number) !== number) throw unknown()
+    fromNode.set(number, logs as NodeLogs)
+    return found.parentHash
+  }
+  const storedHashAt = (number: number) =>
+    number === head.head.number
+      ? head.head.hash
+      : (snapshot.hashAt(number) ?? snapshot.header(number + 1)?.parentHash)
+  let { number: join, hash } = tip
+  for (; join > head.head.number || storedHashAt(join) !== hash; join--) {
+    if (join < snapshot.chainFrom) throw unknown()
+    if (hashes.size === INLINE_BLOCKS_MAX) context.offloadNow?.()
+    const block = { number: join, hash }
+    const side = sideBlock(block, head.head, context)
+    if (side === undefined && join > head.head.number) throw retryFailure('cursor_ahead')
+    hashes.set(join, hash)
+    hash = side ? headerAt({ snapshot: side }, join).parentHash : parentAtNode(block)
+  }
+  return {
+    hashAt: (number) => (number > join ? hashes.get(number) : storedHashAt(number)),
+    *parts(from, to) {
+      yield { from, to: Math.min(to, join), snapshot }
+      for (let number = Math.max(from, join + 1); number <= to; number++) {
+        const [range, logs] = [{ from: number, to: number }, fromNode.get(number)]
+        const side = logs
+          ? undefined
+          : sideBlock({ number, hash: hashes.get(number) as BlockHash }, head.head, context)
+        if (logs) yield { ...range, logs }
+        else if (side) yield { ...range, snapshot: side }
+        else throw unknown() // it has expired since the walk
+      }
+    },
+  }
+}
