@@ -512,7 +512,7 @@ function connect({ deps, monitoring, scope }: Context, { cluster, routing, servi
       else head.take(input, feedOf(link.member))
     },
     onMove: (move, { member }) => head.takeMove(move, feedOf(member)),
-    onPending: (link, transactions) => pending.receive(link, transactions),
+    onPending: pending.receive,
     onFeedEnd: (nonce, next, { member }) => head.take({ kind: 'feedEnd', nonce, next }, feedOf(member)),
     onLost(link) {
       const { address, group, member } = link
@@ -584,6 +584,7 @@ function createFilters({ deps, monitoring }: Context, { cluster, routing, servic
     pendingObjects,
     clock,
     newId,
+    name: randomId(random),
     records,
   })
   return peers === undefined ? filters : new SharedFilters(filters, { peers, clock })

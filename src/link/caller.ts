@@ -223,9 +223,9 @@ export class LinkCaller {
   }
 
   #followPending(form: PendingForm | 'none'): void {
-    const onTransactions: PendingReader['onTransactions'] = (transactions) => {
+    const onTransactions: PendingReader['onTransactions'] = (batch) => {
       if (this.#connection.queuedBytes() > PENDING_UNREAD_BYTES_MAX) return false
-      this.#sendMessage({ kind: 'pending', transactions })
+      this.#sendMessage({ kind: 'pending', ...batch })
       return true
     }
     if (form === 'none') {

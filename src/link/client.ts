@@ -15,12 +15,11 @@ import {
   decodeToCaller,
   encodeToServer,
   type Pace,
-  PACE_VERSION,
   type ReplicaStatus,
   STATUS_INTERVAL_MS,
   type SubscriptionEvent,
 } from '#link/codec/link.ts'
-import type { MasterStatus, PendingForm, PendingTransaction } from '#link/codec/master-status.ts'
+import type { MasterStatus, PendingBatch, PendingForm } from '#link/codec/master-status.ts'
 import { LINK_VERSIONS } from '#net/versions.ts'
 import { equalBytes, fromUtf8 } from '#lib/bytes.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
@@ -79,7 +78,7 @@ export interface LinkEvents {
   readonly onFeedEnd: (nonce: number, next: number, link: Link) => void
   /** If set, the link subscribes to moves of the cluster's head. */
   readonly onMove?: (move: HeadMove, link: Link) => void
-  readonly onPending?: (link: Link, transactions: readonly PendingTransaction[]) => void
+  readonly onPending?: (link: Link, batch: PendingBatch) => void
 }
 
 export interface LinkOptions {
@@ -148,7 +147,7 @@ export function createLink(
     isSameHost: connection.isSameHost,
     lastStatus: () => lastStatus,
     setPace(next, waitedMs = 0) {
-      if (next === pace || host.version < PACE_VERSION) return
+      if (next === pace) return
       pace = next
       fastSinceMs = pace === 'fast' ? deps.clock.nowMs() - waitedMs : Infinity
       connection.send(encodeToServer({ kind: 'setPace', pace }))
@@ -180,7 +179,7 @@ export function createLink(
       deps.onStatus(link, message)
     } else if (message.kind === 'feedEnd') deps.onFeedEnd(message.nonce, message.next, link)
     else if (message.kind === 'headMoved') deps.onMove?.(message, link)
-    else if (message.kind === 'pending') deps.onPending?.(link, message.transactions)
+    else if (message.kind === 'pending') deps.onPending?.(link, message)
     else if (message.kind === 'subscription') subscriptions.receive(message)
     else requests.onMessage(message)
   }, 'borrowed')

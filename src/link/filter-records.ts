@@ -12,13 +12,20 @@ export interface FilterRecord {
   readonly kind: 'blocks' | 'logs' | 'transactions'
   /** The caller's original parameter: the log criteria, or whether to return full transactions. */
   readonly param: unknown
-  /** Number of responses delivered. Of two records of a filter, the one with more reads is newer. */
+  /** Counts the polls that have begun and the responses that were sent. Of two records, the one with more is newer. */
   readonly reads: number
+  /** The gateway process that has begun a poll, and may be sending its response. */
+  readonly poller?: string
   /** The head at which the last response ended and the next one starts. */
   readonly from: ServedPosition
+  /** The same for pending transactions. */
+  readonly offsets: StreamOffsets
   /** Time since the last response. */
   readonly ageMs: number
 }
+
+/** A position among pending transactions: the offset of the next one in the stream of each master. */
+export type StreamOffsets = readonly (readonly [stream: number, offset: number])[]
 
 export type FilterRequest =
   | { readonly request: 'find' | 'end'; readonly id: string }

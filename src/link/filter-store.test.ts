@@ -29,7 +29,7 @@ function filterStore() {
 
 function recordOf(reads: number, ageMs = 0, param: unknown = {}): FilterRecord {
   const head = { number: reads, hash: `0x${reads}` as BlockHash }
-  return { kind: 'logs', param, reads, from: { position: reads, head }, ageMs }
+  return { kind: 'logs', param, reads, from: { position: reads, head }, offsets: [], ageMs }
 }
 
 test('the filter store keeps the newest read position and reports its growing age', async () => {

@@ -12,7 +12,7 @@ import type { RpcResponse } from '#rpc/response.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Member } from '#link/codec/hello.ts'
 import type { ReplicaStatus } from '#link/codec/link.ts'
-import type { MasterStatus, PendingForm, PendingTransaction } from '#link/codec/master-status.ts'
+import type { MasterStatus, PendingBatch, PendingForm } from '#link/codec/master-status.ts'
 import type { Subscribe } from './shared-subscriptions.ts'
 
 /** If only the feed position has changed, callers at the slow pace get it with the next heartbeat. */
@@ -61,7 +61,7 @@ export interface PendingReader {
    * Receives at most PENDING_BATCH_MAX transactions. Returns false if they were not sent because the caller
    * reads too slowly; they are then offered again.
    */
-  onTransactions(transactions: readonly PendingTransaction[]): boolean
+  onTransactions(batch: PendingBatch): boolean
 }
 
 type Unsent<Status> = Omit<Status, 'inFlight'>

@@ -13,8 +13,6 @@ import type { ResponseItem } from '#rpc/response.ts'
 import { type LinkOptions, openLink, type Status } from './client.ts'
 import { startLinkServer } from './server.ts'
 import type { StatusListener } from './server-deps.ts'
-import { PACE_VERSION } from '#link/codec/link.ts'
-import { LINK_VERSIONS } from '#net/versions.ts'
 
 const STATUS: Status = {
   kind: 'masterStatus',
@@ -101,17 +99,6 @@ test('a call that the node has lost counts as waiting, however soon that is know
     await clock.advance(10)
     assert.deepEqual(waits, item ? [0] : [])
   }
-})
-
-test('a link with the previous release stays at the fast pace', async (t) => {
-  const { to } = LINK_VERSIONS
-  t.after(() => Object.assign(LINK_VERSIONS, { to }))
-  Object.assign(LINK_VERSIONS, { to: PACE_VERSION - 1 })
-  const { clock, link, statuses } = await rig()
-  const opened = await link()
-  statuses.gateway = 0
-  await clock.advance(3_000)
-  assert.deepEqual([statuses.gateway, opened.extensionMs?.()], [30, 0])
 })
 
 test("a master's link server serves requests without a head and rejects those with one", async () => {

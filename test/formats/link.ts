@@ -189,9 +189,11 @@ const TO_CALLER = messages<ToCaller>(
       },
     },
     'headMoved.cut': { kind: 'headMoved', position: 1, change: 'cut' },
-    pending: { kind: 'pending', transactions: [{ hash: hashOf(1), ageMs: 2 }] },
+    pending: { kind: 'pending', stream: 5, offset: 6, transactions: [{ hash: hashOf(1), ageMs: 2 }] },
     'pending.full': {
       kind: 'pending',
+      stream: 5,
+      offset: 6,
       transactions: [
         { hash: hashOf(1), ageMs: 2, json: '{}' },
         { hash: hashOf(3), ageMs: 4 },
@@ -287,6 +289,8 @@ const record = {
   kind: 'logs',
   param: { address: '0x01' },
   reads: 1,
+  poller: '0x2',
+  offsets: [[6, 7]],
   from: { position: 2, step: 3, head: blockOf(4) },
   ageMs: 5,
 } as const

@@ -25,8 +25,6 @@ export interface Changes {
   readonly texts: readonly string[]
   /** The position from which the next poll continues. */
   readonly end: ServedPosition
-  /** The pending transactions that remain for the next poll. */
-  readonly left?: readonly { readonly atMs: number }[]
 }
 
 /** The range from the end of the last response to the head of this request. */

@@ -7,7 +7,7 @@ import { CHARACTERS_MAX, CACHED_FILTERS_MAX, FilterCache } from './filter-cache.
 /** The id of each filter is its index. */
 function cacheWith(params: readonly unknown[]): FilterCache {
   const known = new FilterCache({ pending: { subscribe: () => () => {} }, clock: createVirtualClock() })
-  const cursor = { from: headAt(5), atMs: 0, transaction: 0, sinceMs: 0 }
+  const cursor = { from: headAt(5), atMs: 0, offsets: [], transaction: 0, sinceMs: 0 }
   for (const [i, param] of params.entries()) known.put(`${i}`, { kind: 'logs', param, reads: 0, cursor })
   return known
 }

@@ -3,7 +3,7 @@
  * (`records.ts`).
  */
 import { LRUCache } from 'lru-cache'
-import type { FilterRecord } from '#link/filter-records.ts'
+import type { FilterRecord, StreamOffsets } from '#link/filter-records.ts'
 import type { ServedPosition } from '#rpc/subscriptions/machine/served-move.ts'
 import type { Clock } from '#io/clock.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
@@ -18,9 +18,10 @@ export interface FilterCursor {
   readonly from: ServedPosition
   /** When the response that ended at this cursor was built. */
   readonly atMs: number
-  /** Index of the first pending transaction after this cursor. */
+  readonly offsets: StreamOffsets
+  /** Where this gateway's list of pending transactions need be searched from. */
   readonly transaction: number
-  /** Transactions announced before this time are not reported to this filter. */
+  /** Transactions announced before this time are not reported from a stream without an offset. */
   readonly sinceMs: number
   /** When this gateway first failed to read a block after this cursor. */
   stuckAtMs?: number

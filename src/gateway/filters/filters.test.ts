@@ -8,6 +8,7 @@ import { createDirectory } from '#link/directory.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { bodyToBytes } from '#io/net/http.ts'
+import { createPrng } from '#lib/prng.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock, type VirtualClock } from '#io/testing/virtual-clock.ts'
@@ -36,29 +37,19 @@ type Response = {
  * Starts gateways in front of three replicas, whose blocks have one log each, and a master whose node
  * announces transactions.
  */
-async function rig() {
+async function rig({ masters = 1 } = {}) {
   const clock = createVirtualClock()
   const transport = createMemoryTransport(clock)
   const addresses = ['replica-0:1', 'replica-1:1', 'replica-2:1']
   let head: BlockRef = block(105)
   let position = 5
-  let announced = (_hash: Hex): void => {}
-  const pending = createPendingSource(
-    async (events) => {
-      announced = events.onTransaction
-      events.onSubscribed()
-    },
-    { clock, metrics: createMasterMetrics(createMeterRegistry()) },
-    (task) => void task(new AbortController().signal),
-  )
-  const master = await startStubMaster('master:1', { transport, clock, pending })
-  master.respond = (method, [hash]) =>
-    method === 'eth_getLogs'
-      ? { error: { code: -32000, message: 'unknown block' } }
-      : { result: { hash, blockHash: null, maxFeePerGas: '0x9' } }
-  const announce = async (n: number): Promise<void> => {
-    announced(`0x${(n * 16).toString(16).padStart(64, '0')}`)
-    await clock.advance(1_500)
+  const links: { isStalled: boolean }[] = []
+  const nodes: ((hash: Hex) => void)[] = []
+  const masterAddresses = ['master:1', 'master:2'].slice(0, masters)
+  const [master = assert.fail()] = await Promise.all(masterAddresses.map(startMaster))
+  const announce = async (n: number, { at = 0, ms = 1_500 } = {}): Promise<void> => {
+    nodes[at]?.(`0x${(n * 16).toString(16).padStart(64, '0')}`)
+    await clock.advance(ms)
   }
   const replicas: StubReplica[] = []
   for (const address of addresses) replicas.push(await startReplica(address))
@@ -76,8 +67,45 @@ async function rig() {
     await clock.advance(150)
   }
   const grow = (): Promise<void> => move(block(head.number + 1), { join: head, removed: [] })
-  return { addresses, replicas, startReplica, open, move, grow, announce, master, clock, head: () => head }
+  return {
+    addresses,
+    replicas,
+    startReplica,
+    open,
+    move,
+    grow,
+    announce,
+    master,
+    links,
+    clock,
+    head: () => head,
+  }
 
+  async function startMaster(address: string, index: number) {
+    const pending = createPendingSource(
+      async (events) => {
+        nodes[index] = events.onTransaction
+        events.onSubscribed()
+      },
+      { clock, random: createPrng(address), metrics: createMasterMetrics(createMeterRegistry()) },
+      (task) => void task(new AbortController().signal),
+    )
+    // The link to one gateway may be slower than that to another.
+    const follow: typeof pending.follow = (reader, form) => {
+      const link = { isStalled: false }
+      links.push(link)
+      return pending.follow(
+        { onTransactions: (batch) => !link.isStalled && reader.onTransactions(batch) },
+        form,
+      )
+    }
+    const master = await startStubMaster(address, { transport, clock, pending: { follow } })
+    master.respond = (method, [hash]) =>
+      method === 'eth_getLogs'
+        ? { error: { code: -32000, message: 'unknown block' } }
+        : { result: { hash, blockHash: null, maxFeePerGas: '0x9' } }
+    return master
+  }
   async function startReplica(address: string): Promise<StubReplica> {
     const at = headAt(position, head)
     const replica = await startStubReplica(
@@ -117,7 +145,7 @@ async function rig() {
         clock,
         log: silent,
         meter: createMeterRegistry(),
-        directory: createDirectory({ replica: addresses, master: ['master:1'] }),
+        directory: createDirectory({ replica: addresses, master: masterAddresses }),
         random: { bytes: (n) => crypto.getRandomValues(new Uint8Array(n)), unit: () => 0.5 },
       },
       scope,
@@ -128,6 +156,10 @@ async function rig() {
 }
 
 class User {
+  /** How long the gateway takes to note that it has sent a response. */
+  sentAfterMs = 0
+  /** Lets time pass until each response. */
+  waitsLong = false
   readonly #gateway: Gateway
   readonly #scope: Scope
   readonly #clock: VirtualClock
@@ -142,6 +174,7 @@ class User {
     return this.post({ jsonrpc: '2.0', id: 7, method, params }, isSent)
   }
   async post<R>(body: object, isSent = true): Promise<R> {
+    let isDone = false
     const reply = Promise.resolve(
       this.#gateway.handle({
         method: 'POST',
@@ -151,10 +184,11 @@ class User {
         body: utf8(JSON.stringify(body)),
         signal: new AbortController().signal,
       }),
-    )
-    await this.#clock.advance(20)
+    ).finally(() => (isDone = true))
+    do await this.#clock.advance(20)
+    while (!isDone && this.waitsLong)
     const response = await reply
-    if (isSent) response.sent?.()
+    if (isSent) this.#clock.after(this.sentAfterMs, () => response.sent?.())
     await this.#clock.advance(5)
     return JSON.parse(fromUtf8(bodyToBytes(response))) as R
   }
@@ -305,6 +339,57 @@ test('a pending-transaction filter misses nothing while its gateway is replaced'
   await second.close()
 })
 
+test('filters of each kind report each change once if polls alternate faster than a gateway stores them', async () => {
+  const { open, grow, announce } = await rig()
+  const users = [await open(), await open()] as const
+  for (const user of users) Object.assign(user, { sentAfterMs: 100, waitsLong: true })
+  const ids: unknown[] = []
+  for (const [method, ...params] of [
+    ['eth_newBlockFilter'],
+    ['eth_newFilter', {}],
+    ['eth_newPendingTransactionFilter'],
+  ] as const)
+    ids.push((await users[0].call(method, params)).result)
+  for (let number = 106; number < 110; number++) {
+    await grow()
+    await announce(number, { ms: 20 })
+    const [one, other] = number % 2 === 0 ? users : [users[1], users[0]]
+    for (const id of ids) assert.deepEqual([await one.poll(id), await other.poll(id)], [[number], []])
+  }
+  await grow()
+  assert.deepEqual([await users[0].poll(ids[0], false), await users[1].poll(ids[0])], [[110], [110]])
+  for (const user of users) await user.close()
+})
+
+test('a pending-transaction filter reports each hash once at two gateways, however late its announcements are', async () => {
+  for (let seed = 0; seed < 5; seed++) {
+    const prng = createPrng(seed)
+    const { open, announce, links, clock } = await rig({ masters: 2 })
+    const users = [await open(), await open()] as const
+    for (const user of users) user.waitsLong = true
+    const id = (await users[0].call('eth_newPendingTransactionFilter')).result
+    const reported = await users[1].poll(id)
+    const late: (() => Promise<void>)[] = []
+    for (let n = 1; n <= 40; n++) {
+      for (const link of links) link.isStalled = prng.chance(0.4)
+      const at = prng.between(0, 1)
+      await announce(n, { at, ms: prng.chance(0.1) ? 2_000 : 15 })
+      if (prng.chance(0.8)) late.push(() => announce(n, { at: 1 - at, ms: 15 }))
+      while (late.length > 0 && prng.chance(0.5)) await late.pop()?.()
+      reported.push(...(await users[n % 2 ? 0 : 1].poll(id)))
+    }
+    for (const link of links) link.isStalled = false
+    await clock.advance(100)
+    for (const user of users) reported.push(...(await user.poll(id)))
+    assert.deepEqual(
+      reported.toSorted((a, b) => a - b),
+      Array.from({ length: 40 }, (_, i) => i + 1),
+      `seed ${seed}`,
+    )
+    for (const user of users) await user.close()
+  }
+})
+
 test('a filter reports each change once through the workers of one gateway, whose messages are slow', async () => {
   const { open, grow, announce, clock } = await rig()
   const handlers: (Parameters<FilterPeers['onMessage']>[0] | undefined)[] = []
@@ -377,7 +462,7 @@ test('a long list of full pending transactions is returned in pages', async () =
   await poll(other)
   for (const number of numbers) await announce(20 + number)
   assert.equal((await poll()).length, 16)
-  assert.deepEqual((await poll(other)).slice(-4), [37, 38, 39, 40], 'another gateway has the rest')
+  assert.deepEqual(await poll(other), [37, 38, 39, 40], 'another gateway has the rest')
   await other.close()
   await user.close()
 })

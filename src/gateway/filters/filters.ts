@@ -3,7 +3,8 @@
  *
  * A filter survives its gateway, because replicas store its record, including the cursor for the next poll.
  * The record is stored before a response is sent, and its cursor advances only after the response was written
- * to the caller's connection. So after a failure a change may be delivered twice, but none is lost. The
+ * to the caller's connection. So after a failure a change may be delivered twice, but none is lost. A poll marks the
+ * record when it begins, so that the next one, at another gateway, waits for that cursor. The
  * gateway's own copy of a filter is only a cache, except while no member responds: polls then use that copy,
  * and the first one after the outage stores it.
  */
@@ -30,10 +31,12 @@ import type { LogCriteria } from './read-logs.ts'
 import { retryFailure } from '#rpc/retry-reasons.ts'
 import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
 
-/** Margin for gateways that receive the same transaction at different times. */
+/** Margin for the first transactions of a master, which gateways receive at different times. */
 const LATE_MS_MAX = 1_000
 /** How long a filter survives while all members serve, and none has the block that it needs. */
 const STALLED_TIMEOUT_MS = 60_000
+/** How long a poll waits for one at another gateway, whose response may never be sent, and how often it checks. */
+const [SENDING_MS_MAX, SENDING_CHECK_MS] = [500, 10]
 const ID = /^0x[1-9a-f][0-9a-f]{0,31}$/
 
 export interface FilterLimits {
@@ -49,10 +52,12 @@ export interface FiltersDeps extends ChangesDeps {
   /** Returns true while a member that is away may have a block that the others lack. */
   readonly hasOutage: () => boolean
   readonly records: FilterRecords
-  readonly pending: Pick<Pending, 'subscribe' | 'whenStarted' | 'from' | 'end'>
+  readonly pending: Pick<Pending, 'subscribe' | 'whenStarted' | 'from' | 'end' | 'position' | 'isBehind'>
   readonly pendingObjects: FetchPendingTransactions
   readonly clock: Clock
   readonly newId: () => string
+  /** Unique among the processes of all gateways. */
+  readonly name: string
 }
 
 export interface Poll {
@@ -74,7 +79,7 @@ export class Filters {
 
   /** Installs a filter and returns its id. */
   async install(method: string, params: unknown, { bound, caller }: FilterLimits): Promise<string> {
-    const { known, pending, newId } = this.#deps
+    const { known, pending, newId, clock } = this.#deps
     const wanted = wantedBy(method, params, this.#deps.settings().logQueryLimit)
     const unsubscribe =
       wanted.kind === 'transactions' ? pending.subscribe(wanted.param === true ? 'full' : 'hash') : () => {}
@@ -82,10 +87,16 @@ export class Filters {
       await pending.whenStarted()
       const at = await bound()
       if (at === undefined) throw retryFailure('no_replica')
-      const from = servedPositionOf(at)
-      const filter = { ...wanted, reads: 0, cursor: this.#cursorNow(from, this.#deps.clock.nowMs()) }
+      const [from, atMs] = [servedPositionOf(at), clock.nowMs()]
+      const offsets = wanted.kind === 'transactions' ? pending.position([]) : []
+      const filter = {
+        ...wanted,
+        reads: 0,
+        cursor: { from, atMs, offsets, transaction: pending.end(), sinceMs: atMs },
+      }
       const id = newId()
-      if (typeof (await this.#keep(id, filter, caller)) !== 'object') throw retryFailure('filter_store')
+      if (typeof (await this.#keep(id, this.#record(filter), caller)) !== 'object')
+        throw retryFailure('filter_store')
       known.put(id, filter)
       return id
     } finally {
@@ -123,32 +134,26 @@ export class Filters {
    * @param earlier a poll of the same filter whose response is sent together with this one
    */
   async changes(params: unknown, limits: FilterLimits, earlier?: Pick<Poll, 'end'>): Promise<Poll> {
-    const { known } = this.#deps
+    const { known, clock } = this.#deps
     const [id] = readParams(params, subscriptionId)
     const filter = await this.#find(id, limits)
     // Without a read lease, a gateway cannot be sure that nothing has changed.
     const at = await limits.bound()
     if (at === undefined) throw retryFailure('no_replica')
-    const held = await this.#keep(id, filter, limits.caller)
+    const held = await this.#begin(id, filter, limits.caller)
     if (held === 'unknown') throw retryFailure('filter_store')
-    // Another gateway has served a poll in the meantime.
-    if (held !== 'ended' && held.reads > filter.reads)
-      Object.assign(filter, { reads: held.reads, cursor: this.#cursorOf(held) })
-    const start = earlier?.end ?? { ...filter }
-    const cursor = this.#cursorNow(start.cursor.from, start.cursor.sinceMs)
     if (held === 'ended') {
       known.drop(id)
       throw notFound()
     }
+    const start = earlier?.end ?? { ...filter }
     if (this.#deps.hasOutage()) delete filter.cursor.stuckAtMs
     const changes = await this.#read(start, at, limits)
     if (changes === undefined) throw await this.#unreadable(id, filter, limits.caller)
-    const reads = (earlier?.end ?? filter).reads + 1
-    const { left = [] } = changes
-    const transaction = cursor.transaction - left.length
-    // Other gateways can locate this cursor only by its time.
-    const atMs = left.reduce((first, each) => Math.min(first, each.atMs), cursor.atMs)
-    const end = { ...filter, reads, cursor: { ...cursor, from: changes.end, transaction, atMs } }
+    const { stuckAtMs: _, ...before } = start.cursor
+    const cursor = { ...before, ...changes.pending, from: changes.end, atMs: clock.nowMs() }
+    // One for the beginning of this poll, and one for its response.
+    const end = { ...filter, reads: (earlier?.end ?? filter).reads + 2, cursor }
     return { json: `[${changes.texts.join(',')}]`, end, sent: () => this.#advance(id, filter, end) }
   }
 
@@ -165,10 +170,32 @@ export class Filters {
     void this.#deps.records.keep(id, this.#record(filter), new AbortController())
   }
 
+  /** Marks the record as being polled, and first takes over its cursor if another gateway has served a poll. */
+  async #begin(id: string, filter: CachedFilter, caller: Caller): ReturnType<FilterRecords['keep']> {
+    const { name, clock } = this.#deps
+    for (const untilMs = clock.nowMs() + SENDING_MS_MAX; ; ) {
+      const held = await this.#keep(
+        id,
+        { ...this.#record(filter), reads: filter.reads + 1, poller: name },
+        caller,
+      )
+      if (typeof held === 'string' || held.poller === name) return held
+      const isOverdue = clock.nowMs() >= untilMs
+      if (held.poller !== undefined && !isOverdue) await clock.sleep(SENDING_CHECK_MS)
+      else if (held.reads > filter.reads) {
+        const isSame = held.from.head.hash === filter.cursor.from.head.hash // then `stuckAtMs` still holds
+        Object.assign(filter, {
+          reads: held.reads,
+          cursor: { ...(isSame && filter.cursor), ...this.#cursorOf(held) },
+        })
+      }
+      if (isOverdue) return held
+    }
+  }
+
   /** Stores a filter as `FilterRecords.keep` does. While no replica responds, the gateway's copy has to do. */
-  async #keep(id: string, filter: CachedFilter, caller: Caller): ReturnType<FilterRecords['keep']> {
+  async #keep(id: string, record: FilterRecord, caller: Caller): ReturnType<FilterRecords['keep']> {
     const { records } = this.#deps
-    const record = this.#record(filter)
     const held = await records.keep(id, record, caller)
     return held === 'unknown' && records.isOffline() ? record : held
   }
@@ -181,7 +208,8 @@ export class Filters {
     const record = ID.test(id) ? await records.find(id, caller, untilMs) : null
     if (record === 'unknown') throw retryFailure('filter_store')
     if (record === null || record === 'ended') throw notFound()
-    const { kind, param, reads } = record
+    const { kind, param, poller } = record
+    const reads = record.reads - Number(poller !== undefined) // the cursor is still that of the last response
     const found = known.get(id) ?? { kind, param, reads, cursor: this.#cursorOf(record) }
     known.put(id, found)
     await pending.whenStarted() // masters replay what was announced in the meantime
@@ -206,9 +234,9 @@ export class Filters {
     { kind, param, cursor }: CachedFilter,
     until: ServedPosition,
     limits: FilterLimits,
-  ): Promise<Changes | undefined> {
+  ): Promise<(Changes & { pending?: Pick<FilterCursor, 'offsets' | 'transaction'> }) | undefined> {
     const { pending, pendingObjects } = this.#deps
-    const { from, transaction, sinceMs } = cursor
+    const { from, transaction, offsets, sinceMs } = cursor
     if (kind === 'blocks') return blockChanges({ from, until }, this.#deps)
     if (kind === 'logs') {
       const bounds = newLogsCriteria(logFilter(param, 0), 0)
@@ -219,32 +247,35 @@ export class Filters {
         limits.caller,
       )
     }
-    const all = pending.from(transaction)
-    const recent = all.filter(({ atMs }) => atMs >= sinceMs)
+    // Until then, one that another gateway has reported could pass for new.
+    if (pending.isBehind(offsets)) return { texts: [], end: from }
+    const [all, ends] = [pending.from(transaction), new Map(offsets)]
+    const recent = all.filter(
+      (one) =>
+        one.offsets.every(([stream, offset]) => offset >= (ends.get(stream) ?? 0)) &&
+        (one.atMs >= sinceMs || one.offsets.some(([stream]) => ends.has(stream))),
+    )
+    const endBefore = pending.end()
     const texts =
       param === true
         ? await pendingObjects(recent, limits, RESPONSE_CHARACTERS_MAX)
         : recent.map(({ hash }) => JSON.stringify(hash))
     if (texts.some((json) => json === null)) throw retryFailure('no_master')
     const next = recent[texts.length]
-    const left = next === undefined ? [] : all.slice(all.indexOf(next))
-    return { texts: texts.filter((json) => typeof json === 'string'), end: from, left }
-  }
-
-  #cursorNow(from: ServedPosition, sinceMs: number): FilterCursor {
-    const { pending, clock } = this.#deps
-    return { from, atMs: clock.nowMs(), transaction: pending.end(), sinceMs }
+    const reached = endBefore - (next === undefined ? 0 : all.length - all.indexOf(next))
+    const after = { transaction: reached, offsets: pending.position(offsets, pending.from(reached)) }
+    return { texts: texts.filter((json) => typeof json === 'string'), end: from, pending: after }
   }
 
   /** Restores the cursor from a record that another gateway has written. */
-  #cursorOf({ from, ageMs }: FilterRecord): FilterCursor {
+  #cursorOf({ from, offsets, ageMs }: FilterRecord): FilterCursor {
     const atMs = this.#deps.clock.nowMs() - ageMs
-    return { from, atMs, transaction: 0, sinceMs: atMs - LATE_MS_MAX }
+    return { from, atMs, offsets, transaction: 0, sinceMs: atMs - LATE_MS_MAX }
   }
 
   #record({ kind, param, reads, cursor }: CachedFilter): FilterRecord {
     const ageMs = Math.ceil(this.#deps.clock.nowMs() - cursor.atMs)
-    return { kind, param, reads, from: cursor.from, ageMs }
+    return { kind, param, reads, from: cursor.from, offsets: cursor.offsets, ageMs }
   }
 }
 

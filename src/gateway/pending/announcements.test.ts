@@ -3,15 +3,18 @@ import { test } from 'node:test'
 import type { Hex } from '#lib/bytes.ts'
 import { createAnnouncements } from './announcements.ts'
 
+type One = { readonly hash: Hex; readonly atMs: number }
+
 /**
  * Returns the announcements that count as new, in order. `a1 b1` means that node a announces transaction 1
  * and then node b does; `-a` means that node a is lost.
  */
 function newAnnouncementsIn(script: string, keptMax = 100): string {
-  const announcements = createAnnouncements<string>(keptMax)
+  const announcements = createAnnouncements<string, One>(keptMax)
   const reported = script.split(' ').filter((token) => {
     const [client = '', transaction = ''] = token
-    if (client !== '-') return announcements.isNew(client, `0x${transaction}` as Hex, { nowMs: 0, ageMs: 0 })
+    const one = { hash: `0x${transaction}` as Hex, atMs: 0 }
+    if (client !== '-') return announcements.add(client, one, 0) === one
     announcements.lost(transaction)
     return false
   })
@@ -35,9 +38,11 @@ test('a transaction is reported again once it has been evicted', () => {
 })
 
 test('if a reconnected node replays more than is remembered, only the latest announcements are reported', () => {
-  const announcements = createAnnouncements<string>(100)
-  const isNew = (client: string, n: number, nowMs: number, receivedMs: number) =>
-    announcements.isNew(client, `0x${n}`, { nowMs, ageMs: nowMs - receivedMs })
+  const announcements = createAnnouncements<string, One>(100)
+  const isNew = (client: string, n: number, nowMs: number, receivedMs: number) => {
+    const one: One = { hash: `0x${n}`, atMs: receivedMs }
+    return announcements.add(client, one, nowMs) === one
+  }
   for (let n = 0; n < 200; n++) assert.ok(isNew('a', n, n * 1_000, n * 1_000))
   const repeated = Array.from({ length: 111 }, (_, i) => 90 + i)
   // This node received each transaction three seconds later.

@@ -6,9 +6,17 @@
 import { LRUCache } from 'lru-cache'
 import type { Hex } from '#lib/bytes.ts'
 
-export interface Announcements<Client> {
-  /** Records an announcement, and returns whether subscribers should be notified of it. */
-  isNew(client: Client, hash: Hex, when: { readonly nowMs: number; readonly ageMs: number }): boolean
+interface Announcement {
+  readonly hash: Hex
+  readonly atMs: number
+}
+
+export interface Announcements<Client, One extends Announcement> {
+  /**
+   * Records an announcement. Returns it if subscribers should be notified of it, and otherwise the one that it repeats,
+   * if that is remembered.
+   */
+  add(client: Client, one: One, nowMs: number): One | undefined
   /** Forgets a node. If it reconnects and announces all its transactions again, they do not count as new. */
   lost(client: Client): void
 }
@@ -18,31 +26,35 @@ export interface Announcements<Client> {
  *
  * @param keptMax number of recent transactions to remember for each node
  */
-export function createAnnouncements<Client>(keptMax: number): Announcements<Client> {
+export function createAnnouncements<Client, One extends Announcement>(
+  keptMax: number,
+): Announcements<Client, One> {
   /** When the newest evicted transaction was announced. */
   let forgottenMs = Number.NEGATIVE_INFINITY
   // A size of 1 for each entry bounds the count, without the memory that `max` would preallocate.
   const bound = { maxSize: keptMax, sizeCalculation: () => 1 }
-  const seen = new LRUCache<Hex, { readonly times: number; readonly atMs: number }>({
+  const seen = new LRUCache<Hex, { readonly times: number; readonly first: One }>({
     ...bound,
-    dispose({ atMs }, _hash, reason) {
+    dispose({ first: { atMs } }, _hash, reason) {
       if (reason === 'evict') forgottenMs = Math.max(forgottenMs, atMs)
     },
   })
   const byClient = new Map<Client, LRUCache<Hex, number>>()
   return {
-    isNew(client, hash, { nowMs, ageMs }) {
+    add(client, one, nowMs) {
+      const { hash, atMs } = one
       const own = byClient.get(client) ?? new LRUCache<Hex, number>(bound)
       byClient.set(client, own)
       const times = (own.peek(hash) ?? 0) + 1
       own.set(hash, times)
-      if (times <= (seen.peek(hash)?.times ?? 0)) return false
+      const known = seen.peek(hash)
+      if (known !== undefined && times <= known.times) return times === known.times ? known.first : undefined
       // A reconnected node may replay more than is remembered. If those counted as new, each would evict
       // the next. Nodes receive a transaction at different times, so the older half of the remembered
       // period is ignored too.
-      if (ageMs > (nowMs - forgottenMs) / 2) return false
-      seen.set(hash, { times, atMs: nowMs - ageMs })
-      return true
+      if (nowMs - atMs > (nowMs - forgottenMs) / 2) return undefined
+      seen.set(hash, { times, first: one })
+      return one
     },
     lost: (client) => void byClient.delete(client),
   }

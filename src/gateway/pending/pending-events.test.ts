@@ -38,7 +38,7 @@ async function rig() {
     return { received, close: events.open(form, { notify, onLost: assert.fail, owner }) }
   }
   const announce = async (hashes: readonly Hex[], atMs = clock.nowMs()): Promise<void> => {
-    for (const onAnnounced of listeners) onAnnounced(hashes.map((hash) => ({ hash, atMs, by })))
+    for (const onAnnounced of listeners) onAnnounced(hashes.map((hash) => ({ hash, atMs, by, offsets: [] })))
     await clock.advance(5_000)
   }
   return { open, announce, listeners, meter }

@@ -40,7 +40,7 @@ async function rig() {
         onSubscribed()
         signal.addEventListener('abort', () => (onHash = undefined))
       },
-      { clock, metrics },
+      { clock, metrics, random: createPrng(address) },
       (task) => scope.spawn('listen', task),
     )
     const identity = { cluster: 'test', chainId: 1337n, genesisHash: block(0).hash, generation: 1, feed: '' }

@@ -191,7 +191,7 @@ test('Links passes on no event of a retired link that still has a request in fli
     const { clock, transport, scope, open } = rig([])
     const pending: PendingSource = {
       follow(reader) {
-        reader.onTransactions([])
+        reader.onTransactions({ stream: 1, offset: 0, transactions: [] })
         return { want() {}, stop() {} }
       },
     }

@@ -248,7 +248,7 @@ export class Links {
           if (status.phase === 'draining') leave()
         },
         onFeedEnd: (nonce, next, from) => isCurrent(from) && events.onFeedEnd(nonce, next, from),
-        onPending: (from, transactions) => isCurrent(from) && events.onPending?.(from, transactions),
+        onPending: (from, batch) => isCurrent(from) && events.onPending?.(from, batch),
         ...(events.onMove && { onMove: (move, from) => isCurrent(from) && events.onMove?.(move, from) }),
       },
     )

@@ -182,6 +182,8 @@ const toCaller: fc.Arbitrary<ToCaller> = fc.oneof(
   record({ kind: fc.constant('headMoved'), position: u64, change, isDirect: fc.constant(true) }),
   record({
     kind: fc.constant('pending'),
+    stream: u32,
+    offset: u64,
     transactions: fc.array(
       fc.oneof(record({ hash, ageMs: u32 }), record({ hash, ageMs: u32, json: fc.json() })),
     ),

@@ -24,8 +24,8 @@ import {
 } from './head.ts'
 import {
   type MasterStatus,
+  type PendingBatch,
   type PendingForm,
-  type PendingTransaction,
   readMasterStatus,
   readPending,
   writeMasterStatus,
@@ -37,8 +37,6 @@ import type { Rollbacks } from '#chain/block/decided-head.ts'
 export const STATUS_INTERVAL_MS = { fast: 100, slow: 500 }
 const PACES = ['fast', 'slow'] as const
 export type Pace = (typeof PACES)[number]
-/** The first version with `setPace`. */
-export const PACE_VERSION = 7
 
 export type ToServer =
   | LinkRequest
@@ -91,7 +89,7 @@ export type ToCaller =
   /** Sent before the first status that reports this head or a later one. */
   | ({ readonly kind: 'headMoved' } & HeadMove)
   /** The first message may be empty; it confirms that the master is listening to its node. */
-  | { readonly kind: 'pending'; readonly transactions: readonly PendingTransaction[] }
+  | ({ readonly kind: 'pending' } & PendingBatch)
   | SubscriptionEvent
 
 /** `json` is empty if the subscription has `started`, the result if it is `notified`, and the error if it has `ended`. */
@@ -324,7 +322,7 @@ export function encodeToCaller(message: Exclude<ToCaller, { kind: 'piece' }>): U
       writeMove(out, message)
       return out.done()
     case 'pending':
-      return writePending(out, message.transactions)
+      return writePending(out, message)
     case 'subscription':
       return out.u32(message.id).u8(SUBSCRIPTION_EVENTS.indexOf(message.event)).sized(message.json).done()
   }
@@ -377,7 +375,7 @@ function readToCaller(reader: LinkReader): ToCaller {
     case 'headMoved':
       return { kind, ...readMove(reader) }
     case 'pending':
-      return { kind, transactions: readPending(reader) }
+      return { kind, ...readPending(reader) }
     case 'subscription':
       return { kind, id: reader.u32(), event: reader.oneOf(SUBSCRIPTION_EVENTS), json: reader.sized() }
   }

@@ -197,8 +197,18 @@ export interface PendingTransaction {
   readonly json?: string
 }
 
+/** Consecutive transactions of a master's stream, which has the same order at every gateway. */
+export interface PendingBatch {
+  /** A random id, which is new after each start of the master. */
+  readonly stream: number
+  /** The offset of the first transaction in that stream, or of the next one if there is none. */
+  readonly offset: number
+  readonly transactions: readonly PendingTransaction[]
+}
+
 /** Writes the hashes and ages. If any transaction is full, a text for each follows, which may be empty. */
-export function writePending(out: LinkWriter, transactions: readonly PendingTransaction[]): Uint8Array {
+export function writePending(out: LinkWriter, { stream, offset, transactions }: PendingBatch): Uint8Array {
+  out.u32(stream).u64(offset)
   const hasTexts = transactions.some(({ json }) => json)
   out.u32(transactions.length + (hasTexts ? HAS_TEXTS : 0))
   for (const { hash, ageMs } of transactions) out.raw(fromHex(hash)).u32(ageMs)
@@ -206,7 +216,11 @@ export function writePending(out: LinkWriter, transactions: readonly PendingTran
   return out.done()
 }
 
-export function readPending(reader: LinkReader): readonly PendingTransaction[] {
+export function readPending(reader: LinkReader): PendingBatch {
+  return { stream: reader.u32(), offset: reader.u64(), transactions: readTransactions(reader) }
+}
+
+function readTransactions(reader: LinkReader): readonly PendingTransaction[] {
   const field = reader.u32()
   const count = field < HAS_TEXTS ? field : field - HAS_TEXTS
   if (count > PENDING_BATCH_MAX || count * ENTRY_BYTES > reader.remaining())

@@ -19,13 +19,16 @@ test("PendingSource listens from the first gateway's subscription until a few mi
       onSubscribed()
       signal.addEventListener('abort', () => listening--)
     },
-    { clock, metrics: createMasterMetrics(createMeterRegistry()) },
+    { clock, random: { unit: () => 0 }, metrics: createMasterMetrics(createMeterRegistry()) },
     (task) => void task(lifetime.signal),
   )
   const received: number[] = []
   const follow = (): (() => void) =>
     source.follow(
-      { onTransactions: (some) => received.push(...some.map(({ hash }) => Number(hash))) >= 0 },
+      {
+        onTransactions: ({ transactions: some }) =>
+          received.push(...some.map(({ hash }) => Number(hash))) >= 0,
+      },
       'hash',
     ).stop
   const [leave, leaveToo] = [follow(), follow()]
@@ -55,13 +58,13 @@ function rig() {
       open.push(events)
       signal.addEventListener('abort', () => open.splice(open.indexOf(events), 1))
     },
-    { clock, metrics: createMasterMetrics(createMeterRegistry()) },
+    { clock, random: { unit: () => 0 }, metrics: createMasterMetrics(createMeterRegistry()) },
     (task) => void task(new AbortController().signal),
   )
   const link = { isCongested: false, received: [] as string[] }
   const follower = source.follow(
     {
-      onTransactions(some) {
+      onTransactions({ transactions: some }) {
         if (link.isCongested) return false
         link.received.push(
           ...(some.length === 0 ? ['confirmed'] : some.map(({ hash, json }) => json ?? hash)),

@@ -9,6 +9,7 @@ import type { Hex } from '#lib/bytes.ts'
 import type { PendingFollower, PendingReader, PendingSource } from '#link/server-deps.ts'
 import { anySignal } from '#lib/abort.ts'
 import type { Clock, Timer } from '#io/clock.ts'
+import type { Random } from '#io/random.ts'
 import { PENDING_BATCH_MAX, type PendingForm, type PendingTransaction } from '#link/codec/master-status.ts'
 import { RecentTransactions } from '#link/recent-transactions.ts'
 import { masterLimits } from '#master/limits.ts'
@@ -53,6 +54,7 @@ interface Overlap {
 
 interface SourceDeps {
   readonly clock: Clock
+  readonly random: Pick<Random, 'unit'>
   readonly metrics: MasterMetrics
 }
 
@@ -71,6 +73,7 @@ class Relay implements PendingSource {
   readonly #listen: ListenPending
   readonly #deps: SourceDeps
   readonly #spawn: Spawn
+  readonly #stream: number
   readonly #followers = new Set<Follower>()
   readonly #recent = new RecentTransactions<Announced>(KEPT_MAX)
   /** The forms in demand. One that no follower wants any more has the timer that removes it. */
@@ -83,6 +86,7 @@ class Relay implements PendingSource {
     this.#listen = listen
     this.#deps = deps
     this.#spawn = spawn
+    this.#stream = Math.floor(deps.random.unit() * 2 ** 32)
   }
 
   follow(reader: PendingReader, form: PendingForm): PendingFollower {
@@ -186,14 +190,16 @@ class Relay implements PendingSource {
     const missed = Math.max(0, this.#recent.start - follower.cursor)
     if (missed > 0) this.#deps.metrics.pendingTransactionsDropped.add(missed)
     follower.cursor += missed
+    const send = (transactions: readonly PendingTransaction[]): boolean =>
+      follower.reader.onTransactions({ stream: this.#stream, offset: follower.cursor, transactions })
     while (follower.cursor < this.#recent.end) {
       const batch = this.#batchFor(follower)
-      if (!follower.reader.onTransactions(batch)) return false
+      if (!send(batch)) return false
       follower.cursor += batch.length
     }
     const isActive = this.#subscription?.isActive || (follower.form === 'hash' && this.#overlap?.old.isActive)
     if (follower.isConfirmed || !isActive) return true
-    follower.isConfirmed = follower.reader.onTransactions([])
+    follower.isConfirmed = send([])
     return follower.isConfirmed
   }
 

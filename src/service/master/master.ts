@@ -198,7 +198,7 @@ export async function runMaster({
       metrics,
     })
     started = follower
-    const pending = createPendingSource(listenForPending(), { clock, metrics }, (task) =>
+    const pending = createPendingSource(listenForPending(), { clock, random, metrics }, (task) =>
       scope.spawn('receive pending transactions', task),
     )
     startMasterLink(

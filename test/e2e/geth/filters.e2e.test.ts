@@ -181,6 +181,15 @@ test('filters return the same changes as geth’s, and lose nothing when a gatew
         assert.deepEqual(await fixture.read('logs', url), await fixture.read('logs', fixture.geth))
         assert.deepEqual(await fixture.read('blocks', url), await fixture.read('blocks', fixture.geth))
       }
+      const [sent, reported] = [[] as Hex[], [] as unknown[]]
+      await fixture.readUpTo(await send(), 'transactions')
+      for (let i = 0; i < 10; i++) {
+        sent.push(await send())
+        reported.push(...(await fixture.read('transactions', urls[i % 2])))
+      }
+      sent.push(await send())
+      reported.push(...(await fixture.readUpTo(sent.at(-1) as Hex, 'transactions')))
+      assert.deepEqual([...reported, ...(await fixture.read('transactions', urls[0]))], sent)
     })
   } catch (error) {
     const log = cluster?.gateway.process.log.slice(-3_000)
