@@ -227,7 +227,7 @@ export class Connection {
       this.#running.delete(params.subscription)
       return this.#restart(subscription, params.error)
     }
-    subscription.cursor = params.cursor
+    subscription.cursor = params.cursor ?? subscription.cursor
     if (method === 'eth_subscription') subscription.onEvent(params.result, params.cursor)
   }
 

@@ -62,6 +62,8 @@ export interface WatchStateChangesParameters extends StateFilter {
   readonly cursor?: string | undefined
   /** Save `cursor` with your copy of the state, to continue after a restart. */
   readonly onChange: (change: StateChange, cursor: string) => void
+  /** Called with true when events wait for the replicas, so your copy may be stale, and with false once it is at the head. */
+  readonly onWaiting?: (isWaiting: boolean) => void
   /** The subscription has ended, unless the error is a `GapError` of the `drover` transport (viem.ts). */
   readonly onError: (error: Error) => void
 }
@@ -82,7 +84,7 @@ export function stateChangeActions({ request, transport }: Client): StateChangeA
       const page = (await request(call as never)) as Omit<StatePage, 'changes'> & { changes: RpcChange[] }
       return { ...page, changes: page.changes.map(formatChange) }
     },
-    async watchStateChanges({ cursor = true, address, slots, onChange, onError }) {
+    async watchStateChanges({ cursor = true, address, slots, onChange, onWaiting, onError }) {
       if (transport.type !== 'webSocket') throw new TypeError('watchStateChanges needs a WebSocket transport')
       let isEnded = false
       const end = (error: Error): void => {
@@ -91,12 +93,13 @@ export function stateChangeActions({ request, transport }: Client): StateChangeA
         onError(error)
       }
       const subscribed = transport['subscribe']({
-        params: ['stateChanges', { address, slots, cursor }],
-        onData({ result, cursor, error }: { result: RpcChange; cursor: string; error?: { message: string } }) {
+        params: ['stateChanges', { address, slots, cursor, ...(onWaiting && { waiting: true }) }],
+        onData({ result, cursor, error }: Notification) {
           // After a disconnect, viem's own transport repeats the call, which would skip or repeat events.
           if (isEnded) unwatch()
-          else if (error === undefined) onChange(formatChange(result), cursor)
-          else end(new Error(error.message, { cause: error }))
+          else if (error !== undefined) end(new Error(error.message, { cause: error }))
+          else if ('waiting' in result) onWaiting?.(result.waiting)
+          else onChange(formatChange(result), cursor)
         },
         onError: end,
       })
@@ -110,6 +113,7 @@ export function stateChangeActions({ request, transport }: Client): StateChangeA
   }
 }
 
+type Notification = { result: RpcChange | { waiting: boolean }; cursor: string; error?: { message: string } }
 type RpcAccounts = Record<Hex, { nonce: Hex; balance: Hex; codeHash: Hash } | null>
 type RpcChange = Pick<StateChange, 'hash' | 'parentHash' | 'reorg' | 'storage'> & {
   number: Hex

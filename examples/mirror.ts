@@ -65,5 +65,6 @@ await client.watchStateChanges({
   onChange(change) {
     applied = applied.then(() => apply(change)).catch(fail)
   },
+  onWaiting: (isWaiting) => isWaiting && console.error('waiting for the replicas: the mirror may be stale'),
   onError: fail,
 })

@@ -51,6 +51,17 @@ export function stateQuery(value: unknown, index: number): StateQuery {
 }
 
 /**
+ * Decodes the second parameter of the subscription, which is a query with the option `waiting`.
+ *
+ * @throws RpcFailure if it is invalid
+ */
+export function stateOptions(value: unknown, index: number): StateQuery & { readonly wantsWaiting: boolean } {
+  const { waiting = false, ...query } = Object(value) as { readonly waiting?: unknown }
+  if (typeof waiting !== 'boolean') throw invalidArgument(index, 'waiting must be true or false')
+  return { ...stateQuery(isPlainObject(value) ? query : value, index), wantsWaiting: waiting }
+}
+
+/**
  * Applies the limit of a log filter's lists.
  *
  * @throws RpcFailure if a list exceeds it

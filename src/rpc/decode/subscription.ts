@@ -18,7 +18,7 @@ import {
   required,
   string,
 } from './params.ts'
-import { checkStateFilter, type StateFilter, stateQuery } from './state-filter.ts'
+import { checkStateFilter, type StateFilter, stateOptions } from './state-filter.ts'
 import { traceConfig } from './trace-config.ts'
 
 export type SubscriptionRequest =
@@ -27,7 +27,7 @@ export type SubscriptionRequest =
   | { readonly kind: 'newPendingTransactions'; readonly full: boolean }
   /** An empty list means all transactions. */
   | { readonly kind: 'transactionReceipts'; readonly transactions: readonly BlockHash[] }
-  | { readonly kind: 'stateChanges'; readonly filter: StateFilter }
+  | { readonly kind: 'stateChanges'; readonly filter: StateFilter; readonly wantsWaiting: boolean }
   | { readonly kind: 'syncing' }
 
 /** A `traceChain` subscription to the blocks after `start`, up to and including `end`. */
@@ -72,14 +72,18 @@ const KINDS: Readonly<
     return { kind: 'transactionReceipts', transactions }
   },
   stateChanges: (params, logQueryLimit) => {
-    const [, { filter, from, to }] = readParams(params, NAME, optional(stateQuery, stateQuery({}, 1)))
+    const [, { filter, from, to, wantsWaiting }] = readParams(
+      params,
+      NAME,
+      optional(stateOptions, stateOptions({}, 1)),
+    )
     if ((from ?? to) !== undefined)
       throw invalidArgument(
         1,
         'remove fromBlock and toBlock: to start in the past, pass the cursor of a drover_getStateChanges page',
       )
     checkStateFilter(filter, logQueryLimit)
-    return { kind: 'stateChanges', filter }
+    return { kind: 'stateChanges', filter, wantsWaiting }
   },
   syncing: (params) => {
     readParams(params, NAME)

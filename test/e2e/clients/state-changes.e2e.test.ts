@@ -196,12 +196,14 @@ test('state changes agree with geth', needs('geth'), async (t) => {
     for (const at of [other, cluster.replicas[0]?.url as string]) {
       await served(at)
       const client = createPublicClient({ transport: webSocket(socketOf(at), { reconnect: false }) })
-      const changes: StateChange[] = []
+      const [changes, waits] = [[] as StateChange[], [] as boolean[]]
       const parameters = { address: token, slots: ['0x2'], onError: assert.fail } as const
-      const unwatch = await client
-        .extend(stateChangeActions)
-        .watchStateChanges({ ...parameters, onChange: (one) => changes.push(one) })
-      await waitFor('the first event', WAIT_MS, () => changes[0])
+      const unwatch = await client.extend(stateChangeActions).watchStateChanges({
+        ...parameters,
+        onChange: (one) => changes.push(one),
+        onWaiting: (one) => waits.push(one),
+      })
+      await waitFor('the first event', WAIT_MS, () => (waits.includes(false) ? changes[0] : undefined))
       await grow()
       const { number, storage } = await waitFor('the second event', WAIT_MS, () => changes[1])
       unwatch()

@@ -69,7 +69,7 @@ const writes = (n: number, value: number, address = makeAddress(1)): NextBlock =
 
 interface Notification {
   readonly subscription: string
-  readonly result?: StateChange
+  readonly result?: StateChange & { readonly waiting?: boolean }
   readonly cursor?: string
   readonly error?: RpcError
 }
@@ -178,7 +178,8 @@ function rig({ isPartial = false, blockReadMs = 0 } = {}) {
         return {
           error,
           all,
-          numbers: () => all().map((one) => one.error?.code ?? Number(one.result?.number)),
+          numbers: () =>
+            all().map((one) => one.error?.code ?? one.result?.waiting ?? Number(one.result?.number)),
         }
       }
       return { socket, messages, send, subscribe }
@@ -529,6 +530,42 @@ test('subscriptions wait while the head follows the node, also for a block that 
   replica.add({})
   await replica.serve()
   assert.deepEqual([running.numbers(), resumed.numbers(), begun.numbers()], [[1, 2, 3], [2, 3], [3]])
+})
+
+test('a subscription that asks for it is told when it waits for replicas, and when it is at the head again', async () => {
+  await using replica = rig()
+  const cursor = replica.add({})
+  replica.add({})
+  await replica.serve()
+  const { subscribe } = replica.connect()
+  const followNode = () => replica.serve(1, refOf(headerOf(replica.build({}))))
+  const [plain, asking] = [await subscribe({ cursor }), await subscribe({ cursor, waiting: true })]
+  const steps: readonly (readonly [what: string, act: () => unknown, expected: readonly unknown[]])[] = [
+    ['a resumption', () => {}, [2, false]],
+    ['a block', () => (replica.add({}), replica.serve()), [3]],
+    ['a head from the node', followNode, [true]],
+    ['another', followNode, []],
+    ['the return to the same block', () => replica.serve(), [false]],
+    ['a reorg that only the node has', () => (replica.undo(1), followNode()), [true]],
+    ['the new branch', () => (replica.add({}), replica.add({}), replica.serve()), [2, 3, 4, false]],
+    [
+      'a failed read',
+      () => (replica.failWith({ code: -32005, message: '' }), replica.add({}), replica.serve()),
+      [true],
+    ],
+    ['its retry', () => replica.failWith(undefined), [5, false]],
+  ]
+  const all: unknown[] = []
+  for (const [what, act, expected] of steps) {
+    await act()
+    await replica.clock.advance(1_000)
+    all.push(...expected)
+    assert.deepEqual(asking.numbers(), all, what)
+  }
+  assert.deepEqual(plain.numbers(), all.filter(Number.isInteger))
+  await followNode()
+  assert.deepEqual((await subscribe({ waiting: true })).numbers(), [true])
+  assert.match((await subscribe({ waiting: 1 })).error?.message ?? '', /waiting must be true or false/)
 })
 
 test('a read is retried, and the connection is closed if it keeps failing', async () => {

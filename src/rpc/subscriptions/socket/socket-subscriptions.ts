@@ -160,7 +160,8 @@ export class SocketSubscriptions {
       callBytes = Math.max(callBytes, JSON.stringify(request.filter).length)
     const id = this.#admit(callBytes)
     if (request.kind === 'traceChain') return this.#traceChain(id, request, callBytes)
-    const consumer = this.#createConsumer(id, { wantsCursors: cursor !== undefined })
+    const wantsWaiting = request.kind === 'stateChanges' && request.wantsWaiting
+    const consumer = this.#createConsumer(id, { wantsCursors: cursor !== undefined, wantsWaiting })
     const source = request.kind === 'stateChanges' ? events.stateChanges : events
     const stop = resumeAfter !== undefined ? () => source.close(id) : this.#start(id, request, consumer)
     this.#open.set(id, () => {
@@ -195,7 +196,7 @@ export class SocketSubscriptions {
       this.#deps.gate.ended(callBytes)
     })
     try {
-      opened = source.open(params, this.#createConsumer(id, { wantsCursors: false }))
+      opened = source.open(params, this.#createConsumer(id))
       await opened.started
     } catch (error) {
       this.#end(id)
@@ -217,7 +218,7 @@ export class SocketSubscriptions {
   }
 
   /** Creates the consumer that turns a subscription's events into notifications, and sends or holds them. */
-  #createConsumer(id: string, { wantsCursors }: { readonly wantsCursors: boolean }): SocketConsumer {
+  #createConsumer(id: string, { wantsCursors = false, wantsWaiting = false } = {}): SocketConsumer {
     const { gate, send, onLost } = this.#deps
     // A copy this short lives on V8's heap, which halves its memory use.
     const own = utf8(`${id}","result":`).slice()
@@ -236,7 +237,8 @@ export class SocketSubscriptions {
       this.#open.get(id)?.()
       this.#open.delete(id)
     }
-    return { notify, onError, onLost, owner: this.#open, client: gate.client, wantsCursors }
+    const waiting = wantsWaiting && { notifyWaiting: notify }
+    return { notify, ...waiting, onError, onLost, owner: this.#open, client: gate.client, wantsCursors }
   }
 
   async #traceChain(id: string, request: TraceChainRequest, callBytes: number): Promise<SubscriptionResult> {

@@ -37,10 +37,13 @@ const RETRY_MS = 200
 const SLICE_MS = 5
 /** Time after which a caller that has got a page goes on without those that have more filters. */
 const HOLD_MS = 100
+const [WAITING, CURRENT] = [utf8('{"waiting":true}'), utf8('{"waiting":false}')]
 
 export interface StateConsumer {
   /** Receives one event as JSON. The bytes are shared among all consumers with the same filter. */
   readonly notify: (result: Uint8Array, at: Cursor) => Backpressure
+  /** Receives `{ waiting }` as JSON, in order with the events, when they wait for replicas or have reached the head. */
+  readonly notifyWaiting?: (result: Uint8Array) => Backpressure
   /** Receives the error that ends the subscription, after its last event. */
   readonly onError: (error: RpcError) => void
   /** Called when the subscription is closed for a reason that passes, so that it can be resumed. */
@@ -65,7 +68,8 @@ interface Subscriber extends StateConsumer {
   /** Equal filters have the same key. */
   readonly filterKey: string
   /** Undefined once the subscriber is closed. */
-  queue: OwnerQueue<Subscriber, Cursor | RpcError> | undefined
+  queue: OwnerQueue<Subscriber, Cursor | RpcError | undefined> | undefined
+  reported?: Uint8Array
   matcher?: StateMatcher
   /** The batch in which it waits for a read to begin. */
   batch?: Batch | undefined
@@ -99,7 +103,7 @@ export class StateStream {
   readonly #subscribers = new Map<string, Subscriber>()
   readonly #batches = new Map<string, Batch>()
   readonly #permits = new Semaphore(subscriptionLimits.resumingMax.value, { fairShare: true })
-  readonly #broadcast: Broadcast<Subscriber, Cursor | RpcError>
+  readonly #broadcast: Broadcast<Subscriber, Cursor | RpcError | undefined>
   /** The served head, unless replicas lack it because it follows a node. */
   #head: ServedPosition | undefined
   /** The newest head at which a subscription began, and the read of its parent, which all of those share. */
@@ -111,6 +115,7 @@ export class StateStream {
     this.#broadcast = new Broadcast(deps.clock, {
       queueOf: ({ queue }) => queue,
       deliver: (subscriber, result, at) => {
+        if (at === undefined) return subscriber.notifyWaiting?.(result)
         if (!('code' in at)) return subscriber.notify(result, at)
         this.close(subscriber.id)
         subscriber.onError(at)
@@ -127,6 +132,7 @@ export class StateStream {
 
   served(head: ServedPosition): void {
     this.#head = isNodeHead(head) ? undefined : head
+    if (this.#head === undefined) return this.#report(this.#subscribers.values(), WAITING)
     for (const batch of this.#batches.values()) this.#start(batch, batch.subscribers)
   }
 
@@ -194,13 +200,24 @@ export class StateStream {
       subscriber.batch = batch
     }
     if (when === 'now') this.#start(batch, open)
+    else this.#report(open, CURRENT)
+  }
+
+  /** Queues `WAITING` or `CURRENT` for the subscribers that want it, unless it was their last. */
+  #report(subscribers: Iterable<Subscriber>, result: Uint8Array): void {
+    const due = [...subscribers].filter(({ notifyWaiting, reported }) => notifyWaiting && reported !== result)
+    for (const subscriber of due) subscriber.reported = result
+    if (due.length > 0) this.#broadcast.publish(due, [{ result, at: undefined }])
   }
 
   /** Queues the read of a batch on behalf of these subscribers. */
   #start(batch: Batch, subscribers: Iterable<Subscriber>): void {
     const { cursor, isLive, waits } = batch
-    if (this.#head === undefined) return
-    if (isLive && cursor?.block.hash === this.#head.head.hash) return (batch.failure = undefined)
+    if (this.#head === undefined) return this.#report(subscribers, WAITING)
+    if (isLive && cursor?.block.hash === this.#head.head.hash) {
+      batch.failure = undefined
+      return this.#report(subscribers, CURRENT)
+    }
     for (const caller of isLive ? [undefined] : Array.from(subscribers, ({ client }) => client)) {
       if (waits.has(caller)) continue
       const wait = new AbortController()
@@ -331,6 +348,7 @@ export class StateStream {
     if (!isFinal && this.#head === undefined) return this.#join(subscribers, { cursor, isLive })
     for (const { onResumed } of subscribers) onResumed?.(isFinal ? error : retryError('cursor_ahead'))
     if (isFinal) return this.#broadcast.publish(subscribers, [{ result: new Uint8Array(0), at: error }])
+    this.#report(subscribers, WAITING)
     const { clock } = this.#deps
     const { sinceMs = clock.nowMs() } = failure ?? {}
     if (clock.nowMs() - sinceMs >= BLOCK_READ_TIMEOUT_MS)
