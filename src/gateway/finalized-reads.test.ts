@@ -132,6 +132,27 @@ test('a gateway without a lease reads at the newest head of its replicas, but on
   assert.match((await balanceAt(380)).json.error.message, NO_LEASE)
 })
 
+for (const [hasStore, what, last] of [
+  [true, 'all others are gone', FINALIZED],
+  [false, 'the control store is gone too', 380],
+] as const)
+  test(`a new gateway that waits because ${what} serves finalized blocks, and nothing else`, async () => {
+    await using harness = await openHarness({ replicas: [{ respond }], isInGroup: true })
+    await harness.post(rpc('eth_blockNumber'))
+    await harness.clock.advance(2_000)
+    const { post } = harness.addToGroup({ hasStore })
+    await harness.clock.advance(12_000)
+    harness.replicas[0]?.apply({ ...headAt(300), safe: block(390), finalized: block(380) })
+    await harness.clock.advance(200)
+    const selectors = [quantityText(last), block(last).hash, quantityText(last + 1), 'finalized', 'latest']
+    const { json, headers } = await post(selectors.map((one) => rpc('eth_getBalance', [ADDRESS, one])))
+    assert.deepEqual(
+      json.map((one: { result?: string; error?: { code: number } }) => one.result ?? one.error?.code),
+      ['eth_getBalance', 'eth_getBalance', -32005, -32005, -32005],
+    )
+    assert.equal(headers['x-block-number'], undefined)
+  })
+
 test('a gateway that loses its lease is not ready before a read fails, and serves finalized blocks throughout', async () => {
   await using harness = await openHarness({ replicas: [{ respond }], isInGroup: true, timeoutMs: 30_000 })
   await harness.post(rpc('eth_blockNumber'))

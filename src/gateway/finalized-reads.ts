@@ -26,7 +26,7 @@ import { WAIT_MS } from './routing/router.ts'
 export interface FinalizedReadsDeps {
   /** The group's head. */
   readonly head: HeadView
-  /** Returns the finalized block of the last lease, or undefined if no read can do without a lease. */
+  /** Returns the finalized block of the group's last known head, or undefined if no read can do without a lease. */
   readonly finalized: () => BlockRef | undefined
   /** Dispatches at the group's head. */
   readonly leased: Dispatcher

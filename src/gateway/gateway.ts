@@ -594,7 +594,7 @@ function createFilters({ deps, monitoring }: Context, { cluster, routing, servic
 function createDispatch(context: Context, layers: Layers): Dispatcher {
   const { options } = context
   const { clock, methodLists } = context.deps
-  const { head, links, masters, settings } = layers.cluster
+  const { head, group, links, masters, settings } = layers.cluster
   const { served, local, responses } = layers.routing
   const { transactions, devNodeOverride, health } = layers.services
   const filters = createFilters(context, layers)
@@ -623,11 +623,11 @@ function createDispatch(context: Context, layers: Layers): Dispatcher {
     new ResponseCache(responses, { router: served.router, head }),
     new NodeHead({ masters, head, clock }),
   )
-  if (layers.cluster.group === undefined) return leased
+  if (group === undefined) return leased
   return withFinalizedReads({
     head,
     finalized() {
-      const [leased, own] = [head.served()?.finalized, head.local.served()?.finalized]
+      const [leased, own] = [group.lastKnown()?.finalized, head.local.served()?.finalized]
       // A dev node can change or revert any block, and replicas may be behind a node head.
       return devNodeOverride.isActive()
         ? undefined

@@ -172,6 +172,17 @@ export class GatewayGroup implements Head {
     return this.#current.head
   }
 
+  /**
+   * Returns the newest head that the group is known to have reached. A gateway that is cut off before it has learnt of
+   * any has only the head of its replicas.
+   */
+  lastKnown(): GroupHead | undefined {
+    const known = this.#current.head ?? this.#election?.record?.floor
+    if (known !== undefined || !this.#isCutOff) return known
+    const own = this.#own()
+    return this.#deps.durableHead?.restored(own?.feed ?? this.#deps.nodes().feed) ?? own
+  }
+
   holders(): readonly string[] {
     return this.#current.holders
   }
@@ -527,7 +538,7 @@ export class GatewayGroup implements Head {
 
   /** The local head follows the replicas, because they soon prune the state of the last leased head. */
   #localHead(): GroupHead | undefined {
-    const [last, own] = [this.#lease.head(), this.#own()]
+    const [last, own] = [this.#lease.head() ?? this.lastKnown(), this.#own()]
     if (last === undefined || own === undefined) return last
     return isNodeHead(last) || (isLater(own, last) && own.finalized.number >= last.finalized.number)
       ? own

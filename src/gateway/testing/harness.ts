@@ -183,7 +183,22 @@ export async function openHarness(config: HarnessOptions) {
       await clock.advance(50)
       return callerOf(other, clock)
     },
-    cutFromGroup: group.cutFollower,
+    /** Starts a gateway with a new id and address, which reaches no other. */
+    addToGroup({ hasStore }: { readonly hasStore: boolean }) {
+      const apart = {
+        directory: createDirectory(members),
+        meter: createMeterRegistry(),
+        random: createPrng(3),
+      }
+      const sharing = {
+        ...group.sharing('g3:1'),
+        ...(!hasStore && { control: group.sharing(FOLLOWER).control }),
+      }
+      const settings = { ...GATEWAY_DEFAULTS, id: 'new', secret: SECRET, ...LIMITS }
+      group.cut(COORDINATOR, FOLLOWER)
+      return callerOf(startGateway(settings, { ...deps, ...own, ...apart, sharing }, scope), clock)
+    },
+    cutFromGroup: () => group.cut(FOLLOWER),
     /** Hides the replicas from this gateway, but not from its coordinator. */
     cutFromReplicas: () => directory.set({ ...members, replica: [] }),
     async [Symbol.asyncDispose]() {
@@ -216,9 +231,9 @@ const [COORDINATOR, FOLLOWER] = ['g1:1', 'g2:1']
 
 function createGroup(transport: MemoryTransport, failoverMs = GROUP_SETTINGS.failoverMs) {
   const store = createMemoryStore()
-  let isCut = false
+  let cut: readonly string[] = []
   const storeAt = (address: string): GroupStore => {
-    if (isCut && address === FOLLOWER) throw new Fault('control/unavailable', 'the gateway is cut off')
+    if (cut.includes(address)) throw new Fault('control/unavailable', 'the gateway is cut off')
     return store
   }
   return {
@@ -230,8 +245,9 @@ function createGroup(transport: MemoryTransport, failoverMs = GROUP_SETTINGS.fai
         write: async (...args) => storeAt(address).write(...args),
       },
     }),
-    cutFollower(): void {
-      isCut = true
+    /** Stalls the connections between the gateways, and cuts these off from the store. */
+    cut(...addresses: string[]): void {
+      cut = addresses
       for (const address of [COORDINATOR, FOLLOWER]) transport.stall(address)
     },
   }
