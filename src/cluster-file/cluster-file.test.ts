@@ -737,3 +737,17 @@ test('renderClusterFile preserves dollar signs', () => {
   const master = machines[0]?.processes.find(({ role }) => role === 'master')
   assert.equal(master?.options['client']?.text, clientUrl)
 })
+
+test('a file with two gateways warns unless it survives the loss of either machine', () => {
+  const two = FILE.replace(/^  c: .*\n/m, '')
+    .replace(/^feed: .*\n/m, '')
+    .replace(/^(gateway|snapshots): .*\n/gm, '')
+  for (const [feed, consistency, expected] of [
+    ['b', 'strict', /has one voter.*two-machines\.md/],
+    ['a', 'session', /a has both the feed and the control store's only voter.*feed\.embedded to b\./],
+    ['b', 'session', /^$/],
+  ] as const) {
+    const { warnings } = read(`${two}feed: { embedded: ${feed} }\ngateway: { consistency: ${consistency} }\n`)
+    assert.match(warnings.filter((one) => one.includes('voter')).join(), expected)
+  }
+})

@@ -140,13 +140,28 @@ export function warningsOf({ hosts, feed, control, document }: Topology): string
       `All masters use the node at ${node}. While it is down, the cluster serves no new blocks and accepts no transactions. Give each master its own, with master.client in its machine's entry.`,
     only(replicas) &&
       `The only replica is on ${only(replicas)}. While it is down, the node serves all reads.`,
-    control.kind === 'built-in' &&
-      gateways?.length === 2 &&
-      'With two gateways, the built-in control store has one voter, and does not survive the loss of its machine. Add a third gateway, or use etcd.',
+    control.kind === 'built-in' && gateways?.length === 2 && twoGatewaysWarning(gateways, { feed, document }),
     control.host &&
       `The control store is on ${control.host.name} alone. Remove control.standalone, and use three gateways or etcd.`,
     !hasSnapshots && 'Without snapshots, the feed is never trimmed, and grows with the chain.',
   ].filter((warning) => typeof warning === 'string')
+}
+
+/** The gateway whose address sorts first is the store's only voter. Without it, the other cannot follow the node. */
+function twoGatewaysWarning(
+  gateways: readonly Host[],
+  { feed, document }: Pick<Topology, 'feed' | 'document'>,
+): string | undefined {
+  const [voter, other] = gateways.toSorted((a, b) => (`${a.address}:` < `${b.address}:` ? -1 : 1)) as [
+    Host,
+    Host,
+  ]
+  const { consistency } = { ...optionsIn(document, 'gateway'), ...other.entry.sections['gateway']?.options }
+  if (consistency?.text !== 'session')
+    return 'With two gateways, the built-in control store has one voter, and does not survive the loss of its machine. Add a third gateway, or see docs/production/two-machines.md.'
+  return feed.kind === 'embedded' && feed.host === voter
+    ? `${voter.name} has both the feed and the control store's only voter, so the head stops while it is down. Set feed.embedded to ${other.name}.`
+    : undefined
 }
 
 /** Returns the host of the node if several masters have only that one. A socket or a loopback address differs by machine. */
