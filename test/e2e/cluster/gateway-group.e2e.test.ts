@@ -9,7 +9,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
-import { post } from '#test/support/json-rpc.ts'
+import { freePort } from '#test/support/free-port.ts'
+import { post, result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { Clients } from '#test/consistency/clients.ts'
@@ -61,6 +62,7 @@ test('a gateway group that shares one control store', needs('geth'), async (t) =
     pauseMs: 20,
   })
   ends.defer(async () => void (await clients.stop()))
+  const finalized = (await result(first, 'eth_getBlockByNumber', ['finalized', false])) as { number: string }
   const switchTo = (...words: string[]) => DroverProcess.run('switch', ...words, ...group.control)
 
   await t.test('keeps serving while its coordinator is paused', async () => {
@@ -154,6 +156,34 @@ test('a gateway group that shares one control store', needs('geth'), async (t) =
         async () => (await post(lenient, NUMBER)).headers.get('x-consistency') === 'session' || undefined,
       )
       await waitForNewBlocks(lenient, 1)
+    },
+  )
+  await t.test(
+    'is replaced by a gateway that serves finalized blocks, without the store and with it',
+    async () => {
+      for (const gateway of group.gateways) await gateway.kill('SIGKILL')
+      const port = String(await freePort())
+      const replaced: Record<string, string> = {
+        '--id': 'new',
+        '--port': port,
+        '--control-cache-dir': spare.dir,
+      }
+      const { args } = group.gateways[0] as DroverProcess
+      const gateway = ends.adopt(
+        new DroverProcess(...args.map((arg, i) => replaced[args[i - 1] ?? ''] ?? arg)),
+        (it) => it.stop(),
+      )
+      const url = `http://127.0.0.1:${port}`
+      const servesFinalized = async (): Promise<void> => {
+        const read = () => result(url, 'eth_getBlockByNumber', [finalized.number, false])
+        assert.deepEqual(await waitFor('the finalized block', 60_000, read), finalized)
+        assert.equal((await post(url, NUMBER)).status, 503)
+      }
+      await gateway.start()
+      await servesFinalized()
+      await group.members[0]?.start()
+      await gateway.waitForLog(/gateway\/voters-gone/)
+      await servesFinalized()
     },
   )
 })
