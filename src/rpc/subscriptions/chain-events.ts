@@ -6,7 +6,9 @@
  * Heads and new subscriptions are processed in arrival order. If the path between two heads is unknown, its
  * headers are read first and later inputs wait.
  */
+import { LRUCache } from 'lru-cache'
 import type { BlockRef } from '#chain/block/block-ref.ts'
+import { compareHeads, isNodeHead } from '#chain/block/decided-head.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { HeadMove } from '#chain/block/head-move.ts'
 import { orAborted } from '#lib/abort.ts'
@@ -154,6 +156,10 @@ class EventSystem implements ChainEvents {
   readonly #paths: HeadPaths
   readonly #consumers = new Map<string, Entry>()
   #last: ServedPosition | undefined
+  /** The recent node heads by hash. Their cursors have no step, so only this orders them after a reorg to a shorter branch. */
+  readonly #nodeHeads = new LRUCache<string, ServedPosition>({
+    max: subscriptionLimits.replayBlocksMax.value,
+  })
   #finalizedBlock: BlockRef | undefined
   #inbox: Input[] = []
   #isFinding = false
@@ -239,6 +245,7 @@ class EventSystem implements ChainEvents {
       }
       const from = this.#last
       this.#last = next
+      if (isNodeHead(next)) this.#nodeHeads.set(next.head.hash, next)
       if (from === undefined) this.#renewCursors()
       if (from === undefined || this.#consumers.size === 0) continue
       const known = this.#paths.findCached(from, next)
@@ -304,14 +311,14 @@ class EventSystem implements ChainEvents {
     signal: AbortSignal,
   ): Promise<ResumeOutcome> {
     if (!this.#resuming.tryAcquire(consumer.client)) {
-      const isAhead = this.#last === undefined || isAheadOf(this.#last, cursor)
+      const isAhead = this.#last === undefined || this.#isAhead(cursor, this.#last)
       if (isAhead || !(await this.#waitToResume(id, consumer, signal))) return 'later'
     }
     const replayed = Promise.withResolvers<void>()
     let live: Consumer['notify'] = (...event) => replayed.promise.then(() => live(...event))
     const registered = this.#register(id, filter, { ...consumer, notify: (result, at) => live(result, at) })
     const now = await orAborted(registered, signal)
-    const isEarly = now === undefined || isAheadOf(now, cursor)
+    const isEarly = now === undefined || this.#isAhead(cursor, now)
     const unanswered = this.#blocks.unanswered()
     const isReplayed =
       !isEarly && (await orAborted(this.#replay(id, { filter, cursor, until: now }, consumer), signal))
@@ -323,6 +330,11 @@ class EventSystem implements ChainEvents {
     replayed.resolve()
     if (isReplayed) return 'resumed'
     return isEarly || this.#blocks.unanswered() > unanswered ? 'later' : 'unknown'
+  }
+
+  #isAhead(cursor: Cursor, served: ServedPosition): boolean {
+    const own = isNodeHead(served) ? this.#nodeHeads.peek(cursor.to.head.hash) : undefined
+    return own === undefined ? isAheadOf(served, cursor) : compareHeads(own, served) > 0
   }
 
   /** Waits for a permit to replay. Returns false if the consumer is closed first. */

@@ -120,8 +120,9 @@ test('filters, subscriptions and cursors outlast reorgs', {
     const heads = subscribe('newHeads', { cursor })
     const changes = subscribe('stateChanges', { ...FILTER, cursor: state.cursor, waiting: true })
     await before?.()
-    const old = await grow(depth)
-    await served()
+    const old: BuiltBlock[] = []
+    // Without the feed, a master polls its node, and takes a jump of many blocks for a sync.
+    for (; old.length < depth; await served()) old.push(...(await grow(5)))
     await until('the old branch', () => assert.equal(logs.events.length, 2 * depth))
     const isWaiting = () =>
       (changes.events as { waiting?: boolean }[]).findLast((one) => 'waiting' in one)?.waiting
@@ -157,7 +158,9 @@ test('filters, subscriptions and cursors outlast reorgs', {
         )
       },
     }
-    for (const [reader, read] of Object.entries(readers))
+    // These two wait for the replicas.
+    const waits = (reader: string): boolean => !cluster.feed.isRunning && /pages|state/.test(reader)
+    for (const [reader, read] of Object.entries(readers).filter(([reader]) => !waits(reader)))
       await t.test(`${reader}, after ${name}`, async () => void (await read()))
     return { old, from }
   }
@@ -198,4 +201,11 @@ test('filters, subscriptions and cursors outlast reorgs', {
       /^-32000 .*discard the logs above the last block that you knew/,
     )
   })
+
+  await check(
+    'a reorg of 70 blocks while the head follows the node',
+    70,
+    (sibling) => grow(2, sibling),
+    () => cluster.feed.kill('SIGKILL'),
+  )
 })

@@ -157,6 +157,12 @@ const CASES: Readonly<Record<string, readonly Phase[]>> = {
     { nodes: [chainAt(109, { fork: 108 })], forMs: 1_900, serves: 'node 110' },
     { forMs: 200, serves: "node 109'" },
   ],
+  'so is one to a branch that is shorter by more than a report spans, unlike a loss of as many blocks': [
+    ...[110, 130, 150, 170].map((at) => ({ nodes: [chainAt(at)], forMs: 200, serves: 'feed 105' })),
+    { nodes: [chainAt(190)], forMs: 5_000, serves: 'node 190' },
+    { nodes: [chainAt(120)], forMs: LONG, serves: 'node 190' },
+    { nodes: [chainAt(121, { fork: 120 })], forMs: 2_100, serves: "node 121'" },
+  ],
   'a head that neither replicas nor nodes have is left early': [
     { nodes: [chainAt(105, { fork: 105 })], areDown: true, forMs: 2_100, serves: "node 105'" },
   ],

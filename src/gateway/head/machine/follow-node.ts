@@ -29,6 +29,8 @@ const VERDICT_WAIT_MS = 1_000
 const LOAD_SHARE = 1 / 2
 /** N1: the lead that another branch needs while a node stays on the served one, as in fork choice. */
 const BRANCH_LEAD_BLOCKS = 2
+/** N3: the blocks of a node's chain that are remembered, which is the deepest reorg that a master follows. */
+const CHAIN_BLOCKS_MAX = 4_096
 
 export interface Node extends ClientChain {
   /** True if it can serve calls now. Otherwise only its veto counts. */
@@ -60,6 +62,7 @@ export interface ReplicasView {
   readonly load: number
 }
 
+type Chain = Pick<Node, 'blocks'>
 type Candidate = Omit<DecidedHead, 'position'> & { readonly nodes: readonly Node[] }
 
 export class FollowNode {
@@ -74,8 +77,10 @@ export class FollowNode {
   #wasFollowing = false
   /** The highest safe block that a node has reported. */
   #safeMax = 0
-  /** By node: the last reported chain that had the served head. */
-  readonly #servedChains = new Map<string, Node>()
+  /** By node: its last report, with the older blocks of earlier ones. */
+  readonly #chains = new Map<string, Chain>()
+  /** By node: the last of those that had the served head. */
+  readonly #servedChains = new Map<string, Chain>()
   /** A node's block that is not served yet, and since when. */
   #unserved: { readonly block: BlockRef; readonly sinceMs: number } | undefined
   /** N6: the block that the first head must reach. It is undefined if no node can be followed. */
@@ -104,8 +109,11 @@ export class FollowNode {
       )
     this.#heads = heads
     this.#safeMax = Math.max(this.#safeMax, ...nodes.map(({ safe }) => safe.number))
-    for (const node of nodes)
-      if (served && hasBlock(node, served.head)) this.#servedChains.set(node.clientId, node)
+    for (const node of nodes) {
+      const chain = extend(this.#chains.get(node.clientId), node)
+      this.#chains.set(node.clientId, chain)
+      if (served && hasBlock(node, served.head)) this.#servedChains.set(node.clientId, chain)
+    }
     const newest = this.#candidate(served)?.head
     // Replicas that have just taken over get the full time for the blocks that arrived meanwhile.
     const unserved = this.#wasFollowing && !isNodeHead(served) ? undefined : this.#unserved?.block
@@ -352,10 +360,19 @@ function nodeHeadAfter(served: DecidedHead, { head, nodes, ...reported }: Candid
  * Returns the lowest height at which two chains differ. It is Infinity if they are not known to differ, and -Infinity
  * if they differ as far back as both are known.
  */
-function forkOf(one: Node, other: Node): number {
+function forkOf(one: Chain, other: Chain): number {
   const verdicts = one.blocks.map((block) => hasBlock(other, block))
   const lowest = one.blocks[verdicts.lastIndexOf(false)]
   return lowest === undefined ? Infinity : verdicts.includes(true) ? lowest.number : -Infinity
+}
+
+/** Joins two reports of a node. After a deep reorg to a shorter branch, its report does not reach the previous one. */
+function extend(before: Chain | undefined, { blocks }: Chain): Chain {
+  const oldest = blocks.at(-1) as BlockRef
+  if (before === undefined || !hasBlock(before, oldest)) return { blocks }
+  if (sameBlock(before.blocks[0], blocks[0])) return before
+  const older = before.blocks.slice(before.blocks[0].number - oldest.number + 1, CHAIN_BLOCKS_MAX)
+  return { blocks: [...blocks, ...older] }
 }
 
 function higher(a: BlockRef, b: BlockRef): BlockRef {
