@@ -132,11 +132,11 @@ test('a gateway without a lease reads at the newest head of its replicas, but on
   assert.match((await balanceAt(380)).json.error.message, NO_LEASE)
 })
 
-for (const [hasStore, what, last] of [
-  [true, 'all others are gone', FINALIZED],
-  [false, 'the control store is gone too', 380],
+for (const [hasStore, what, served] of [
+  [true, 'serves the blocks that the head record has as finalized', 'eth_getBalance'],
+  [false, 'does not take the finalized block from its replicas', -32005],
 ] as const)
-  test(`a new gateway that waits because ${what} serves finalized blocks, and nothing else`, async () => {
+  test(`a new gateway that waits ${hasStore ? 'with' : 'without'} the control store ${what}`, async () => {
     await using harness = await openHarness({ replicas: [{ respond }], isInGroup: true })
     await harness.post(rpc('eth_blockNumber'))
     await harness.clock.advance(2_000)
@@ -144,11 +144,17 @@ for (const [hasStore, what, last] of [
     await harness.clock.advance(12_000)
     harness.replicas[0]?.apply({ ...headAt(300), safe: block(390), finalized: block(380) })
     await harness.clock.advance(200)
-    const selectors = [quantityText(last), block(last).hash, quantityText(last + 1), 'finalized', 'latest']
+    const selectors = [
+      quantityText(FINALIZED),
+      block(FINALIZED).hash,
+      quantityText(FINALIZED + 1),
+      'finalized',
+      'latest',
+    ]
     const { json, headers } = await post(selectors.map((one) => rpc('eth_getBalance', [ADDRESS, one])))
     assert.deepEqual(
       json.map((one: { result?: string; error?: { code: number } }) => one.result ?? one.error?.code),
-      ['eth_getBalance', 'eth_getBalance', -32005, -32005, -32005],
+      [served, served, -32005, -32005, -32005],
     )
     assert.equal(headers['x-block-number'], undefined)
   })

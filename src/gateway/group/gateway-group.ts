@@ -173,14 +173,14 @@ export class GatewayGroup implements Head {
   }
 
   /**
-   * Returns the newest head that the group is known to have reached. A gateway that is cut off before it has learnt of
-   * any has only the head of its replicas.
+   * Returns a head that the group is known to have reached, even before the first lease. That of the replicas would not
+   * do, because the group may have stalled below their finalized block.
    */
   lastKnown(): GroupHead | undefined {
     const known = this.#current.head ?? this.#election?.record?.floor
     if (known !== undefined || !this.#isCutOff) return known
-    const own = this.#own()
-    return this.#deps.durableHead?.restored(own?.feed ?? this.#deps.nodes().feed) ?? own
+    const feeds = [...this.#feeds.summaries(), this.#deps.nodes()]
+    return feeds.map(({ feed }) => this.#deps.durableHead?.restored(feed)).find(Boolean)
   }
 
   holders(): readonly string[] {

@@ -158,32 +158,29 @@ test('a gateway group that shares one control store', needs('geth'), async (t) =
       await waitForNewBlocks(lenient, 1)
     },
   )
+  const servesOnlyFinalized = async (url: string): Promise<void> => {
+    const read = () => result(url, 'eth_getBlockByNumber', [finalized.number, false])
+    assert.deepEqual(await waitFor('the finalized block', 30_000, read), finalized)
+    assert.equal((await post(url, NUMBER)).status, 503)
+  }
+  const [survivor = assert.fail()] = group.gateways
   await t.test(
-    'is replaced by a gateway that serves finalized blocks, without the store and with it',
+    'serves finalized blocks at a gateway that restarts without the store and the others',
     async () => {
       for (const gateway of group.gateways) await gateway.kill('SIGKILL')
-      const port = String(await freePort())
-      const replaced: Record<string, string> = {
-        '--id': 'new',
-        '--port': port,
-        '--control-cache-dir': spare.dir,
-      }
-      const { args } = group.gateways[0] as DroverProcess
-      const gateway = ends.adopt(
-        new DroverProcess(...args.map((arg, i) => replaced[args[i - 1] ?? ''] ?? arg)),
-        (it) => it.stop(),
-      )
-      const url = `http://127.0.0.1:${port}`
-      const servesFinalized = async (): Promise<void> => {
-        const read = () => result(url, 'eth_getBlockByNumber', [finalized.number, false])
-        assert.deepEqual(await waitFor('the finalized block', 60_000, read), finalized)
-        assert.equal((await post(url, NUMBER)).status, 503)
-      }
-      await gateway.start()
-      await servesFinalized()
-      await group.members[0]?.start()
-      await gateway.waitForLog(/gateway\/voters-gone/)
-      await servesFinalized()
+      await survivor.start()
+      await servesOnlyFinalized(first)
     },
   )
+  await t.test('serves finalized blocks at a new gateway that has replaced all others', async () => {
+    await survivor.kill('SIGKILL')
+    await group.members[0]?.start()
+    const port = String(await freePort())
+    const own: Record<string, string> = { '--id': 'new', '--port': port, '--control-cache-dir': spare.dir }
+    const args = survivor.args.map((arg, i, all) => own[all[i - 1] ?? ''] ?? arg)
+    const gateway = ends.adopt(new DroverProcess(...args), (it) => it.stop())
+    await gateway.start()
+    await gateway.waitForLog(/gateway\/voters-gone/)
+    await servesOnlyFinalized(`http://127.0.0.1:${port}`)
+  })
 })
