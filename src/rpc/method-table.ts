@@ -495,7 +495,7 @@ export const METHODS = {
       'method:text, params:object[] → bytes: `eth_call` or `eth_estimateGas` under rules that are not trusted. The result may be wrong, and is only for `drover compare`',
   },
   drover_getLogs: {
-    ...scan('search', 'receipts', 'readsHead', 'paged'),
+    ...scan('search', 'receipts', 'readsHead', 'paged', 'revertsReorgs'),
     forwarded: false,
     ...sameAs('eth_getLogs'),
     about:

@@ -90,7 +90,7 @@ export class MasterSelector {
 
   /** Brings the states up to date. Call it for each status or loss of any member. */
   refresh(): readonly Node[] {
-    const [{ links, clock }, served] = [this.#deps, this.#served]
+    const { links, clock } = this.#deps
     const [connected, nowMs] = [links.all('master'), clock.nowMs()]
     const gapMs = nowMs - this.#refreshedMs
     const before = gapMs < PAUSE_MS_MIN ? this.#nodes : this.#nodes.map((node) => afterPause(node, gapMs))
@@ -100,12 +100,7 @@ export class MasterSelector {
       const link = connected.find((one) => one.address === address)
       const last = before.find((one) => one.address === address)
       const client = clientOf(link) ?? last?.client
-      let state = this.#availability(link)
-      const hasHead = state !== 'down' && this.hasHead(link as Link)
-      const had = hasHead ? served : state === 'down' || isHeld ? undefined : last?.had
-      const lead = (client?.number ?? 0) - this.served
-      const isFollowed = !isHeld && (lead > 0 || (lead === 0 && had?.hash === served?.hash))
-      if (state === 'ready' && !hasHead && !isFollowed) state = 'behind'
+      const { state, had } = this.#stateOf(link, last, isHeld)
       if (last?.state === state && last.link === link) return Object.assign(last, { client, had })
       const now = { address, link, state, sinceMs: nowMs, unreadySinceMs: nowMs, client, had }
       if (last && isAvailable(last) === isAvailable(now)) now.sinceMs = last.sinceMs
@@ -114,6 +109,17 @@ export class MasterSelector {
     })
     if (this.#nodes.some((node, i) => node !== before[i])) this.#changes.notify()
     return this.#nodes
+  }
+
+  /** @param isHeld whether any node has the served head. If none has, the head is about to follow the highest. */
+  #stateOf(link: Link | undefined, last: Node | undefined, isHeld: boolean): Pick<Node, 'state' | 'had'> {
+    const [state, served] = [this.#availability(link), this.#served]
+    if (state === 'down') return { state, had: undefined }
+    if (this.hasHead(link as Link)) return { state, had: served }
+    const had = isHeld ? undefined : last?.had
+    const lead = ((clientOf(link) ?? last?.client)?.number ?? 0) - this.served
+    const isFollowed = !isHeld && (lead > 0 || (lead === 0 && had?.hash === served?.hash))
+    return { state: state === 'ready' && !isFollowed ? 'behind' : state, had }
   }
 
   get head(): BlockRef | undefined {

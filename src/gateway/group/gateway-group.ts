@@ -172,6 +172,17 @@ export class GatewayGroup implements Head {
     return this.#current.head
   }
 
+  /**
+   * Returns a head that the group is known to have reached, even before the first lease. That of the replicas would not
+   * do, because the group may have stalled below their finalized block.
+   */
+  lastKnown(): GroupHead | undefined {
+    const known = this.#current.head ?? this.#election?.record?.floor
+    if (known !== undefined || !this.#isCutOff) return known
+    const feeds = [...this.#feeds.summaries(), this.#deps.nodes()]
+    return feeds.map(({ feed }) => this.#deps.durableHead?.restored(feed)).find(Boolean)
+  }
+
   holders(): readonly string[] {
     return this.#current.holders
   }
@@ -527,7 +538,7 @@ export class GatewayGroup implements Head {
 
   /** The local head follows the replicas, because they soon prune the state of the last leased head. */
   #localHead(): GroupHead | undefined {
-    const [last, own] = [this.#lease.head(), this.#own()]
+    const [last, own] = [this.#lease.head() ?? this.lastKnown(), this.#own()]
     if (last === undefined || own === undefined) return last
     return isNodeHead(last) || (isLater(own, last) && own.finalized.number >= last.finalized.number)
       ? own

@@ -6,7 +6,9 @@
  * Heads and new subscriptions are processed in arrival order. If the path between two heads is unknown, its
  * headers are read first and later inputs wait.
  */
+import { LRUCache } from 'lru-cache'
 import type { BlockRef } from '#chain/block/block-ref.ts'
+import { compareHeads, isNodeHead } from '#chain/block/decided-head.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { HeadMove } from '#chain/block/head-move.ts'
 import { orAborted } from '#lib/abort.ts'
@@ -90,8 +92,8 @@ export interface ChainEvents {
    * Registers a consumer and first replays the events after `cursor`, which may come from another gateway.
    * Resolves when the replay ends, takes long, or has to wait for the consumer. `onLost` reports later failures.
    *
-   * @returns `later` if the cursor's head is not served here yet, or no
-   *   member responds; `unknown` if the missed blocks are too many or no longer available. In both cases the
+   * @returns `later` if the cursor's head is not served here yet, or a
+   *   member that may have a block does not respond; `unknown` if the missed blocks are too many or no longer available. In both cases the
    *   consumer is not registered.
    */
   resume(id: string, filter: SubscriptionFilter, consumer: Consumer, cursor: Cursor): Promise<ResumeOutcome>
@@ -101,6 +103,8 @@ export interface ChainEvents {
 
 export interface ChainEventsDeps {
   readonly request: BodyRequester
+  /** Returns true while a member that is away may have a block that the others lack. */
+  readonly hasOutage?: () => boolean
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: EventMetrics
@@ -152,6 +156,10 @@ class EventSystem implements ChainEvents {
   readonly #paths: HeadPaths
   readonly #consumers = new Map<string, Entry>()
   #last: ServedPosition | undefined
+  /** The recent node heads by hash. Their cursors have no step, so only this orders them after a reorg to a shorter branch. */
+  readonly #nodeHeads = new LRUCache<string, ServedPosition>({
+    max: subscriptionLimits.replayBlocksMax.value,
+  })
   #finalizedBlock: BlockRef | undefined
   #inbox: Input[] = []
   #isFinding = false
@@ -169,12 +177,12 @@ class EventSystem implements ChainEvents {
   constructor(deps: ChainEventsDeps, scope: Scope) {
     this.#deps = deps
     this.#scope = scope
-    this.#blocks = createBlockReader(deps.request, deps.clock, scope.signal)
+    this.#blocks = createBlockReader(deps, scope.signal)
     this.#missedBlocks = shareReads(this.#blocks, deps.clock)
     this.#paths = createHeadPaths(this.#blocks)
     const onCountChange = (): void => this.#countSubscriptions()
     const request: BodyRequester = (body, signal, client) => deps.request(body, signal, client, 'state')
-    const blocks = createBlockReader(request, deps.clock, scope.signal)
+    const blocks = createBlockReader({ ...deps, request }, scope.signal)
     this.stateChanges = new StateStream({ ...deps, request, blocks, onCountChange }, scope)
     this.#broadcast = new Broadcast<Entry | undefined, Cursor>(deps.clock, {
       queueOf: (entry) => entry?.queue,
@@ -237,6 +245,7 @@ class EventSystem implements ChainEvents {
       }
       const from = this.#last
       this.#last = next
+      if (isNodeHead(next)) this.#nodeHeads.set(next.head.hash, next)
       if (from === undefined) this.#renewCursors()
       if (from === undefined || this.#consumers.size === 0) continue
       const known = this.#paths.findCached(from, next)
@@ -302,15 +311,15 @@ class EventSystem implements ChainEvents {
     signal: AbortSignal,
   ): Promise<ResumeOutcome> {
     if (!this.#resuming.tryAcquire(consumer.client)) {
-      const isAhead = this.#last === undefined || isAheadOf(this.#last, cursor)
+      const isAhead = this.#last === undefined || this.#isAhead(cursor, this.#last)
       if (isAhead || !(await this.#waitToResume(id, consumer, signal))) return 'later'
     }
     const replayed = Promise.withResolvers<void>()
     let live: Consumer['notify'] = (...event) => replayed.promise.then(() => live(...event))
     const registered = this.#register(id, filter, { ...consumer, notify: (result, at) => live(result, at) })
     const now = await orAborted(registered, signal)
-    const isEarly = now === undefined || isAheadOf(now, cursor)
-    const timeouts = this.#blocks.timeouts()
+    const isEarly = now === undefined || this.#isAhead(cursor, now)
+    const unanswered = this.#blocks.unanswered()
     const isReplayed =
       !isEarly && (await orAborted(this.#replay(id, { filter, cursor, until: now }, consumer), signal))
     this.#resuming.release(consumer.client)
@@ -320,7 +329,12 @@ class EventSystem implements ChainEvents {
     live = this.#consumers.has(id) ? consumer.notify : () => undefined
     replayed.resolve()
     if (isReplayed) return 'resumed'
-    return isEarly || this.#blocks.timeouts() > timeouts ? 'later' : 'unknown'
+    return isEarly || this.#blocks.unanswered() > unanswered ? 'later' : 'unknown'
+  }
+
+  #isAhead(cursor: Cursor, served: ServedPosition): boolean {
+    const own = isNodeHead(served) ? this.#nodeHeads.peek(cursor.to.head.hash) : undefined
+    return own === undefined ? isAheadOf(served, cursor) : compareHeads(own, served) > 0
   }
 
   /** Waits for a permit to replay. Returns false if the consumer is closed first. */

@@ -9,7 +9,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
-import { post } from '#test/support/json-rpc.ts'
+import { freePort } from '#test/support/free-port.ts'
+import { post, result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { Clients } from '#test/consistency/clients.ts'
@@ -61,6 +62,7 @@ test('a gateway group that shares one control store', needs('geth'), async (t) =
     pauseMs: 20,
   })
   ends.defer(async () => void (await clients.stop()))
+  const finalized = (await result(first, 'eth_getBlockByNumber', ['finalized', false])) as { number: string }
   const switchTo = (...words: string[]) => DroverProcess.run('switch', ...words, ...group.control)
 
   await t.test('keeps serving while its coordinator is paused', async () => {
@@ -156,4 +158,29 @@ test('a gateway group that shares one control store', needs('geth'), async (t) =
       await waitForNewBlocks(lenient, 1)
     },
   )
+  const servesOnlyFinalized = async (url: string): Promise<void> => {
+    const read = () => result(url, 'eth_getBlockByNumber', [finalized.number, false])
+    assert.deepEqual(await waitFor('the finalized block', 30_000, read), finalized)
+    assert.equal((await post(url, NUMBER)).status, 503)
+  }
+  const [survivor = assert.fail()] = group.gateways
+  await t.test(
+    'serves finalized blocks at a gateway that restarts without the store and the others',
+    async () => {
+      for (const gateway of group.gateways) await gateway.kill('SIGKILL')
+      await survivor.start()
+      await servesOnlyFinalized(first)
+    },
+  )
+  await t.test('serves finalized blocks at a new gateway that has replaced all others', async () => {
+    await survivor.kill('SIGKILL')
+    await group.members[0]?.start()
+    const port = String(await freePort())
+    const own: Record<string, string> = { '--id': 'new', '--port': port, '--control-cache-dir': spare.dir }
+    const args = survivor.args.map((arg, i, all) => own[all[i - 1] ?? ''] ?? arg)
+    const gateway = ends.adopt(new DroverProcess(...args), (it) => it.stop())
+    await gateway.start()
+    await gateway.waitForLog(/gateway\/voters-gone/)
+    await servesOnlyFinalized(`http://127.0.0.1:${port}`)
+  })
 })
