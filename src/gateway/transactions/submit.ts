@@ -163,7 +163,9 @@ class Submission {
   #deciders(): Server<ForwardResponse>[] {
     const [{ masters, overdue, respondedMs, clock }, { batch, transaction }] = [this.#deps, this.#sender]
     // Gateways do not all learn of a block at once, so a node keeps its rank until it is behind for all of them.
-    const isOut = ({ lacksHead, sinceMs }: NodeSource) => lacksHead && clock.nowMs() >= sinceMs + RANK_KEPT_MS
+    // That is safe only for a transaction whose nonce the gateway can check.
+    const isOut = ({ lacksHead, sinceMs, catchesUpByMs = sinceMs }: NodeSource) =>
+      lacksHead && clock.nowMs() >= (transaction?.senderNonce ? sinceMs + RANK_KEPT_MS : catchesUpByMs)
     const placeOf = (node: NodeSource): number =>
       isOut(node) ? 2 : Number(overdue.get(batch)?.has(node.id) ?? 0)
     const ranked = rankFor(transaction?.senderNonce?.from, masters.sources(undefined, masters.head)).toSorted(

@@ -4,8 +4,8 @@ import { mkdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { ROOT } from '#tools/release/bundle.ts'
 
-/** It moves to the commit of each release (docs/internals/releasing.md#the-baseline). */
-export const BASELINE = '2c01dcf47af860afffd905e7bc5ce75986004834'
+/** It moves with each release, and until 0.3.0 with each change of format (docs/internals/releasing.md#the-baseline). */
+export const BASELINE = '65da0be77f4b4268fd481ce39636885fa2347a41'
 
 /** Returns the reason why a commit cannot be built here, or undefined if it can. */
 export function whyMissing(commit: string): string | undefined {
