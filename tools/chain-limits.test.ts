@@ -42,7 +42,8 @@ const OTHERS = {
   requests: `headBytesMax nodeTraceBlocksMax nodeBundleCallsMax bodyValuesMax receiptHashesMax storageSlotsMax
     proofKeysMax simulatedBlocksMax simulatedBlockCallsMax simulatedCallsMax simulatedBytesMax
     traceStepsBytesMax rangeSlotsMax clientSubscriptionBytesMax txPoolSearchesMax
-    gethTraceFilterBlocksMax gethTraceFilterTracesMax gethTracedCallsMax
+    gethTraceFilterBlocksMax gethTraceFilterTracesMax gethTracedCallsMax nodeSimulatedBlocksMax
+    nodeSimulatedEntriesMax nodeOverridesMax nodeOverrideDepthMax nodeAuthorizationsMax nodeBlobsMax
     exchange:REQUEST_BYTES_MAX settings:BATCH_RESPONSE_BYTES_MAX`,
   queues: `prefetchedWitnessesMax prefetchedWitnessBytesMax
     heldBytesMax unreadBytesMax scarceUnreadBytesMax stalledBytesMax clientCallsQueuedMax

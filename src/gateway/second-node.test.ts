@@ -12,7 +12,7 @@ import { Wallet } from '#test/e2e/geth/wallet.ts'
 import { chainAt } from './testing/client-chain.ts'
 import { openHarness, rpc, type StubHandler } from './testing/harness.ts'
 import type { StubMaster } from './testing/stub-master.ts'
-import { block } from './testing/stub-replica.ts'
+import { block, type StubReplica } from './testing/stub-replica.ts'
 import { transactionHash } from './transactions/raw-transaction.ts'
 
 const SEND = 'eth_sendRawTransaction'
@@ -85,6 +85,33 @@ test('a node with a short index does not deny a transaction that a node which is
     await stage.masters[1]?.port.close()
     for (const method of ['eth_getTransactionReceipt', 'drover_transactionStatus', 'debug_traceTransaction'])
       assert.equal((await stage.post(rpc(method, [block(1).hash]))).status, status, method)
+  }
+})
+
+test('nothing that a replica stores is reported as missing while that replica is down', async () => {
+  const otherwise = JSON.stringify({ jsonrpc: '2.0', id: 1, error: { code: -32000, message: 'gone' } })
+  const pruned = { error: { code: 4444, message: 'pruned history unavailable' } }
+  for (const [method, params, reason, reply, chainFrom, isRetried] of [
+    ['eth_getBlockByNumber', ['0x14', false], 'old_block', pruned, 10, true],
+    ['eth_getBlockByNumber', ['0x14', false], 'old_block', pruned, 30, false],
+    ['eth_getBlockByNumber', ['0x14', false], 'old_block', { result: {} }, 10, false],
+    ['eth_getLogs', [{ fromBlock: '0x14', toBlock: '0x15' }], 'old_block', pruned, 10, true],
+    ['eth_getTransactionByHash', [block(1).hash], 'old_block', { result: null }, 10, false],
+    ['drover_getLogs', [{ cursor: '0x01' }], 'unknown_block', pruned, 50, true],
+    ['drover_getStateChanges', [{ cursor: '0x01' }], 'unknown_block', pruned, 50, true],
+  ] as const) {
+    await using stage = await openHarness({
+      replicas: [{ chainFrom: 50 }, { chainFrom }],
+      masters: [() => reply],
+      timeoutMs: 30_000,
+    })
+    const [left, lost] = stage.replicas as [StubReplica, StubReplica]
+    left.respond = () => ({ batch: false, items: [{ kind: 'forward', reason, blocks: [], otherwise }] })
+    await stage.clock.advance(1_000)
+    await lost.port.close()
+    await stage.clock.advance(6_000)
+    const { json, ms } = await stage.post(rpc(method, params))
+    assert.deepEqual([json.error?.code === -32005, ms < 1_000], [isRetried, true], `${method} ${chainFrom}`)
   }
 })
 

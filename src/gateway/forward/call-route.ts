@@ -336,7 +336,14 @@ export class CallRoute {
       const willPrune = source.state === 'silent' && lack !== undefined && !storesMore(source.id, lack)
       return willPrune ? { ...source, state: 'behind', sinceMs: -Infinity } : source
     })
-    return lack === undefined ? [...connected, ...this.#replicas.absent(part)] : connected
+    if (lack === undefined) return [...connected, ...this.#replicas.absent(part)]
+    // Any replica may have a removed block. An unknown hash is no reason to wait for one if the nodes would know it.
+    const { named } = read.need
+    const isRemoved = lack.reason === 'unknown_block' && hasTrait(call.method, 'revertsReorgs')
+    if (named && !this.#deps.standIn.mayLack(named.by === 'transaction' ? 'tx' : 'blocks')) return connected
+    const isMissed = ({ id }: { readonly id: Link }): boolean =>
+      (isRemoved || storesMore(id, lack)) && this.#lacking.every((own) => mayHaveMore(id, own, read))
+    return [...connected, ...this.#replicas.lost(part).filter(isMissed)]
   }
 
   async #sendToReplica(

@@ -89,8 +89,8 @@ export class Links {
     master: new Map(),
   }
   readonly #members: Record<MemberRole, readonly string[]> = { replica: [], master: [] }
-  /** The identity from each member's last handshake, by address. */
-  readonly #knownMembers = new Map<string, Member>()
+  /** The last link to each member, by address. It may be closed. */
+  readonly #lastLinks = new Map<string, Link>()
   #identity: Identity | undefined
   #events!: LinksEvents
 
@@ -124,6 +124,12 @@ export class Links {
       .filter(({ member }) => member.role === role)
   }
 
+  /** Returns the last link to each member that is in the directory, but no longer connected. */
+  lost(role: MemberRole): Link[] {
+    const connected = new Set(this.all(role).map(({ group }) => group))
+    return this.#members[role].flatMap((group) => (!connected.has(group) && this.#lastLinks.get(group)) || [])
+  }
+
   /** Returns the addresses that are currently in the directory. */
   members(role: MemberRole): readonly string[] {
     return this.#members[role]
@@ -131,7 +137,7 @@ export class Links {
 
   /** Returns how the member at this address described itself when it last connected. */
   memberAt(address: string): Member | undefined {
-    return this.#knownMembers.get(address)
+    return this.#lastLinks.get(address)?.member
   }
 
   /**
@@ -139,7 +145,7 @@ export class Links {
    * has.
    */
   nameOf(address: string): string {
-    return this.#knownMembers.get(address)?.name ?? address
+    return this.memberAt(address)?.name ?? address
   }
 
   /** Returns the cluster, chain, genesis and generation of the first member that connected. */
@@ -153,9 +159,9 @@ export class Links {
     return {
       get: (address) => this.get(address),
       all: (role) => this.all(role).filter(({ member }) => fits(member)),
-      members: (role) => this.members(role).filter((address) => fits(this.#knownMembers.get(address))),
+      members: (role) => this.members(role).filter((address) => fits(this.memberAt(address))),
       nameOf: (address) => this.nameOf(address),
-      identity: () => [...this.#knownMembers.values()].find(fits),
+      identity: () => [...this.#lastLinks.values()].find(({ member }) => fits(member))?.member,
     }
   }
 
@@ -165,7 +171,7 @@ export class Links {
     for (const address of before) {
       if (next.includes(address)) continue
       this.#keepStreams(role, address, 0)
-      this.#knownMembers.delete(address)
+      this.#lastLinks.delete(address)
     }
     for (const address of next) if (!before.includes(address)) this.#keepStreams(role, address, 1)
   }
@@ -284,7 +290,7 @@ export class Links {
       )
     this.#identity = ours
     this.#links.set(link.address, link)
-    this.#knownMembers.set(link.group, link.member)
+    this.#lastLinks.set(link.group, link)
     this.#deps.log.info(`connected to ${role}`, { address: link.address, name: link.member.name })
     if (link.address === link.group) this.#keepStreams(role, link.group, link.member.streams)
   }

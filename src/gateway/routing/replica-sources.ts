@@ -23,7 +23,7 @@ const NEAR_BLOCKS = 2
 
 export interface ReplicaDeps {
   readonly head: Pick<HeadView, 'outages'>
-  readonly links: Pick<Links, 'all' | 'get'>
+  readonly links: Pick<Links, 'all' | 'get' | 'lost'>
   readonly balancer: Balancer
   readonly attempts: Attempts
   readonly silentLoad: Pick<SilentLoad, 'isBusy'>
@@ -75,6 +75,16 @@ export class ReplicaSources {
       const sinceMs = head.outages.lastHeldMs(address)
       if (isStalled(link, clock)) return { ...source, state: 'silent', sinceMs }
       return { ...source, state: 'behind', ...(isWithin(NEAR_BLOCKS, link, at, clock) && { sinceMs }) }
+    })
+  }
+
+  /** Lists the replicas that stored a part when their connections were lost. */
+  lost(part: NeededPart): (Source & { readonly id: Link })[] {
+    const { links, head, clock } = this.#deps
+    return links.lost('replica').flatMap((id) => {
+      const sinceMs = Math.min(head.outages.lastHeldMs(id.address), clock.nowMs())
+      const isKnown = id.lastStatus()?.status.kind === 'status' && covers(id.member.holds ?? 'all', part)
+      return isKnown ? { id, tier: 'replica', state: 'down', sinceMs } : []
     })
   }
 

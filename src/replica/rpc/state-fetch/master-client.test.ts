@@ -143,3 +143,19 @@ test('the master client never returns the partial logs of a pruned node', async 
   await clock.advance(1_000)
   assert.equal(await logs, undefined)
 })
+
+test('a block that one node has never seen is unknown only once every node has been asked', async () => {
+  const unknown = { kind: 'responded', json: '{"error":{"code":-32000,"message":"unknown block"}}' } as const
+  for (const [other, expected] of [
+    ['unix:b', false],
+    ['unix:down', true],
+  ] as const) {
+    const { clock, clientOf } = await startMasters({ a: unknown, b: unknown })
+    let isUnavailable = false
+    const logs = clientOf('unix:a', other)('eth_getLogs', [{ blockHash: `0x${'11'.repeat(32)}` }], {
+      onUnavailable: () => void (isUnavailable = true),
+    })
+    await clock.advance(10_000)
+    assert.deepEqual([await logs, isUnavailable], [undefined, expected], other)
+  }
+})

@@ -16,6 +16,14 @@ export interface ClientResponse {
   readonly history?: HistoryMark
 }
 
+interface Report {
+  readonly result: unknown
+  readonly client: ClientStatus | undefined
+  readonly read: Read
+  /** Set if the hash may be that of a removed block, which only some nodes have ever seen. */
+  readonly isUnknownBlock: boolean
+}
+
 export class NodeResponses {
   readonly #need: Need
   readonly #statusOf: (address: string) => MasterStatus | undefined
@@ -25,9 +33,7 @@ export class NodeResponses {
   /** A result from a node that may have pruned the data. It counts only if all the others have responded. */
   #incomplete: unknown
   /** The last report that a node lacks the data. */
-  #missing:
-    | { readonly result: unknown; readonly client: ClientStatus | undefined; readonly read: Read }
-    | undefined
+  #missing: Report | undefined
 
   /** @param statusOf returns the last status of a master, if there has been one */
   constructor(need: Need, statusOf: (address: string) => MasterStatus | undefined) {
@@ -49,7 +55,12 @@ export class NodeResponses {
     const isDenial = result === null || error?.message.includes('not found') === true
     if (!isDenial && !isMissingData(kind)) return true
     const read = isDenial && this.#need.named ? lookupOf(this.#need) : this.#need
-    this.#missing = { result, client, read }
+    this.#missing = {
+      result,
+      client,
+      read,
+      isUnknownBlock: kind === 'unknownBlock' && read.named !== undefined,
+    }
     return !isMissingData(kind) && oldestAt(client, read) === 0
   }
 
@@ -69,7 +80,9 @@ export class NodeResponses {
 
   #mayKeepMore(address: string): boolean {
     const [missing, other] = [this.#missing, this.#statusOf(address)]
-    if (missing === undefined || oldestAt(missing.client, missing.read) === 0) return false
+    if (missing === undefined) return false
+    if (missing.isUnknownBlock) return true
+    if (oldestAt(missing.client, missing.read) === 0) return false
     return other === undefined || keepsMore(other.client, missing.client, missing.read)
   }
 }
