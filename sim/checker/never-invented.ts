@@ -6,6 +6,7 @@
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { type StateAvailability, stateAvailabilityOf } from '#sim/expected/state-availability.ts'
 import { RETRYABLE_CODES, type ResponseItem, type Query } from '#sim/user/exchange.ts'
+import { paymentOf } from '#gateway/transactions/raw-transaction.ts'
 import { toHex } from '#lib/bytes.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
 import { resolveSelector } from '#sim/expected/state-query.ts'
@@ -41,6 +42,8 @@ function findViolation(
 ): string | undefined {
   if ('error' in item) {
     if (RETRYABLE_CODES.includes(item.error.code)) return undefined
+    if (query.kind === 'send' && item.error.message.startsWith('nonce too low'))
+      return isNonceUsed(query.raw, bound) ? undefined : 'its nonce is not used'
     return mayBeRejected(query, bound, retention)
       ? undefined
       : `rejected with ${item.error.code} ${item.error.message}`
@@ -109,4 +112,10 @@ function mayBeRejected(
     default:
       return false
   }
+}
+
+/** A gateway itself rejects a transaction whose nonce the served head has used, as geth would. */
+function isNonceUsed(raw: string, { model }: BuiltBlock): boolean {
+  const payment = paymentOf([raw])
+  return payment !== undefined && payment.nonce < (model.nonces.get(payment.from) ?? 0)
 }

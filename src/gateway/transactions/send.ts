@@ -111,7 +111,12 @@ export function createTransactionSender(deps: {
     const reply = await deps.lanes[lane](params, untilMs, { ...sender, isIdempotent })
     const mayBeIncluded = reply?.errorKind === 'nonceTooLow' && (isIdempotent || reply.mayBeSent)
     const included = mayBeIncluded ? await findIncluded(params, reply, limits) : undefined
-    const response = included ?? reply
+    // The caller is about to get a hash, so a node must have the transaction in case a reorg removes its block.
+    const isLost =
+      included !== undefined &&
+      reply?.isOwn === true &&
+      (await deps.lanes[lane](params, untilMs, { ...sender, isIncluded: true })) === undefined
+    const response = isLost ? undefined : (included ?? reply)
     const outcome =
       response === undefined ? 'unavailable' : response.kind === 'result' ? 'accepted' : 'rejected'
     deps.metrics.transactionsSent.add(1, { outcome })

@@ -78,6 +78,8 @@ export interface Sender extends Pick<Caller, 'client' | 'explain'> {
   readonly method?: string | undefined
   /** Set if `already known` always counts as an acceptance. */
   readonly isIdempotent?: boolean | undefined
+  /** Set if a served block has the transaction, so that a node without that block may get it unchecked. */
+  readonly isIncluded?: true
 }
 
 interface SubmitDeps {
@@ -188,7 +190,7 @@ class Submission {
       const send: Server<ForwardResponse>['send'] =
         link &&
         (({ caller }) =>
-          masters.hasHead(link) || link.member.isDevNode
+          masters.hasHead(link) || link.member.isDevNode || this.#sender.isIncluded
             ? this.#ask(link)
             : this.#askWithoutHead(link, node, caller.signal))
       const before = ranked.filter((one, at) => at <= i || isInFlight(one.id))
