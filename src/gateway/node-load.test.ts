@@ -306,9 +306,10 @@ test('the gate passes no more overrides, authorizations and blobs than their lim
   }
 })
 
+const STOP = { code: '0x00' }
+
 /** The largest or most unusual calls that pass, each with a neighbour that does not. None has any code to run. */
 function formPairs(): (readonly [known: ReturnType<typeof rpc>, unknown: ReturnType<typeof rpc>])[] {
-  const STOP = { code: '0x00' }
   const withdrawal = { index: '0x0', validatorIndex: '0x0', address: RECIPIENT, amount: '0x0' }
   const reserved = [
     ...SYSTEM_CONTRACTS.map(([, , at]) => at),
@@ -373,7 +374,11 @@ function formPairs(): (readonly [known: ReturnType<typeof rpc>, unknown: ReturnT
   ]
 }
 
-for (const reason of ['no_trie', 'stand_in'] as const)
+// A replica that is away may serve the call once it is back.
+for (const [reason, refusal] of [
+  ['no_trie', 'unboundedCalls'],
+  ['stand_in', 'try again'],
+] as const)
   test(`for the reason ${reason}, a node receives only known forms, unless the operator allows others`, async () => {
     await using strict = await open({ reason, head: block(HEAD) })
     await using trusting = await open({ reason, forwardMethods: ['unboundedCalls'] })
@@ -382,15 +387,25 @@ for (const reason of ['no_trie', 'stand_in'] as const)
       const isReceived = stage.received
         .splice(0)
         .some(({ method, params }) => method === call.method && params.length > 0 && params[1] !== 'latest')
-      return isReceived || json.error?.message.match(/unboundedCalls/)?.[0] || json
+      return isReceived || json.error?.message.match(/unboundedCalls|try again/)?.[0] || json
     }
     for (const [known, unknown] of formPairs())
       assert.deepEqual(
         [await reaches(strict, known), await reaches(strict, unknown), await reaches(trusting, unknown)],
-        [true, 'unboundedCalls', true],
+        [true, refusal, true],
         JSON.stringify(unknown).slice(0, 300),
       )
   })
+
+test('the refusal of a simulation names what to change', async () => {
+  await using stage = await open({ reason: 'no_trie' })
+  for (const [call, part] of [
+    [simulation({ laterField: [] }), 'the field laterField'],
+    [simulation(overriding(address(1), STOP)), `the reserved address ${address(1)}`],
+    [simulation(overriding(RECIPIENT, STOP), ...emptyBlocks(16)), 'more than 16 blocks'],
+  ] as const)
+    assert.match((await stage.post(call)).json.error.message, new RegExp(part))
+})
 
 test("every request of viem's simulateCalls reaches a node", async () => {
   const node: Node = (method, [first]) => {

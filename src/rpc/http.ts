@@ -82,7 +82,7 @@ export function notFound(request: Pick<RpcHttpRequest, 'method' | 'target' | 'he
   const hint =
     isPost(request) || request.headers['upgrade'] !== undefined
       ? "JSON-RPC is served at /, and under a gateway's --rpc-prefix"
-      : 'a gateway with --keys or --admin-port serves operator endpoints only on the latter'
+      : 'operator endpoints take no prefix, and a gateway with --keys or --admin-port serves most only on the latter'
   return text(404, `${request.target.split('?', 1)[0]?.slice(0, 128)} not found: ${hint}`)
 }
 

@@ -102,7 +102,7 @@ export function boundOf(call: NodeCall & Pick<ListedCall, 'blockNumber'>, gasCap
 
 /** Returns the error for unbounded work. See {@link Bound} for `what`. */
 export function refusal(what: string): RpcError {
-  const message = `no replica can serve this call, and the node cannot limit ${what}. To send it there anyway, set --forward-methods ${UNBOUNDED_CALLS} for the gateway or an API key`
+  const message = `no replica can serve this call, and the node cannot limit ${what}. Change the call, or to send it there anyway, set --forward-methods ${UNBOUNDED_CALLS} for the gateway or an API key`
   return withKind({ code: CODE.server, message }, 'unbounded')
 }
 

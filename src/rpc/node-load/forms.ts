@@ -37,6 +37,7 @@ const CONTRACT = [...ACCOUNT, 'code', 'state', 'stateDiff']
 /** The ranges in which chains put their precompiles and system contracts, including those of later forks. */
 const RESERVED = /^0x(0{34}|0000(?!0000)|420{34}|f{38})/
 const HASH_CHARACTERS = 66
+const ECHOED_CHARACTERS_MAX = 42
 const BLOB_BYTES = 131_072
 
 /** Returns what a node cannot limit in a call's overrides and lists, or undefined if it has a known form. */
@@ -44,8 +45,10 @@ export function unknownFormOf(call: ListedCall): string | undefined {
   const { method, params } = call
   const { nodeOverridesMax, nodeAuthorizationsMax } = nodeLimits
   if (methodOf(method)?.calls === undefined) return undefined
-  if (method === 'eth_simulateV1')
-    return isKnownSimulation(params[0]) ? undefined : 'a simulation of this form'
+  if (method === 'eth_simulateV1') {
+    const part = unknownPartOf(params[0])
+    return part && `a simulation with ${part}`
+  }
   const isTrace = method === 'debug_traceCall'
   if (countEntries(objectsAt(params, isTrace ? [2, 'stateOverrides'] : [2])) > nodeOverridesMax.value)
     return `the time of more than ${nodeOverridesMax.value} overrides`
@@ -75,27 +78,34 @@ export function weightOfSize(call: ListedCall): number {
   return Math.ceil(Math.sqrt(calls / 2) + countBlocks(call.params[0]) / 8)
 }
 
-function isKnownSimulation(simulation: unknown): boolean {
-  if (!hasOnly(simulation, SIMULATION)) return false
+function unknownPartOf(simulation: unknown): string | undefined {
+  const { nodeSimulatedBlocksMax, nodeSimulatedEntriesMax, nodeBlobsMax } = nodeLimits
   const blocks = objectsAt(simulation, ['blockStateCalls', '*'])
   const headers = blocks.map((block) => block['blockOverrides'])
   const states = objectsAt(blocks, ['*', 'stateOverrides'])
-  const isShort = countBlocks(simulation) <= nodeLimits.nodeSimulatedBlocksMax.value
-  const entries = countEntries(states) + valuesOf(headers, 'withdrawals').flat().length
   const calls = objectsAt(simulation, CALL_PATHS.simulation)
-  return (
-    valuesOf(calls, 'blobVersionedHashes').flat().length <= nodeLimits.nodeBlobsMax.value &&
-    entries <= nodeLimits.nodeSimulatedEntriesMax.value &&
-    blocks.every((block) => hasOnly(block, BLOCK)) &&
-    headers.every((header) => hasOnly(header, HEADER)) &&
-    states
-      .flatMap(Object.entries)
-      .every(
-        ([at, fields]) =>
-          hasOnly(fields, ACCOUNT) || (isShort && hasOnly(fields, CONTRACT) && isOrdinary(at)),
-      ) &&
-    calls.every(({ from, to }) => to != null || from == null || !isReserved(firstContractOf(from)))
-  )
+  if (valuesOf(calls, 'blobVersionedHashes').flat().length > nodeBlobsMax.value)
+    return `more than ${nodeBlobsMax.value} blobs`
+  if (countEntries(states) + valuesOf(headers, 'withdrawals').flat().length > nodeSimulatedEntriesMax.value)
+    return `more than ${nodeSimulatedEntriesMax.value} overrides and withdrawals`
+  const [other] = [
+    ...otherFields([simulation], SIMULATION),
+    ...otherFields(blocks, BLOCK),
+    ...otherFields(headers, HEADER),
+    ...otherFields(states.flatMap(Object.values), CONTRACT),
+  ]
+  if (other !== undefined) return other
+  const contracts = states
+    .flatMap(Object.entries)
+    .filter(([, fields]) => otherFields([fields], ACCOUNT).length > 0)
+  if (contracts.length > 0 && countBlocks(simulation) > nodeSimulatedBlocksMax.value)
+    return `overrides of code or storage, and more than ${nodeSimulatedBlocksMax.value} blocks or an overridden block number`
+  const [reserved] = contracts.find(([at]) => !isOrdinary(at)) ?? []
+  if (reserved !== undefined)
+    return `overrides of code or storage at the reserved address ${reserved.slice(0, ECHOED_CHARACTERS_MAX)}`
+  return calls.some(({ from, to }) => to == null && from != null && isReserved(firstContractOf(from)))
+    ? 'a contract creation at a reserved address'
+    : undefined
 }
 
 /** A block's number may leave a gap, which the node fills with as many blocks as it allows. */
@@ -136,10 +146,13 @@ function blobsToProve({ method, params: [first] }: ListedCall): number {
   return first.startsWith('01', version) ? 0 : Math.floor(first.length / 2 / BLOB_BYTES)
 }
 
-/** Returns true if a value is absent, or is an object that sets no other fields. */
-function hasOnly(value: unknown, names: readonly string[]): boolean {
-  if (!isPlainObject(value)) return value == null
-  return Object.entries(value).every(([name, each]) => each === null || names.includes(name))
+/** Describes whatever these values set besides the named fields of an object. */
+function otherFields(values: readonly unknown[], names: readonly string[]): string[] {
+  return values.flatMap((value) => {
+    if (!isPlainObject(value)) return value == null ? [] : 'another value in place of an object'
+    const others = Object.keys(value).filter((name) => value[name] !== null && !names.includes(name))
+    return others.map((name) => `the field ${name.slice(0, ECHOED_CHARACTERS_MAX)}`)
+  })
 }
 
 /** Lists the values that these objects set for a field, under any spelling. */

@@ -56,6 +56,6 @@ export const nodeLimits = {
     value: 9, // the most that any fork has allowed in one transaction
     unit: 'values',
     what: 'blobs of one transaction for which the node computes proofs, or of a forwarded eth_simulateV1',
-    over: 'rejected with -32000',
+    over: 'rejected with -32000, though a simulation passes with unboundedCalls',
   },
 } as const satisfies LimitTable

@@ -1,6 +1,6 @@
 /** Runs each cluster file of docs/production/two-machines.md on loopback addresses, and kills each machine in turn. */
 import assert from 'node:assert/strict'
-import { randomInt } from 'node:crypto'
+import { randomBytes, randomInt } from 'node:crypto'
 import { mkdtempDisposableSync, readFileSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -44,6 +44,7 @@ for (const title of ['With a tiebreaker', 'With session consistency'])
       replica: { rpcThreads: 1, drainDelay: '100ms' },
       gateway: { ...file.gateway, drainDelay: '100ms' },
     }
+    writeFileSync(join(dir, file.feed.trimSecretFile), randomBytes(32).toString('hex'), { mode: 0o600 })
     writeFileSync(path, stringify({ ...file, ...rest }))
     const machines = Object.keys(file.machines).map((name) => ({
       name,
