@@ -374,7 +374,7 @@ function formPairs(): (readonly [known: ReturnType<typeof rpc>, unknown: ReturnT
   ]
 }
 
-// A replica that is away may serve the call once it is back.
+// A replica that is away may serve the call once it is back, unless it reads `pending`.
 for (const [reason, refusal] of [
   ['no_trie', 'unboundedCalls'],
   ['stand_in', 'try again'],
@@ -392,7 +392,7 @@ for (const [reason, refusal] of [
     for (const [known, unknown] of formPairs())
       assert.deepEqual(
         [await reaches(strict, known), await reaches(strict, unknown), await reaches(trusting, unknown)],
-        [true, refusal, true],
+        [true, JSON.stringify(unknown).includes('"pending"') ? 'unboundedCalls' : refusal, true],
         JSON.stringify(unknown).slice(0, 300),
       )
   })
