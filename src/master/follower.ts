@@ -379,6 +379,7 @@ function startPublishing(
   const { link, readBack, publisher, blockTime, opened } = feed
   const { folder } = deps
   session.clusterHead = () => readBack.heads()?.head.number
+  session.isHoldingUp = (own) => readBack.isHoldingUp(own)
   if (!session.isDevNode)
     session.finality = new SharedFinality(
       deps.client,

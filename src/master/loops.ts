@@ -190,17 +190,18 @@ function pauseMs(session: Session, blockTime: BlockTime, minMs: number): number 
 
 /**
  * Builds this master's heartbeat. A master cannot lead without its node, so it reports `syncing` while
- * disconnected.
+ * disconnected, or while its node is stuck far behind another.
  */
 export function buildHeartbeat(session: Session): Heartbeat {
-  const isDisconnected = session.phase === 'serving' && !session.deps.client.connected()
+  const head = session.clientHead as BlockRef
+  const cannotLead =
+    session.phase === 'serving' && (!session.deps.client.connected() || session.isHoldingUp?.(head))
   const phase =
     session.maintaining && session.phase !== 'draining'
       ? 'maintaining'
-      : isDisconnected
+      : cannotLead
         ? 'syncing'
         : session.phase
-  const head = session.clientHead as BlockRef
   const { enode } = session
   const version = session.profile?.now().version ?? 'unknown'
   const client = { id: session.options.clientId, version, ...(enode !== undefined && { enode }) }

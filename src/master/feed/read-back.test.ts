@@ -38,3 +38,15 @@ test('no part of ReadBack remembers an early master after many others have come 
   )
   assert.equal(new Set(saved.match(/visitor\d+x/g)).size, 63)
 })
+
+test('a master holds up the feed only while it stands still, and a syncing master is far ahead', () => {
+  const ahead = 'heartbeat m2 syncing head=65'
+  for (const [commands, expected] of [
+    [[ahead], true],
+    [['heartbeat m2 syncing head=64'], false],
+    [['heartbeat m1 syncing head=65'], false],
+    [[ahead, 'heartbeat m2 serving head=65'], false],
+    [[ahead, 'chain m1 1 1', 'head m1 1'], false],
+  ] as const)
+    assert.equal(after(commands).isHoldingUp({ number: 0, hash: '0x' as never }), expected, commands.join())
+})

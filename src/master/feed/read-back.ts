@@ -34,6 +34,7 @@ import { FeedIndex, type FeedIndexState, type Heads } from './feed-index.ts'
 
 /** What a master has learned about the rules outlives it. The records of this many masters are kept. */
 const RULES_RECORDS_MAX = 64
+const FAR_AHEAD_BLOCKS = 64
 /** Finalized blocks whose feed position is saved in a checkpoint. */
 const CHECKPOINT_BLOCKS_MAX = 65_536
 
@@ -104,6 +105,8 @@ export class ReadBack {
   #sequence = 0
   #progress = 0
   #healingHeartbeats = 0
+  /** The node's head of each other master that has reported `syncing` since the feed's head moved. */
+  readonly #syncingAt = new Map<string, number>()
   #redo: Redo | undefined
   /** True if the last heartbeat under this master's id announced a shutdown. */
   #isIdReleased = false
@@ -227,6 +230,16 @@ export class ReadBack {
   /** Counts the heartbeats in which other masters have reported that they are healing a gap. */
   healingHeartbeats(): number {
     return this.#healingHeartbeats
+  }
+
+  /**
+   * Returns true if the feed stands still, although another master's node is far ahead of this block. That master has
+   * a gap, which it may cross only while no other is serving. With a quorum, one master's word is not enough.
+   */
+  isHoldingUp(own: BlockRef): boolean {
+    return (
+      this.#machine.agree() === 1 && Math.max(...this.#syncingAt.values()) > own.number + FAR_AHEAD_BLOCKS
+    )
   }
 
   /** Returns whether a rebase from this master would be accepted now. */
@@ -406,6 +419,7 @@ export class ReadBack {
         break
       case 'headMoved':
         this.#progress++
+        this.#syncingAt.clear()
         break
       case 'frameComplete':
         if (this.#isFilling(effect.frame.producer)) this.#progress++
@@ -490,7 +504,9 @@ export class ReadBack {
   }
 
   /** Records a master's node and rules, and drops the nodes of forgotten masters. */
-  #trackClient(master: string, { client, rules }: Heartbeat): void {
+  #trackClient(master: string, { client, rules, phase, head }: Heartbeat): void {
+    this.#syncingAt.delete(master)
+    if (phase === 'syncing' && master !== this.#id) this.#syncingAt.set(master, head.number)
     this.#clients.set(master, client)
     for (const id of this.#clients.keys()) if (!this.#leases.knows(id)) this.#clients.delete(id)
     if (rules === undefined) return

@@ -99,6 +99,8 @@ export interface Session {
   maintaining: boolean
   /** Returns whether this master is trying to heal a gap. */
   isHealing?: () => boolean
+  /** See `ReadBack.isHoldingUp`. */
+  isHoldingUp?: (own: BlockRef) => boolean
   /** Returns the source of the state on which blocks are executed, once it is chosen. */
   source?: () => FrameSource
   /** The node's profile, once it has been probed. */

@@ -8,7 +8,7 @@
  * - `chain P FROM TO`
  * - `head P BLOCK [safe=B] [finalized=B] [checked=B[:D],…] [level=L] [client=C] [claims=B,…]`
  * - `fence P MASTER FROM`
- * - `heartbeat P [PHASE] [client=C] [claims]`
+ * - `heartbeat P [PHASE] [head=B] [client=C] [claims]`
  * - `lease P ID [client=C]` and `release P ID`
  * - `raise P SCHEMA`: all other records have schema 2
  * - `foreign P`: a record from another cluster
@@ -165,7 +165,7 @@ function heartbeatOf(args: readonly string[]): RecordBody {
   return {
     kind: 'heartbeat',
     phase: (args[0] ?? 'serving') as Phase,
-    head: refNamed('0'),
+    head: refNamed(option(args, 'head') ?? '0'),
     client,
     ...(args.includes('claims') && { usesClaims: true }),
     ...(args.includes('healing') && { healing: true }),
