@@ -61,6 +61,11 @@ test('a filter reports at once that the head has moved to a lower block', async 
   assert.deepEqual((await poll(positionAt(105))).reported, [-104, -105])
 })
 
+test('a gateway that has started after a reorg to a shorter branch reports it at once', async () => {
+  const poll = gatewayWith([headAt(200, block(151, 1))])
+  assert.deepEqual((await poll(positionAt(153))).reported, [-151, -152, -153, 151])
+})
+
 test('logs from before a gateway started are returned in pages, which any gateway can continue', async () => {
   const logCharacters = gatewayLimits.filterChangesBytesMax.value / 64
   const first = await gatewayWith([positionAt(300)], logCharacters)(positionAt(100))

@@ -3,6 +3,7 @@
  * buffered per filter. Blocks are derived from the history of served heads, and logs from those blocks.
  * Pending transactions come from one list that all filters share.
  */
+import { compareHeads } from '#chain/block/decided-head.ts'
 import type { ChainEvents } from '#rpc/subscriptions/chain-events.ts'
 import type { BodyRequester } from '#rpc/subscriptions/read-block.ts'
 import type { Caller } from '#link/requests.ts'
@@ -37,6 +38,20 @@ export interface ChangesDeps {
 }
 
 /**
+ * Lists the heads to report. A cursor above all of them comes from a gateway group that is ahead, unless it is on
+ * another branch: then a reorg to a shorter one has happened before this gateway started.
+ */
+async function routeOf(
+  { from, until }: ChangeRange,
+  { heads, events }: Pick<ChangesDeps, 'heads' | 'events'>,
+): Promise<readonly ServedPosition[]> {
+  const route = heads.after(from, until)
+  if (route.length > 0 || compareHeads(until, from) <= 0 || until.head.hash === from.head.hash) return route
+  const path = await events.findMove(from, until)
+  return path && reportedBlocks(path).blocks.some(({ isRemoved }) => !isRemoved) ? [until] : []
+}
+
+/**
  * Returns the hashes of the blocks that became the head, or undefined if the path to a later head is unknown.
  */
 export async function blockChanges(
@@ -45,7 +60,7 @@ export async function blockChanges(
 ): Promise<Changes | undefined> {
   const texts: string[] = []
   let end = from
-  for (const next of heads.after(from, until)) {
+  for (const next of await routeOf({ from, until }, { heads, events })) {
     const path = await events.findMove(end, next)
     if (path === undefined) return undefined
     texts.push(...reportedBlocks(path).heads.map(({ hash }) => JSON.stringify(hash)))
@@ -71,7 +86,7 @@ export async function logChanges(
   let characters = 0
   let end = from
   let blocks: Step[] = []
-  const route = heads.after(from, until)
+  const route = await routeOf({ from, until }, { heads, events })
   for (const next of route) {
     const path = await events.findMove(end, next)
     if (path === undefined) return undefined

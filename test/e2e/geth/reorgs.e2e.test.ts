@@ -179,12 +179,13 @@ test('filters, subscriptions and cursors outlast reorgs', {
   })
 
   const { from } = await check(
-    'a reorg of 20 blocks that only the node had, and a restart of the gateway',
+    'a reorg of 20 blocks that only the node had, their finality, and a restart of the gateway',
     20,
     async (sibling) => {
       // The master would publish the blocks that it has queued.
       for (const process of [gateway, cluster.master]) await process.kill('SIGKILL')
       const added = await grow(21, sibling)
+      await net.setHead(node, head.hash, { safe: head.hash, finalized: head.hash })
       await cluster.feed.start()
       await cluster.master.start()
       await served(cluster.replicas[0]?.url)
