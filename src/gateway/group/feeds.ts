@@ -77,9 +77,9 @@ export class Feeds {
   /**
    * Returns the head that enough replicas of the feed have, indexed for the given number of feed switches.
    */
-  ready(feed: string, switches: number): GroupHead | undefined {
+  ready(feed: string, switches: number, headOf = servedHead): GroupHead | undefined {
     const state = this.#feeds.get(feed)?.view.state
-    const head = state && servedHead(state)
+    const head = state && headOf(state)
     return head && { ...head, feed, position: indexOf(switches, head.position) }
   }
 

@@ -5,6 +5,7 @@
  *
  * Invariant: at any moment, all gateways that may bind a new request bind it to the same head.
  */
+import { replicasHead } from '#gateway/head/machine/served-head.ts'
 import type { Burst } from '#chain/block/head-context.ts'
 import { Ticker } from '#io/ticks.ts'
 import type { HeadMove } from '#chain/block/head-move.ts'
@@ -539,7 +540,9 @@ export class GatewayGroup implements Head {
   /** The local head follows the replicas, because they soon prune the state of the last leased head. */
   #localHead(): GroupHead | undefined {
     const [last, own] = [this.#lease.head() ?? this.lastKnown(), this.#own()]
-    if (last === undefined || own === undefined) return last
+    if (last === undefined) return last
+    if (own === undefined)
+      return (isNodeHead(last) && this.#feeds.ready(last.feed, switchesOf(last), replicasHead)) || last
     return isNodeHead(last) || (isLater(own, last) && own.finalized.number >= last.finalized.number)
       ? own
       : last

@@ -8,7 +8,7 @@ import type { Burst } from '#chain/block/head-context.ts'
 import type { HeadMove } from '#chain/block/head-move.ts'
 import type { Logger } from '#io/logger.ts'
 import { type DecidedHead, isNodeHead, sameHead } from '#chain/block/decided-head.ts'
-import { hasLostHead, servedHead } from '#gateway/head/machine/served-head.ts'
+import { hasLostHead, replicasHead } from '#gateway/head/machine/served-head.ts'
 import { type Entry, groupsOf, holdersOf } from '#gateway/head/machine/streams.ts'
 import { createFeedView, reportStall, type FeedInput, type FeedViewDeps } from './feed-view.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
@@ -133,7 +133,7 @@ export function createHead(nonce: number, deps: HeadDeps): Head {
   const view = createFeedView(nonce, deps, refresh)
   const local = createLocalHead(
     () => {
-      const own = servedHead(view.state)
+      const own = replicasHead(view.state)
       return own && indexed(own)
     },
     holdersAt,

@@ -114,7 +114,7 @@ group('a cluster with two nodes', needs('geth'), () => {
     await untilServed('replica')
   })
 
-  test('while the feed is down, the replica serves its blocks by any name, and no call gets a final error', async () => {
+  test('while the feed is down, the replica serves its blocks by any name, and no call gets a final error, even at a new gateway', async () => {
     const { url } = cluster.gateway
     await cluster.feed.kill('SIGKILL')
     // The finalized block stays among the replica's.
@@ -122,13 +122,17 @@ group('a cluster with two nodes', needs('geth'), () => {
     await untilServed('node')
     const isAtHead = (one: Case): boolean =>
       needOf(one).isOpen && !JSON.stringify(one.params).includes('finalized')
-    await checkOutage(
-      (one) =>
-        hasTrait(one.method, 'paged') ||
-        (one.age !== 'sibling' &&
-          !isAtHead(one) &&
-          !/^drover_(transactionStatus|callWithNearestRules)/.test(one.method)),
-    )
+    const mustServe = (one: Case): boolean =>
+      hasTrait(one.method, 'paged') ||
+      (one.age !== 'sibling' &&
+        !isAtHead(one) &&
+        !/^drover_(transactionStatus|callWithNearestRules)/.test(one.method))
+    await checkOutage(mustServe)
+    await cluster.gateway.process.kill('SIGKILL')
+    await cluster.gateway.process.start()
+    await untilServed('node')
+    await untilLinked(url)
+    await checkOutage(mustServe)
 
     const pages: { logs: unknown[]; cursor: string; more: boolean }[] = []
     let reply: Reply = { result: { cursor: null } }

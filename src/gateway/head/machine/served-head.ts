@@ -115,6 +115,20 @@ export function servedHead(view: ServedHead): DecidedHead | undefined {
   return view.headSwitch.served
 }
 
+/**
+ * Returns the served head or, while the feed's end is unknown, the latest head that a replica holds. That one may be
+ * older than a head that was served before, so no request may be bound to it.
+ */
+export function replicasHead(view: ServedHead): DecidedHead | undefined {
+  return (
+    servedHead(view) ??
+    streamsOnFeed(view)
+      .map(([, { head }]) => head)
+      .sort((a, b) => b.position - a.position)
+      .find((head) => holdersOf(view, head).length > 0)
+  )
+}
+
 /** True if the served head is at or after every head that a replica had when the feed's end was requested. */
 export function hasReachedEnd({ headSwitch: { from, served } }: ServedHead): boolean {
   return from !== undefined && served !== undefined && served.position >= from
