@@ -101,7 +101,7 @@ test('nothing that a replica stores is reported as missing while that replica is
     ['drover_getStateChanges', [{ cursor: '0x01' }], 'unknown_block', pruned, 50, true],
   ] as const) {
     await using stage = await openHarness({
-      replicas: [{ chainFrom: 50 }, { chainFrom }],
+      replicas: [50, chainFrom].map((from) => ({ chainFrom: from, respond: () => undefined })),
       masters: [() => reply],
       timeoutMs: 30_000,
     })

@@ -223,7 +223,7 @@ export class Forwarder {
     if (reports.length === 0) return nodes
     const need = needOf(call, { numberOf: () => call.blockNumber })
     const lacking = reports.map(({ id, isDenial }) => ({
-      client: nodes.find((node) => node.id === id)?.client,
+      client: this.#deps.masters.sources().find((node) => node.id === id)?.client,
       read: isDenial && need.named ? lookupOf(need) : need,
       isDenial,
     }))
@@ -232,7 +232,7 @@ export class Forwarder {
         ({ client, read, isDenial }) => !isDenial && keepsMore(client, node.client, read),
       )
       const hasMore = lacking.every(({ client, read }) => keepsMore(node.client, client, read))
-      return hasLess ? [] : { ...node, hasMore }
+      return hasLess ? [] : hasMore ? { ...node, hasMore: need.range ? 'surely' : 'perhaps' } : node
     })
   }
 

@@ -124,7 +124,7 @@ function checkEnd({ end, nowMs, served, sources, attempts }: Trace, isRepeatable
       const { tier, state, hasMore } = one
       const lacksHead = state === 'lagging' || state === 'behind'
       const isAsked = state === 'behind' || attempts.some(({ source }) => source.id === one.id)
-      if (tier === 'replica' || (hasMore && !(lacksHead && isAsked))) return false
+      if (tier === 'replica' || hasMore === 'surely' || (hasMore && !(lacksHead && isAsked))) return false
       return (
         has('tentative') ||
         (tier === 'node' && (lacksHead ? has('partial') || hasNodeError : hasNodeError && state !== 'ready'))
@@ -205,7 +205,10 @@ for (const tiers of [
     const kinds = tiers[0] === 'replica' ? [true] : [true, false]
     const modes = kinds.flatMap((isRepeatable) => [true, false].map((heals) => ({ isRepeatable, heals })))
     const ends = [] as string[]
-    if (tiers[1] === 'node' && tiers[2] === 'node') cs.push(...cs.map((one) => ({ ...one, hasMore: true })))
+    if (tiers[1] === 'node' && tiers[2] === 'node')
+      cs.push(
+        ...cs.flatMap((one) => (['surely', 'perhaps'] as const).map((hasMore) => ({ ...one, hasMore }))),
+      )
     for (const sources of as.flatMap((a) => bs.flatMap((b) => cs.map((c) => [a, b, c]))))
       for (const mode of modes) explore({ sources, ...mode }, sources, ends)
     assert.equal(new Set(ends).size, 4)
@@ -265,12 +268,12 @@ const CASES: Readonly<Record<string, readonly [Case | Scripted[], string, number
     5_000,
   ],
   'an unknown transaction while a node with a longer index is down': [
-    [ready('node', 'tentative'), { ...away('node', 'down'), hasMore: true }],
+    [ready('node', 'tentative'), { ...away('node', 'down'), hasMore: 'perhaps' }],
     'unavailable',
     0,
   ],
   'an unknown transaction beside a node with a longer index': [
-    [ready('node', 'tentative'), { ...ready('node'), hasMore: true }],
+    [ready('node', 'tentative'), { ...ready('node'), hasMore: 'perhaps' }],
     'node',
     0,
   ],

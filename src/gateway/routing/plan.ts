@@ -42,8 +42,11 @@ export interface Source {
   readonly hedgeAfterMs?: number | undefined
   /** Set if only replicas may get the request while this source has it, even if it falls silent. */
   readonly isExclusive?: boolean | undefined
-  /** Set if it keeps older data than the nodes that have reported, whose reports then count only once it has been asked. */
-  readonly hasMore?: boolean | undefined
+  /**
+   * Set if it keeps older data than the nodes that have reported, whose reports then count only once it has been asked.
+   * That data surely includes the blocks of a range, but only `perhaps` a hash.
+   */
+  readonly hasMore?: 'surely' | 'perhaps' | undefined
 }
 
 export interface Outcome {
@@ -262,9 +265,10 @@ function worthOf(
   const { state, sinceMs } = source
   const kind = last?.outcome.kind
   const isOpen = kind === undefined ? isUp(source) : kind === 'inFlight'
-  const lacksHead = state === 'lagging' || state === 'behind'
+  const lacksHead = ['lagging', 'behind'].includes(state)
   if (source.hasMore && state === 'silent') return { expectedUntilMs: sinceMs + OUTAGE_MS }
-  if (source.hasMore) return lacksHead && !isOpen ? sinceMs + HEAD_WAIT_MS : {}
+  if (source.hasMore)
+    return source.hasMore === 'perhaps' && lacksHead && !isOpen ? sinceMs + HEAD_WAIT_MS : {}
   const [tentative] = attemptsWith(request, 'tentative')
   if (tentative)
     return source.tier === 'node' && isOpen ? tentative.endedMs + (request.searchMs ?? 0) : -Infinity

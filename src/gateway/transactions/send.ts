@@ -97,6 +97,18 @@ export function createTransactionSender(deps: {
     return { kind: 'result', json: JSON.stringify(hash), receipt, wasIncluded: true }
   }
 
+  /** Turns a rejection into a hash if this very transaction has used the nonce. */
+  const acceptIfIncluded = async (
+    params: unknown,
+    rejection: Sent,
+    { limits, deliver }: { limits: CallLimits; deliver: () => Promise<Sent | undefined> },
+  ): Promise<Sent | undefined> => {
+    const included = await findIncluded(params, rejection, limits)
+    if (included === undefined) return rejection
+    // A node must have the transaction, in case a reorg removes its block.
+    return rejection.isOwn ? (await deliver()) && included : included
+  }
+
   const sendIn = async (
     lane: Visibility,
     params: unknown,
@@ -110,13 +122,8 @@ export function createTransactionSender(deps: {
     const sender = { client, explain, batch: caller.burst ?? caller, reportHeadFrom: 0, method, transaction }
     const reply = await deps.lanes[lane](params, untilMs, { ...sender, isIdempotent })
     const mayBeIncluded = reply?.errorKind === 'nonceTooLow' && (isIdempotent || reply.mayBeSent)
-    const included = mayBeIncluded ? await findIncluded(params, reply, limits) : undefined
-    // The caller is about to get a hash, so a node must have the transaction in case a reorg removes its block.
-    const isLost =
-      included !== undefined &&
-      reply?.isOwn === true &&
-      (await deps.lanes[lane](params, untilMs, { ...sender, isIncluded: true })) === undefined
-    const response = isLost ? undefined : (included ?? reply)
+    const deliver = () => deps.lanes[lane](params, untilMs, { ...sender, isIncluded: true })
+    const response = mayBeIncluded ? await acceptIfIncluded(params, reply, { limits, deliver }) : reply
     const outcome =
       response === undefined ? 'unavailable' : response.kind === 'result' ? 'accepted' : 'rejected'
     deps.metrics.transactionsSent.add(1, { outcome })

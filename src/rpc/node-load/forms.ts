@@ -150,8 +150,8 @@ function blobsToProve({ method, params: [first] }: ListedCall): number {
 function otherFields(values: readonly unknown[], names: readonly string[]): string[] {
   return values.flatMap((value) => {
     if (!isPlainObject(value)) return value == null ? [] : 'another value in place of an object'
-    const others = Object.keys(value).filter((name) => value[name] !== null && !names.includes(name))
-    return others.map((name) => `the field ${name.slice(0, ECHOED_CHARACTERS_MAX)}`)
+    const others = Object.entries(value).filter(([name, each]) => each !== null && !names.includes(name))
+    return others.map(([name]) => `the field ${name.slice(0, ECHOED_CHARACTERS_MAX)}`)
   })
 }
 
