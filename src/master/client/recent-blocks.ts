@@ -36,9 +36,13 @@ export async function recentBlocks(
   return blocks
 }
 
-/** Like {@link recentBlocks}, but reads no ancestors. A head that is among the `known` blocks may be an older one. */
+/**
+ * Like {@link recentBlocks}, but reads no ancestors. A head that is among the `known` blocks may be an older one. One
+ * that skips blocks waits for the next poll, because gateways join consecutive reports.
+ */
 export function extendBlocks(known: Blocks, head: ClientHead | undefined): Blocks {
-  if (head === undefined || hasBlock({ blocks: known }, head)) return known
+  if (head === undefined || head.number > known[0].number + 1 || hasBlock({ blocks: known }, head))
+    return known
   const [own, parent] = [{ number: head.number, hash: head.hash }, parentOf(head)]
   if (parent === undefined) return [own]
   if (!hasBlock({ blocks: known }, parent)) return [own, parent]

@@ -131,7 +131,7 @@ group('a cluster with two nodes', needs('geth'), () => {
     await cluster.gateway.process.kill('SIGKILL')
     await cluster.gateway.process.start()
     await untilServed('node')
-    await untilLinked(url)
+    await waitFor('the replica', WAIT_MS, () => result(url, 'drover_getLogs', [{ fromBlock: '0x1' }]))
     await checkOutage(mustServe)
 
     const pages: { logs: unknown[]; cursor: string; more: boolean }[] = []

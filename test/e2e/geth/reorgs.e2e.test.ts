@@ -178,14 +178,13 @@ test('filters, subscriptions and cursors outlast reorgs', {
     assert.match((await rpcCall(at, 'eth_getBalance', [EMITTER, hash])).error?.message ?? '', /not available/)
   })
 
-  const { from } = await check(
-    'a reorg of 20 blocks that only the node had, their finality, and a restart of the gateway',
+  const { from, old: removed } = await check(
+    'a reorg of 20 blocks that only the node had, and a restart of the gateway',
     20,
     async (sibling) => {
       // The master would publish the blocks that it has queued.
       for (const process of [gateway, cluster.master]) await process.kill('SIGKILL')
       const added = await grow(21, sibling)
-      await net.setHead(node, head.hash, { safe: head.hash, finalized: head.hash })
       await cluster.feed.start()
       await cluster.master.start()
       await served(cluster.replicas[0]?.url)
@@ -194,6 +193,18 @@ test('filters, subscriptions and cursors outlast reorgs', {
     },
     () => cluster.feed.kill('SIGKILL'),
   )
+  await t.test('that cursor outlasts finality for as long as the node has its blocks', async () => {
+    await net.setHead(node, head.hash, { safe: head.hash, finalized: head.hash })
+    await waitFor('finality', WAIT_MS, async () => {
+      const block = (await result(url, 'eth_getHeaderByNumber', ['finalized'])) as { hash: Hex }
+      return block.hash === head.hash || undefined
+    })
+    const logs = await paged(from).catch(() => undefined)
+    // Once a minute, geth deletes the side blocks below the finalized one.
+    const headers = await Promise.all(removed.map(({ hash }) => node.rpc('eth_getHeaderByHash', hash)))
+    if (headers.includes(null)) t.diagnostic('geth has deleted the blocks')
+    else assert.deepEqual(logs?.slice(0, 2 * removed.length), logsOf(removed, true))
+  })
   await t.test('a cursor in a block that nobody has gets the remedy', async () => {
     const unknown = from.replaceAll(/0x\w{64}/g, `0x${'1'.repeat(64)}`)
     const { error } = await rpcCall(url, 'drover_getLogs', [FILTER, unknown])
