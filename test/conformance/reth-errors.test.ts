@@ -21,6 +21,7 @@ const EXPECTED = [
   'reverted 3 execution reverted: balance',
   'alreadyKnown -32000 already known',
   'nonceTooLow -32000 nonce too low: next nonce 70, tx nonce 0',
+  'poolConflict -32000 replacement transaction underpriced',
   ...[
     'transaction not found',
     'out of gas',
@@ -34,7 +35,6 @@ const EXPECTED = [
     'max fee per gas less than block base fee',
     'rlp: the transaction cannot be decoded',
     'invalid sender: invalid chain id for signer',
-    'replacement transaction underpriced',
   ].map((message) => `rejected -32000 ${message}`),
 ]
 
