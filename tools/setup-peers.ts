@@ -10,6 +10,8 @@
  *   --old-geth    also builds an older geth, which a test replaces under a running cluster
  *   --lodestar    also installs Lodestar, a consensus client, which needs a C++ compiler
  *   --op-stack    also builds op-geth, and installs the OP Stack's extension of ethers
+ *   --bsc         also builds BNB Smart Chain's client
+ *   --coreth      also builds Avalanche's client, without its consensus engine
  *   --op-revm     also builds the program that runs op-revm for the tests of Karst, which needs Rust
  *   --kubernetes  also installs Kubernetes' control plane, Helm and Compose from conda-forge, which needs micromamba
  *   --s3          also builds versitygw, an S3 server for the snapshot tests
@@ -28,7 +30,28 @@ import {
 
 /** Go then builds the same code in less time. */
 const NO_DEBUG_INFO = ['-gcflags=all=-dwarf=false', '-ldflags=-w']
-const OP_GETH = 'github.com/ethereum-optimism/op-geth v1.101702.3'
+/** Forks keep geth's module path, so they build only in its place, and their own `replace` directives must be repeated. */
+const FORK = `require ${GETH_MODULE} v1.17.2`
+/** The go.mod of each of the other chains' clients, and the package or file that is built. */
+const CLIENTS = {
+  'op-geth': [
+    GETH_PACKAGE,
+    FORK,
+    `replace ${GETH_MODULE} => github.com/ethereum-optimism/op-geth v1.101702.3`,
+  ],
+  bsc: [
+    GETH_PACKAGE,
+    FORK,
+    `replace ${GETH_MODULE} => github.com/bnb-chain/bsc v1.8.0-alpha`,
+    'replace github.com/cometbft/cometbft => github.com/bnb-chain/greenfield-cometbft v1.3.2',
+    'replace github.com/tendermint/tendermint => github.com/bnb-chain/tendermint v0.31.17',
+  ],
+  coreth: [
+    resolve('test/e2e/chains/coreth/main.go'),
+    'require github.com/ava-labs/avalanchego v1.13.5',
+    'require github.com/ava-labs/coreth v0.15.4-rc.3',
+  ],
+} as const
 const OP_LIBRARIES = ['@eth-optimism/sdk@3.3.3', 'ethers@5.8.0']
 /** This release needs Node 18, and the dependencies of its time. */
 const LODESTAR = '@chainsafe/lodestar@1.5.1'
@@ -110,6 +133,8 @@ const { values } = parseArgs({
     'old-geth': { type: 'boolean' },
     lodestar: { type: 'boolean' },
     'op-stack': { type: 'boolean' },
+    bsc: { type: 'boolean' },
+    coreth: { type: 'boolean' },
     'op-revm': { type: 'boolean' },
     kubernetes: { type: 'boolean' },
     s3: { type: 'boolean' },
@@ -130,6 +155,7 @@ if (values.libraries) setUpLibraries(join(peers, 'libraries'))
 if (values.kubernetes) setUpKubernetes(join(peers, 'kubernetes'))
 if (values.lodestar) setUpLodestar(join(peers, 'lodestar'))
 if (values['op-stack']) setUpOpStack(join(peers, 'op-stack'))
+for (const name of ['bsc', 'coreth'] as const) if (values[name]) setUpClient(name, join(peers, name))
 if (values['op-revm'])
   run(
     'cargo',
@@ -238,20 +264,23 @@ function setUpKubernetes(dir: string): void {
   writeFileSync(join(dir, '.done'), `${KUBERNETES_PACKAGES.join(' ')}\n`)
 }
 
-/** Builds op-geth. It keeps geth's module path, so it builds only as a `replace` target for geth. */
-function setUpOpStack(dir: string): void {
-  if (existsSync(join(dir, '.done'))) return console.log('op-geth is already installed')
+/** Builds another chain's client into `dir`, and returns whether it is there. */
+function setUpClient(name: keyof typeof CLIENTS, dir: string): boolean {
+  const isInstalled = existsSync(join(dir, name))
+  console.log(isInstalled ? `${name} is already installed` : `building ${name} (three to eight minutes)`)
+  if (isInstalled) return true
+  const [main, ...lines] = CLIENTS[name]
   mkdirSync(dir, { recursive: true })
-  console.log(`building ${OP_GETH} (about four minutes)`)
-  const geth = 'github.com/ethereum/go-ethereum'
-  const lines = ['module peers', 'go 1.26', `require ${geth} v1.17.2`, `replace ${geth} => ${OP_GETH}`]
-  writeFileSync(join(dir, 'go.mod'), `${lines.join('\n')}\n`)
-  const go = ['build', '-C', dir, '-mod=mod', '-buildvcs=false', '-o', 'op-geth', `${geth}/cmd/geth`]
+  writeFileSync(join(dir, 'go.mod'), `${['module peers', 'go 1.26', ...lines].join('\n')}\n`)
+  const go = ['build', '-C', dir, ...NO_DEBUG_INFO, '-mod=mod', '-buildvcs=false', '-o', name, main]
+  return run('go', go, {}, `${name} was not built: \`go\` is not on the PATH. Install Go 1.26 or newer`)
+}
+
+function setUpOpStack(dir: string): void {
+  if (!setUpClient('op-geth', dir) || existsSync(join(dir, '.done'))) return
   const npm = ['install', '--prefix', dir, '--save-exact', '--ignore-scripts', '--no-audit', ...OP_LIBRARIES]
-  const isDone =
-    run('go', go, {}, 'op-geth was not built: `go` is not on the PATH. Install Go 1.26 or newer') &&
-    run('npm', npm, {}, 'the libraries were not fetched: `npm` is not on the PATH')
-  if (isDone) writeFileSync(join(dir, '.done'), `${OP_GETH}\n`)
+  if (run('npm', npm, {}, 'the libraries were not fetched: `npm` is not on the PATH'))
+    writeFileSync(join(dir, '.done'), `${OP_LIBRARIES.join(' ')}\n`)
 }
 
 /** Installs Lodestar without its install scripts, which download from outside the registry, and compiles snappy. */
