@@ -21,8 +21,11 @@ export function renderVerdict({ level, title, effect, since, advice }) {
  * Renders the share of reads served without the node, its split by source, and the top forwarded methods.
  * @param {ClusterStatus} status
  */
-export function renderReads({ reads, selfCheck }) {
-  const checked = checksText(reads, selfCheck)
+export function renderReads({ reads, selfCheck, portableCalls }) {
+  const portable = portableCalls
+    ? `<h2>Portable calls</h2><p class="portable">${escapeHtml(portableCalls)}</p>`
+    : ''
+  const checked = portable + checksText(reads, selfCheck)
   const title = '<h2>Reads served without the node <span>last 60 s</span></h2>'
   if (reads === null || reads.withoutNode === null) {
     const why = reads === null ? 'no data from the gateway' : 'no reads yet'

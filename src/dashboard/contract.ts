@@ -32,6 +32,8 @@ export interface ClusterStatus extends Network {
   /** Null while no gateway responds. */
   readonly reads: Reads | null
   readonly selfCheck?: SelfCheckReport | undefined
+  /** Without trusted rules: the share of calls that replicas serve all the same, and the samples that were checked. */
+  readonly portableCalls?: string | null
   /** Null unless the cluster is attached to a running node. */
   readonly independence: Independence | null
   /** The commands that the page may send. Null outside of a dev cluster. */

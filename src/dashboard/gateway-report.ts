@@ -4,7 +4,13 @@
  */
 import type { JsonInteger } from '#lib/json-integer.ts'
 import type { SyncProgress } from '#link/codec/link.ts'
-import type { ClientSummary, DisputeReport, StopReport, UntrustedRules } from '#link/codec/master-status.ts'
+import type {
+  ClientSummary,
+  DisputeReport,
+  PortableSummary,
+  StopReport,
+  UntrustedRules,
+} from '#link/codec/master-status.ts'
 import type { Service } from './contract.ts'
 import type { ClientPhase, ReplicaPhase } from './states.ts'
 import type { SelfCheckReport } from '#link/self-check-report.ts'
@@ -40,6 +46,8 @@ export interface GatewayReport {
   readonly readsInLastMinute?: {
     readonly bySource: Readonly<Record<string, number>>
     readonly compared?: number
+    readonly calls?: number
+    readonly forwardedCalls?: number
     readonly forwarded: readonly { readonly method: string; readonly text: string; readonly count: number }[]
   }
   readonly selfCheck?: SelfCheckReport
@@ -47,6 +55,7 @@ export interface GatewayReport {
   readonly dispute?: DisputeReport | undefined
   readonly stopped?: StopReport | undefined
   readonly rules?: RulesReport | undefined
+  readonly portable?: PortableSummary | undefined
 }
 
 export interface RulesReport extends UntrustedRules {

@@ -325,7 +325,7 @@ export const PROBLEMS = {
     level: 'warning',
     title: 'Following without rules',
     effect: sentences(
-      'The node serves calls, estimates, traces and fees.',
+      'The node serves estimates, traces, fees, and the calls that it has not confirmed for replicas.',
       rules === undefined ? '' : describeRules(rules),
     ),
     advice: sentence(rules?.remedy ?? CONDITIONS['fork/no-rules'].remedy),

@@ -17,6 +17,7 @@ export const MASTER_CONDITIONS = [
   'master/reorg-too-deep',
   'master/local-store',
   'master/pipeline-failed',
+  'master/call-differs',
   'fork/stopped',
   'fork/no-rules',
   'fork/ahead',
@@ -160,6 +161,11 @@ export function createMasterMetrics(meter: Meter) {
     forwardedCalls: meter.counter(
       'drover_master_forwarded_calls_total',
       'Calls forwarded to the node, on behalf of gateways.',
+    ),
+    portableChecks: meter.counter(
+      'drover_master_portable_checks_total',
+      'Checks of portable calls at the node: confirmations of new facts, and samples of served calls.',
+      { kind: ['confirmation', 'sample'], outcome: ['same', 'different'] },
     ),
     historyReads: meter.counter(
       'drover_master_history_reads_total',

@@ -38,6 +38,15 @@ export const masterOptions = {
     group: 'Node',
     help: "Expected chain: mainnet, sepolia, hoodi, holesky, a chain ID, or a geth-format config or genesis file with the chain's rules. A node on another chain is refused (default: the node's chain)",
   },
+  portableCalls: {
+    flag: 'portable-calls',
+    type: 'choice',
+    choices: ['on', 'off'],
+    default: 'on',
+    value: 'mode',
+    group: 'Verification',
+    help: 'With on, replicas serve eth_call without trusted rules where the node has confirmed all that the call depends on. With off at any master, nodes serve those calls. A change in the cluster file needs no restart',
+  },
   genesisPath: {
     flag: 'genesis',
     type: 'text',

@@ -13,7 +13,7 @@ export interface Versions {
 /** The newest version of each format. The rolling upgrade test raises these numbers in a copy of the source. */
 const NEWEST = {
   handshake: 1,
-  link: 8,
+  link: 9,
   state: 1,
   control: 1,
   gossip: 2,
@@ -33,8 +33,8 @@ export const HANDSHAKE_VERSIONS: Versions = {
   from: Math.max(1, NEWEST.handshake - 2),
   to: NEWEST.handshake,
 }
-/** Only release 0.2.0 and older builds speak versions 1 to 7. */
-export const LINK_VERSIONS: Versions = { from: Math.max(8, NEWEST.link - 1), to: NEWEST.link }
+/** Only release 0.2.0 and older builds speak versions 1 to 8. */
+export const LINK_VERSIONS: Versions = { from: Math.max(9, NEWEST.link - 1), to: NEWEST.link }
 export const STATE_VERSIONS = newestTwo('state')
 export const CONTROL_VERSIONS = newestTwo('control')
 export const GOSSIP_VERSIONS = newestTwo('gossip')

@@ -164,3 +164,10 @@ export function parseValue(
       return text === 'true'
   }
 }
+
+/** The cluster file that a process watches, and where each of its options came from. */
+export interface LiveSource {
+  readonly path: string
+  readonly machine: string | undefined
+  readonly origins: Readonly<Record<string, Origin>>
+}

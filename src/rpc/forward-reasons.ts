@@ -19,6 +19,16 @@ export const FORWARD_REASONS = {
   low_memory: 'trace needs more memory than a replica has',
   batch_size: 'response is too large for a batch',
   no_rules: 'block has no trusted rules',
+  call_no_profile: 'block has not been probed',
+  call_unconfirmed: 'first use of a contract, function or sender',
+  call_refuted: 'contract or sender differs at the node',
+  call_request: 'call has value, fees or overrides',
+  call_opcode: 'call runs an opcode that differs at the node',
+  call_halt: 'call or a subcall halts',
+  call_value: 'call moves value or deploys for a sender',
+  call_size: 'call is too deep or too large',
+  call_no_code: 'callee has no code, and may be native',
+  call_gas: 'result may depend on gas that differs at the node',
   pass_through: 'replicas lack the method or tracer',
   stand_in: 'no replica is available',
   preferred: 'listed in --prefer-node',
@@ -27,6 +37,11 @@ export const FORWARD_REASONS = {
 } as const
 
 export type ForwardReason = keyof typeof FORWARD_REASONS
+
+/** Returns true if a call was passed on because its block has no trusted rules, with or without an attempt to run it. */
+export function isForLackOfRules(reason: ForwardReason | undefined): boolean {
+  return reason === 'no_rules' || reason?.startsWith('call_') === true
+}
 
 /** Validates a reason from another process, whose release may have others or send none. */
 export function toForwardReason(value: unknown): ForwardReason {

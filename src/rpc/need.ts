@@ -58,7 +58,7 @@ const QUANTITY = /^0x[\da-f]{1,16}$/i
 const OLDER_TAGS: readonly unknown[] = ['safe', 'finalized', 'earliest']
 const FILTER_END = /^(from|to)Block$/
 /** The namespaces in which even an unlisted method is about the server. */
-const ABOUT_THE_SERVER = /^(net|web3|admin|rpc)_/
+const ABOUT_THE_SERVER = /^(net|web3|admin|rpc)_|^portable\./
 const RESOURCES: Readonly<Record<string, Need['resource']>> = {
   headers: 'blocks',
   blocks: 'blocks',

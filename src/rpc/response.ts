@@ -11,6 +11,8 @@ import type { ForwardReason } from './forward-reasons.ts'
 export type ResponseItem = ItemContent & {
   /** Set if the replica queried a node to produce the response. */
   readonly usedClient?: true
+  /** Set if it rests on a node's confirmations instead of trusted rules (docs/internals/portable-calls.md). */
+  readonly isPortable?: true
 }
 
 type ItemContent =

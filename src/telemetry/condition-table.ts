@@ -374,6 +374,15 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'warn',
   },
+  'master/call-differs': {
+    message:
+      'a replica has served a portable call with another result than the node: similar calls now go to the node',
+    resolved: 'no portable call has differed from the node for an hour, or its fingerprint has changed',
+    remedy:
+      'drover status and the log name the call; please report it. To send all calls to the node, set --portable-calls off',
+    ready: 'ready',
+    level: 'warn',
+  },
   'master/reorg-too-deep': {
     message:
       "the node's branch forks below the oldest block that can be undone: this master publishes no blocks",
@@ -416,7 +425,8 @@ export const CONDITIONS = {
     level: 'error',
   },
   'fork/no-rules': {
-    message: 'blocks are followed without trusted rules: nodes serve calls, estimates, traces and fees',
+    message:
+      'blocks are followed without trusted rules: nodes serve estimates, traces, fees, and the calls that they have not confirmed',
     resolved: 'the rules at the head are trusted again',
     remedy:
       "see drover status or a master's log for the reason, and whether to upgrade drover or set --trust-rules-at",

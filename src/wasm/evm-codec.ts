@@ -1,4 +1,5 @@
 /** Encodes EVM inputs and decodes EVM outputs in the layouts of `crates/evm/src/codec.rs` and `execute.rs`. */
+import { toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import {
   type BlockChanges,
@@ -11,6 +12,7 @@ import {
   type MissingKey,
   type Payment,
   type SystemCall,
+  type Usage,
   PRECOMPILE_VERSIONS,
 } from './evm-values.ts'
 import { FlatReader, FlatWriter } from './flat-bytes.ts'
@@ -23,6 +25,8 @@ export const RUN_MEMORY_BYTES = 256n * 1024n * 1024n
 const TRANSACTION_MEMORY_BYTES = 2n ** 32n - 1n
 const FLAG = {
   call: 1,
+  prices: 2,
+  guard: 4,
   hasTo: 1,
   hasChainId: 2,
   hasPriorityFee: 4,
@@ -44,12 +48,17 @@ const STATUS = [
   'malformed',
   'unready',
   'fatal',
+  'invalid', // refused by the guard
 ] as const
 
 export function encodeEnvironment(writer: FlatWriter, e: EvmEnvironment): Uint8Array {
   const w = writer.restart()
   const isCall = e.checks === 'call'
-  w.u32(isCall ? FLAG.call : 0)
+  w.u32(
+    (isCall ? FLAG.call : 0) |
+      (e.surcharges?.length ? FLAG.prices : 0) |
+      (e.confirmedOpcodes ? FLAG.guard : 0),
+  )
   w.u8(e.spec)
   w.u64(e.chainId)
   w.u64(BigInt(e.number))
@@ -79,6 +88,8 @@ export function encodeEnvironment(writer: FlatWriter, e: EvmEnvironment): Uint8A
   }
   w.u8(e.chain?.ruleSet ?? 0)
   if (e.chain !== undefined) encodeRules(w, e.chain)
+  for (const gas of e.surcharges ?? NONE) w.u32(gas >>> 0)
+  if (e.confirmedOpcodes !== undefined) w.bytes(e.confirmedOpcodes, 32)
   return w.written()
 }
 
@@ -206,9 +217,18 @@ export function decodeOutcome(bytes: Uint8Array, missing: readonly MissingKey[])
   const ran = { gasUsed, gasSpent, settlement, output }
   switch (kind) {
     case 'success':
-      return { kind, gasUsed, gasSpent, settlement, output, logs: decodeLogs(r), ...(created && { created }) }
+      return {
+        kind,
+        gasUsed,
+        gasSpent,
+        settlement,
+        output,
+        logs: decodeLogs(r),
+        ...(created && { created }),
+        ...decodeUsage(r),
+      }
     case 'revert':
-      return { kind, ...ran, logs: decodeLogs(r) }
+      return { kind, ...ran, logs: decodeLogs(r), ...decodeUsage(r) }
     case 'halt':
       return { kind, ...ran, logs: decodeLogs(r), reason, opcode, immediate, stackItems, operands }
     case 'invalid':
@@ -220,6 +240,18 @@ export function decodeOutcome(bytes: Uint8Array, missing: readonly MissingKey[])
 
 function decodeLogs(r: FlatReader): EvmLog[] {
   return r.list(r.u32(), () => readLog(r))
+}
+
+function decodeUsage(r: FlatReader): { readonly usage: Usage } | undefined {
+  if (r.isAtEnd()) return undefined
+  const [readsGas, creates] = [r.u8() === 1, r.u8() === 1]
+  const callee = () => ({
+    key: toHex(r.sized()),
+    gasUsed: Number(r.u64()),
+    hasSubcalls: r.u8() === 1,
+    input: r.sized(),
+  })
+  return { usage: { readsGas, creates, callees: r.list(r.u32(), callee) } }
 }
 
 export function decodeChanges(bytes: Uint8Array): BlockChanges {

@@ -60,6 +60,29 @@ export interface EvmEnvironment {
   readonly precompiles?: readonly PrecompileChange[]
   /** Chain-specific rules. Absent on Ethereum. */
   readonly chain?: EvmChainRules | undefined
+  /** Gas that is added to five of the fork's prices (`add_to_prices` in crates/evm/src/guard.rs). */
+  readonly surcharges?: readonly number[]
+  /**
+   * Guards the runs of portable calls: 32 bytes with a bit for each opcode that may run. A run that fails one of the
+   * guard's conditions is `invalid`, with its name as the reason: `opcode`, `halt`, `value`, `size`, `no_code` or `gas`.
+   */
+  readonly confirmedOpcodes?: Uint8Array
+}
+
+/** What a guarded run has depended on. */
+export interface Usage {
+  /** It ran GAS other than right before a call. */
+  readonly readsGas: boolean
+  readonly creates: boolean
+  /** The first call with each key. The contracts that the run created are not listed. */
+  readonly callees: readonly {
+    /** The address, followed by the selector or by the size of a precompile's input. */
+    readonly key: Hex
+    readonly gasUsed: number
+    readonly hasSubcalls: boolean
+    /** At most its first 4 KiB. */
+    readonly input: Uint8Array
+  }[]
 }
 
 /** `RuleSet` of crates/evm/src/rules. Ethereum's number is 0. */
@@ -182,6 +205,8 @@ interface RunResult {
   readonly output: Uint8Array
   /** Empty for a failed run, unless the chain logs fees. */
   readonly logs: readonly EvmLog[]
+  /** Present if the run was guarded. */
+  readonly usage?: Usage
 }
 
 /** State that the run read and the host does not have. */

@@ -59,7 +59,7 @@ fn build<DB: Database>(db: DB, Environment { cfg, block, precompiles, rules }: E
     Evm {
         ctx: context,
         inspector: Tracer::default(),
-        instruction: instructions(spec, rules.set),
+        instruction: instructions(spec, &rules),
         precompiles: Precompiles::new(spec, rules.precompiles, precompiles),
         frame_stack: FrameStack::new_prealloc(1),
     }
@@ -230,6 +230,9 @@ fn run<DB: Database>(
     on_success: impl FnOnce(&mut Evm<DB>),
 ) -> Option<Progress> {
     reset_execution();
+    if evm.ctx.chain.rules.confirmed.is_some_and(|opcodes| !opcodes.allow_fast_path) {
+        disable_fast_path();
+    }
     let result =
         match if options.kinds == 0 { run_transaction::<false, DB>(evm, resumed) } else { run_traced(evm, resumed, options) } {
             Ok(Run::Suspended(progress)) => return Some(progress),
@@ -244,7 +247,14 @@ fn run<DB: Database>(
         Ok(ExecutionResult::Halt { reason, .. }) if evm.ctx.chain.has_frame => halt_context(evm, depends_on_operands(reason)),
         _ => HaltContext::default(),
     };
-    write_outcome(output(), &result, aborted(), halt_context);
+    let (out, usage) = (output(), take(&mut evm.ctx.chain.usage));
+    match usage.refusal {
+        Some(reason) => write_failure(out, Status::Refused, reason),
+        None => write_outcome(out, &result, aborted(), halt_context),
+    }
+    if evm.ctx.chain.rules.confirmed.is_some() {
+        usage.write(out);
+    }
     None
 }
 

@@ -12,10 +12,11 @@
 use crate::{
     failed_instruction::{cold_account_cost, top_of_stack, FailedInstruction, DYNAMIC_OUT_OF_GAS, OUT_OF_GAS},
     fast_path::run_fast_path,
+    guard,
     host::{self, Poll},
     instance::instance,
     operands::operands,
-    rules::{Chain, RuleSet},
+    rules::{Chain, ChainRules, RuleSet},
 };
 use revm::{
     context::{BlockEnv, CfgEnv, Context, Journal, TxEnv},
@@ -27,7 +28,7 @@ use revm::{
         interpreter_types::LoopControl,
         FrameInput, Instruction, InstructionContext, InstructionResult, Interpreter, InterpreterAction,
     },
-    primitives::hardfork::SpecId,
+    primitives::{hardfork::SpecId, Address},
     Database,
 };
 
@@ -266,7 +267,7 @@ fn log<const TOPICS: usize, DB: Database>(op: OpContext<'_, DB>) -> Result<(), I
 }
 
 /// Builds the instruction table of a fork, with this module's overrides.
-pub fn instructions<DB: Database>(spec: SpecId, set: RuleSet) -> EthInstructions<EthInterpreter, Ctx<DB>> {
+pub fn instructions<DB: Database>(spec: SpecId, rules: &ChainRules) -> EthInstructions<EthInterpreter, Ctx<DB>> {
     let mut table = EthInstructions::new_mainnet_with_spec(spec);
     table.insert_instruction(JUMPDEST, Instruction::new(jumpdest::<DB>), JUMPDEST_GAS);
     let gas = *table.gas_table();
@@ -314,10 +315,34 @@ pub fn instructions<DB: Database>(spec: SpecId, set: RuleSet) -> EthInstructions
         table.insert_instruction(opcode, instruction, gas[opcode as usize]);
     }
     table.insert_instruction(CREATE2, Instruction::new(create2::<DB>), gas[CREATE2 as usize]);
-    if set == RuleSet::Bor {
+    if rules.set == RuleSet::Bor {
         for opcode in [BLOBHASH, BLOBBASEFEE] {
             table.insert_instruction(opcode, Instruction::unknown(), 0);
         }
     }
+    let Some(confirmed) = rules.confirmed else { return table };
+    for (opcode, instruction) in [
+        (0x31, slow!(inspect::<0x31, DB>, STATE_FUEL)),
+        (0x3b, slow!(inspect::<0x3b, DB>, STATE_FUEL)),
+        (0x3c, slow!(inspect::<0x3c, DB>, STATE_FUEL)),
+        (0x3f, slow!(inspect::<0x3f, DB>, STATE_FUEL)),
+        (0x5a, Instruction::new(guard::gas::<DB>)),
+    ] {
+        table.insert_instruction(opcode, instruction, gas[opcode as usize]);
+    }
+    for opcode in (0..=u8::MAX).filter(|opcode| !confirmed.contains(*opcode)) {
+        table.insert_instruction(opcode, Instruction::unknown(), 0);
+    }
     table
+}
+
+/// An instruction that reads another account, which the guard records.
+fn inspect<const OPCODE: u8, DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
+    op.host.chain.usage.inspected.insert(Address::from_word(top_of_stack(op.interpreter)[0].into()));
+    match OPCODE {
+        0x31 => host_instructions::balance(op),
+        0x3b => host_instructions::extcodesize(op),
+        0x3c => host_instructions::extcodecopy(op),
+        _ => host_instructions::extcodehash(op),
+    }
 }

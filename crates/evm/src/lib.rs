@@ -11,6 +11,7 @@ mod execute;
 mod failed_instruction;
 mod fast_path;
 mod geth_vm_trace;
+mod guard;
 mod host;
 mod instance;
 mod instructions;

@@ -17,6 +17,7 @@ import {
   ROWS_MAX,
 } from './cluster-view.ts'
 import { type MasterPosition, findMissingMasters } from '#service/feed/master-positions.ts'
+import { describePortable } from '#dashboard/model/reads.ts'
 import type { ScheduledFork } from '#chain/fork/rules.ts'
 import { describeRules, listNames } from '#dashboard/problems.ts'
 
@@ -89,6 +90,7 @@ function headLines(report: GatewayReport, { nextForks = [], headTimestamp }: Sta
     ...(syncing === undefined ? [] : [syncingLine(syncing)]),
     `finality   safe ${safe ?? '–'}, finalized ${finalized ?? '–'}, verified ${verified ?? '–'}`,
     ...(rules ? [`rules      ${describeRules(rules)}`, `           Next: ${rules.remedy}.`] : []),
+    ...(report.portable ? [`calls      ${describePortable(report)}`] : []),
     ...(stopped ? [`stopped    No source proves block ${stopped.block}: ${stopped.text}`] : []),
     ...nextForks.map(forkLine),
   ]

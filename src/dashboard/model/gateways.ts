@@ -109,7 +109,7 @@ export function mergeGateways(reachability: Reachability): GatewayReport | undef
   const all = reachability.peers.flatMap(({ gateway }) => gateway ?? [])
   const [base] = all.toSorted((a, b) => (b.head?.number ?? -1) - (a.head?.number ?? -1))
   if (base === undefined) return undefined
-  const first = <Key extends 'leader' | 'dispute' | 'stopped' | 'rules' | 'syncing'>(key: Key) =>
+  const first = <Key extends 'leader' | 'dispute' | 'stopped' | 'rules' | 'portable' | 'syncing'>(key: Key) =>
     all.find((status) => status[key] != null)?.[key] ?? base[key]
   const reads = all.flatMap(({ readsInLastMinute }) => readsInLastMinute ?? [])
   return {
@@ -118,6 +118,7 @@ export function mergeGateways(reachability: Reachability): GatewayReport | undef
     dispute: first('dispute'),
     stopped: first('stopped'),
     rules: first('rules'),
+    portable: first('portable'),
     syncing: first('syncing'),
     requestsPerSecond: sum(all.map(({ requestsPerSecond }) => requestsPerSecond)),
     failedInLastMinute: sum(all.map(({ failedInLastMinute }) => failedInLastMinute)),
@@ -226,6 +227,8 @@ function sumReads(all: readonly ReadCounts[]): ReadCounts {
   return {
     bySource,
     compared: sum(all.map(({ compared = 0 }) => compared)),
+    calls: sum(all.map(({ calls = 0 }) => calls)),
+    forwardedCalls: sum(all.map(({ forwardedCalls = 0 }) => forwardedCalls)),
     forwarded: [...groups.values()]
       .map((same) => same.reduce((total, { count }) => ({ ...total, count: total.count + count })))
       .sort((a, b) => b.count - a.count)

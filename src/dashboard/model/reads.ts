@@ -24,3 +24,31 @@ export function readsOf({ readsInLastMinute }: Pick<GatewayReport, 'readsInLastM
     })),
   }
 }
+
+/** Describes portable calls in a few sentences. Returns null while the rules are trusted. */
+export function describePortable({
+  portable,
+  readsInLastMinute,
+}: Pick<GatewayReport, 'portable' | 'readsInLastMinute'>): string | null {
+  if (portable === undefined) return null
+  const { state, samples, problem, difference } = portable
+  const { calls = 0, forwardedCalls = 0 } = readsInLastMinute ?? {}
+  const share = Math.floor((1_000 * (calls - forwardedCalls)) / calls) / 10
+  const summary = {
+    on:
+      calls === 0
+        ? 'No calls in the last minute.'
+        : `${share} % of ${calls.toLocaleString('en')} calls stayed off the node in the last minute.`,
+    off: 'Turned off by --portable-calls.',
+    suspended: 'Suspended, because several samples have differed. Restart the masters to resume.',
+  }[state]
+  const checked = `Samples checked at the node: ${samples.toLocaleString('en')}${difference ? '' : ', all equal'}.`
+  return [
+    summary,
+    state === 'on' && problem && `The probe fails: ${problem}.`,
+    samples > 0 && checked,
+    difference && `Last difference: ${difference}.`,
+  ]
+    .filter(Boolean)
+    .join(' ')
+}

@@ -23,7 +23,7 @@ import { independenceOf } from './independence.ts'
 import { describeMembers, highest, type MemberRow } from './members.ts'
 import { summarizeNetwork } from './network-summary.ts'
 import { assessReachability, compare, PATHS_MAX } from './reachability.ts'
-import { readsOf } from './reads.ts'
+import { describePortable, readsOf } from './reads.ts'
 import { createSyncRate, estimateCatchUpMs, type SyncRate } from './sync-rate.ts'
 import { addSample, costOf, type CounterWindow, loadOf } from './traffic.ts'
 import { VerdictTracker } from './verdict-tracker.ts'
@@ -115,6 +115,7 @@ export class ViewModel {
       },
       dev,
       selfCheck: report?.selfCheck,
+      portableCalls: report ? describePortable(report) : null,
     }
     const network = summarizeNetwork(reachability)
     const { lostHosts, feed, control, roundTrips, releases, unreachable } = reachability

@@ -10,7 +10,7 @@ import type { StateView } from '#chain/state-view.ts'
 import type { Pace } from '#lib/pace.ts'
 import { complete, type Steps } from '#lib/steps.ts'
 import { callEvm, type Evm } from '#wasm/evm.ts'
-import type { EvmEnvironment, EvmOutcome, GasSettlement } from '#wasm/evm-values.ts'
+import type { EvmEnvironment, EvmOutcome, GasSettlement, Usage } from '#wasm/evm-values.ts'
 import type { RunWatcher } from '#wasm/run-watcher.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { haltText } from '#evm/error-text/halt-text.ts'
@@ -42,6 +42,7 @@ interface Gas {
   /** The gas that the run needed, before refunds. */
   readonly gasSpent: bigint
   readonly settlement: GasSettlement
+  readonly usage?: Usage | undefined
 }
 
 export type CallOutcome =
@@ -83,16 +84,17 @@ export function createCallRunner(evm = callEvm()): CallRunner {
     )
     if (rejection?.kind === 'missing') return rejection
     if (rejection !== undefined) return { ...rejection, suppliedGas: gas }
-    return yield* run(evm, message, seen, context)
+    return yield* runMessage(evm, message, seen, context)
   }
   return { callInSteps, call: (input, context) => complete(callInSteps(input, context)) }
 }
 
-function* run(
+/** Executes a message in exactly this environment, without geth's checks. */
+export function* runMessage(
   evm: Evm,
   message: Message,
   environment: EvmEnvironment,
-  context: CallContext,
+  context: Pick<CallContext, 'view' | 'pace' | 'watcher' | 'isSliceOver'>,
 ): Steps<CallOutcome> {
   const { view, watcher, isSliceOver } = context
   const nonce = creatorNonce(message, environment, view)
@@ -112,12 +114,12 @@ function* run(
 export function toCallOutcome(outcome: EvmOutcome, message: Message, { spec }: EvmEnvironment): CallOutcome {
   switch (outcome.kind) {
     case 'success': {
-      const { output, gasUsed, gasSpent, settlement, logs } = outcome
-      return { kind: 'returned', output, gasUsed, gasSpent, settlement, logs }
+      const { output, gasUsed, gasSpent, settlement, logs, usage } = outcome
+      return { kind: 'returned', output, gasUsed, gasSpent, settlement, logs, ...(usage && { usage }) }
     }
     case 'revert': {
-      const { output, gasUsed, gasSpent, settlement } = outcome
-      return { kind: 'reverted', output, gasUsed, gasSpent, settlement }
+      const { output, gasUsed, gasSpent, settlement, usage } = outcome
+      return { kind: 'reverted', output, gasUsed, gasSpent, settlement, ...(usage && { usage }) }
     }
     case 'halt': {
       const reason = haltText(outcome, message.to === undefined, spec)
@@ -125,7 +127,7 @@ export function toCallOutcome(outcome: EvmOutcome, message: Message, { spec }: E
       return { kind: 'halted', reason, gasUsed, gasSpent, settlement }
     }
     case 'invalid':
-      // preCheck covers all of geth's checks, so revm is stricter than geth here.
+      // preCheck covers all of geth's checks, so revm or its guard is stricter than geth here.
       return { ...rejectCall(outcome.reason), suppliedGas: message.gas }
     case 'missing':
       return outcome

@@ -115,6 +115,8 @@ function restOf(text: string | ByteParts, start: string): string | Uint8Array {
 }
 
 function sharedText(item: ResponseItem): string | ByteParts | undefined {
+  // Replicas sample portable calls in proportion to their use, and may stop serving one at any time.
+  if (item.isPortable) return undefined
   if (item.kind === 'forward') return item.reason === 'no_rules' ? item.otherwise : undefined
   return item.kind === 'responded' ? item.json : item.kind === 'encoded' ? item.parts : undefined
 }

@@ -31,7 +31,7 @@ import type { MemoryGuard } from '#io/memory-guard.ts'
 import type { Link } from '#link/client.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
 import { PRUNED_HISTORY, TIMED_OUT } from '#rpc/errors.ts'
-import type { ForwardReason } from '#rpc/forward-reasons.ts'
+import { type ForwardReason, isForLackOfRules } from '#rpc/forward-reasons.ts'
 import { hasTrait, methodOf } from '#rpc/method-table.ts'
 import { needOf, partReadBy } from '#rpc/need.ts'
 import { type ForwardItem, type ResponseItem, textOf } from '#rpc/response.ts'
@@ -320,7 +320,7 @@ export class CallRoute {
   #replicaSources(): (Server<Served> & { readonly holder?: Holder | undefined })[] {
     const { call, head, lack } = this
     // No replica has more rules for a block than the master had.
-    if (lack?.reason === 'no_rules' || this.#isBeyondReplicas) return []
+    if (isForLackOfRules(lack?.reason) || this.#isBeyondReplicas) return []
     // Another replica would fetch state from another node.
     if (lack !== undefined && this.hasLostNode) return []
     const part = lack === undefined ? partToCheck(call) : this.#part
@@ -398,7 +398,7 @@ export class CallRoute {
     const { standIn, options } = this.#deps
     const settings = { ...this.#deps.settings(), requestTimeMaxMs: options.requestTimeMaxMs }
     const { budget, mayRevert, isPassedOn } = this.#context
-    const isCacheable = lack?.reason === 'no_rules' && !mayRevert
+    const isCacheable = isForLackOfRules(lack?.reason) && !mayRevert
     const isTrusted = allowsUnbounded([options, this.#context.limits.caller.forwardLists ?? {}]) || undefined
     const direct = (request: ForwardRequest) =>
       budget.within(ask)({ ...request, isCacheable, isTrusted, traceFormat: call.traceFormat }, limits)

@@ -112,6 +112,8 @@ export class Attempts {
       if (holder !== hedge?.attempt.holder)
         observeResponse(holder, lane, { load, tookMs: this.#deps.clock.nowMs() - sentMs })
       hedge?.cancel(outcome)
+      if (request.caller.explain && outcome.response.items.some(({ isPortable }) => isPortable))
+        request.caller.explain("portable call: run without trusted rules, on the node's confirmations")
       return holder.breaker.succeeded()
     }
     const reason = outcome.kind === 'rejected' ? outcome.reason : outcome.kind

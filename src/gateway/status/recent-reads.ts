@@ -9,6 +9,9 @@ export interface ReadsSummary {
   readonly bySource: Readonly<Record<Source, number>>
   /** Those of the replicas' reads that were also compared with a dev node. */
   readonly compared: number
+  /** The reads that were `eth_call`, and those of them that needed a node or an upstream. */
+  readonly calls: number
+  readonly forwardedCalls: number
   /** The reads that most often needed the node or an upstream, most frequent first. */
   readonly forwarded: readonly {
     readonly method: string
@@ -48,19 +51,21 @@ export class RecentReads {
   summary(nowMs: number): ReadsSummary {
     const bySource = { gateway: 0, cache: 0, replica: 0, node: 0, upstream: 0 }
     const forwarded = new Map<string, ReadsSummary['forwarded'][number]>()
-    let compared = 0
+    let [compared, calls, forwardedCalls] = [0, 0, 0]
     for (const { endMs, counts } of this.#slots) {
       if (nowMs - endMs >= (SLOTS - 1) * SLOT_MS) continue
       for (const [{ method, source, reason }, { value }] of counts) {
         bySource[source] += value
         if (source === 'replica' && reason === 'dev_node') compared += value
+        if (method === 'eth_call') calls += value
         if (reason === undefined || source === 'replica') continue
+        if (method === 'eth_call') forwardedCalls += value
         const key = `${method} ${reason}`
         const count = value + (forwarded.get(key)?.count ?? 0)
         forwarded.set(key, { method, reason, text: FORWARD_REASONS[reason], count })
       }
     }
     const sorted = [...forwarded.values()].sort((a, b) => b.count - a.count)
-    return { bySource, compared, forwarded: sorted.slice(0, FORWARDED_MAX) }
+    return { bySource, compared, calls, forwardedCalls, forwarded: sorted.slice(0, FORWARDED_MAX) }
   }
 }

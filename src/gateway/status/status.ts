@@ -12,6 +12,7 @@ import type {
   ClientSummary,
   DisputeReport,
   MasterStatus,
+  PortableSummary,
   StopReport,
   UntrustedRules,
 } from '#link/codec/master-status.ts'
@@ -65,6 +66,8 @@ export interface GatewayStatus {
   readonly stopped?: StopReport | undefined
   /** Present while a master has no trusted rules for its node's head. `source` is where its state comes from. */
   readonly rules?: (UntrustedRules & { readonly source?: string | undefined }) | undefined
+  /** Present together with `rules`: the masters' reports on portable calls, as one. */
+  readonly portable?: PortableSummary | undefined
   /** Codes of the gateway's active conditions (telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
   /** Request counts: the total since startup, those in flight, and those in the last full second. */
@@ -213,9 +216,23 @@ export function describeGateway(inputs: StatusInputs): GatewayStatus {
     rules: masters.flatMap(({ rules, client }) =>
       rules ? { ...rules, source: client.profile?.source } : [],
     )[0],
+    portable: mergePortable(masters.flatMap(({ portable }) => portable ?? [])),
     conditions: inputs.conditions,
     ...inputs.traffic,
   }
+}
+
+/** Replicas stop if any master says so, but one node whose probes succeed is enough for them. */
+function mergePortable(all: readonly PortableSummary[]): PortableSummary | undefined {
+  const first = all.find(({ state }) => state !== 'on') ?? all[0]
+  return (
+    first && {
+      state: first.state,
+      samples: all.reduce((sum, { samples }) => sum + samples, 0),
+      problem: all.every(({ problem }) => problem) ? first.problem : undefined,
+      difference: all.find(({ difference }) => difference)?.difference,
+    }
+  )
 }
 
 function describeReplica(address: string, inputs: StatusInputs, highest: number): ReplicaSummary {

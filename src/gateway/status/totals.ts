@@ -88,9 +88,13 @@ function sumReads(all: readonly ReadsSummary[]): ReadsSummary {
       forwarded.set(key, { ...one, count: one.count + (forwarded.get(key)?.count ?? 0) })
     }
   }
+  const sum = (field: 'compared' | 'calls' | 'forwardedCalls'): number =>
+    all.reduce((total, one) => total + one[field], 0)
   return {
     bySource,
-    compared: all.reduce((sum, { compared }) => sum + compared, 0),
+    compared: sum('compared'),
+    calls: sum('calls'),
+    forwardedCalls: sum('forwardedCalls'),
     forwarded: [...forwarded.values()].sort((a, b) => b.count - a.count).slice(0, FORWARDED_MAX),
   }
 }

@@ -35,6 +35,8 @@ export interface MasterStatus {
   readonly dispute?: DisputeReport | undefined
   readonly stopped?: StopReport | undefined
   readonly rules?: UntrustedRules | undefined
+  /** Present together with `rules`. */
+  readonly portable?: PortableSummary | undefined
   /** The feed's format of trace_*, for a gateway that has not heard from a replica. */
   readonly traceFormat?: TraceFormat | undefined
 }
@@ -54,6 +56,20 @@ export interface UntrustedRules {
   /** The number of blocks in a row that the nearest rules have matched, if the operator can trust them. */
   readonly matched?: number | undefined
   readonly remedy: string
+}
+
+/** `suspended`: several samples have differed, so nodes serve all calls until the fingerprint changes. */
+const PORTABLE_STATES = ['on', 'off', 'suspended'] as const
+
+/** Describes, for operators, a master's part in portable calls. */
+export interface PortableSummary {
+  readonly state: (typeof PORTABLE_STATES)[number]
+  /** The served calls that were repeated at the node since the master started. */
+  readonly samples: number
+  /** Why the last probe has failed. */
+  readonly problem?: string | undefined
+  /** The last sample that has differed, with both results. */
+  readonly difference?: string | undefined
 }
 
 /** Describes, for operators, a dispute between masters that stalls the head. */
@@ -106,7 +122,7 @@ export type ClientState = (typeof CLIENT_STATES)[number]
 const PHASES = ['ready', 'draining'] as const
 
 export function writeMasterStatus(out: LinkWriter, status: MasterStatus): Uint8Array {
-  const { head, client, dispute, stopped, rules, traceFormat } = status
+  const { head, client, dispute, stopped, rules, portable, traceFormat } = status
   out.u8(PHASES.indexOf(status.phase)).u64(status.applied).u32(status.inFlight)
   out.u8(CLIENT_STATES.indexOf(client.state)).u64(client.number).u64(client.behind)
   out.u8(client.profile === undefined ? 0 : 1)
@@ -123,6 +139,11 @@ export function writeMasterStatus(out: LinkWriter, status: MasterStatus): Uint8A
   if (stopped !== undefined) out.u64(stopped.block).text(stopped.text)
   out.u8(rules === undefined ? 0 : 1)
   if (rules !== undefined) out.text(rules.reason).text(rules.remedy).optionalU64(rules.matched)
+  out.u8(portable === undefined ? 0 : 1)
+  if (portable !== undefined) {
+    const { state, samples, problem = '', difference = '' } = portable
+    out.u8(PORTABLE_STATES.indexOf(state)).u64(samples).text(problem).text(difference)
+  }
   out.u8(traceFormat === undefined ? 0 : 1)
   if (traceFormat !== undefined) out.u8(TRACE_FORMATS.indexOf(traceFormat))
   return out.done()
@@ -148,12 +169,18 @@ export function readMasterStatus(reader: LinkReader): MasterStatus {
     ...(reader.flag() && { dispute: { block: reader.u64(), text: reader.text() } }),
     ...(reader.flag() && { stopped: { block: reader.u64(), text: reader.text() } }),
     ...(reader.flag() && { rules: readUntrustedRules(reader) }),
+    ...(reader.flag() && { portable: readPortableSummary(reader) }),
     ...(reader.flag() && { traceFormat: reader.oneOf(TRACE_FORMATS) }),
   }
 }
 
 function readUntrustedRules(reader: LinkReader): UntrustedRules {
   return { reason: reader.text(), remedy: reader.text(), ...(reader.flag() && { matched: reader.u64() }) }
+}
+
+function readPortableSummary(reader: LinkReader): PortableSummary {
+  const [state, samples] = [reader.oneOf(PORTABLE_STATES), reader.u64()]
+  return { state, samples, problem: reader.text() || undefined, difference: reader.text() || undefined }
 }
 
 function writeClientSummary(out: LinkWriter, summary: ClientSummary): void {

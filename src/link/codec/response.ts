@@ -40,8 +40,8 @@ export function responseText({ items: [item], free }: RpcResponse): string | und
 }
 
 const KINDS = ['responded', 'silent', 'forward', 'retry', 'streamed'] as const
-/** The bit of an item's kind that stands for `usedClient`. */
-const USED_CLIENT = 0x80
+/** The bits of an item's kind that stand for `usedClient` and `isPortable`. */
+const [USED_CLIENT, IS_PORTABLE] = [0x80, 0x40]
 /** A replica's single item is buffered up to this length. The gateway streams longer ones as they arrive. */
 export const UNSTREAMED_BYTES_MAX = 1024 * 1024
 
@@ -59,7 +59,7 @@ export function encodeResponse(response: RpcResponse, memo?: BlockMemo): Uint8Ar
   out.u32(response.items.length)
   for (const item of response.items) {
     // Encoded and text items have the same wire format.
-    const flag = item.usedClient ? USED_CLIENT : 0
+    const flag = (item.usedClient ? USED_CLIENT : 0) | (item.isPortable ? IS_PORTABLE : 0)
     out.u8(KINDS.indexOf(item.kind === 'encoded' ? 'responded' : item.kind) | flag)
     if (item.kind === 'forward') writeForward(out, item)
     else if (item.kind === 'retry')
@@ -142,14 +142,17 @@ function decodeItem(reader: LinkReader, keep = withoutCopy): ResponseItem {
   return withFlag(tag, decodeContent(kindOf(tag), reader, keep))
 }
 
+type ItemFlags = Pick<ResponseItem, 'usedClient' | 'isPortable'>
+
 function kindOf(tag: number): (typeof KINDS)[number] {
-  const kind = KINDS[tag & ~USED_CLIENT]
+  const kind = KINDS[tag & ~(USED_CLIENT | IS_PORTABLE)]
   if (kind === undefined) throw malformed(`unknown kind of item (${tag})`)
   return kind
 }
 
-function withFlag<T extends object>(tag: number, item: T): T & Pick<ResponseItem, 'usedClient'> {
-  return tag & USED_CLIENT ? { ...item, usedClient: true } : item
+function withFlag<T extends object>(tag: number, item: T): T & ItemFlags {
+  if (tag & USED_CLIENT) Object.assign(item, { usedClient: true })
+  return tag & IS_PORTABLE ? Object.assign(item, { isPortable: true as const }) : item
 }
 
 function decodeContent(
@@ -178,7 +181,7 @@ function decodeContent(
 const withoutCopy = (bytes: Uint8Array): ByteParts => [bytes]
 
 /** The start of a response that is too long to buffer. */
-export interface StreamStart extends Pick<ResponseItem, 'usedClient'> {
+export interface StreamStart extends ItemFlags {
   readonly head: Omit<RpcResponse, 'items'>
   /** The first bytes of its only item, as a view into the piece. */
   readonly bytes: Uint8Array

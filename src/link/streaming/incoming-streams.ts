@@ -44,7 +44,14 @@ export function createIncomingStreams(
       stream.push(start.bytes, false)
       return {
         ...start.head,
-        items: [{ kind: 'streamed', stream, ...(start.usedClient && { usedClient: true }) }],
+        items: [
+          {
+            kind: 'streamed',
+            stream,
+            ...(start.usedClient && { usedClient: true }),
+            ...(start.isPortable && { isPortable: true }),
+          },
+        ],
       }
     },
     deliver(message) {

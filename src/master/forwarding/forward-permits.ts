@@ -34,6 +34,10 @@ export class ForwardPermits {
     this.#heavy = new Semaphore(Math.ceil(HEAVY_SHARE * callsMax), { fairShare: true })
   }
 
+  get hasWaitingTransactions(): boolean {
+    return this.#transactions.waiting > 0
+  }
+
   /** Waits for a permit, and returns the function that releases it. Returns undefined if the signal ends the wait. */
   async acquire(
     { method, weight = 0 }: { readonly method: string; readonly weight?: number },

@@ -55,6 +55,8 @@ import type { Throttle } from '#io/net/http.ts'
 import { masterLimits } from '#master/limits.ts'
 import { isHeavy, workloadOf } from '#rpc/node-load/workload.ts'
 import { type GatedCall, type GateDeps, NodeGate } from './node-gate.ts'
+import { type CheckRequest, PORTABLE_METHODS, type ReportRequest } from '#chain/call-profile.ts'
+import type { PortableCalls } from './portable-calls.ts'
 import { ResponseMemory } from './response-memory.ts'
 import type { Workload } from '#rpc/pass-through/table.ts'
 import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
@@ -108,6 +110,8 @@ interface Call extends Omit<Body, keyof GatedCall>, GatedCall {
 export function createForwarder(
   deps: GateDeps & {
     readonly callsMax: number
+    readonly permits?: ForwardPermits
+    readonly portable?: PortableCalls
     /** Paces the reads for `CLIENT_HEAD`. */
     readonly clock?: Clock
     /** Without it, calls use `client`. So do light ones while the node accepts no further connection. */
@@ -133,7 +137,7 @@ export function createForwarder(
   }
   const gate = new NodeGate({ ...deps, client, responseBytesMax: deps.spools?.responseBytesMax })
   const memory = new ResponseMemory(masterLimits.forwardedBytesMax.value)
-  const permits = new ForwardPermits(deps.callsMax)
+  const { permits = new ForwardPermits(deps.callsMax) } = deps
   /** The proofs requested since the node last refused one, while its profile has none. */
   let sinceRefusedProof: number | undefined
   /** The proof that is in flight while the profile has none. */
@@ -308,6 +312,7 @@ export function createForwarder(
     if (given === undefined) return failure({ code: -32600, message: 'invalid request' })
     const { method, finalized } = given
     if (typeof method !== 'string') return failure({ code: -32600, message: 'invalid request' })
+    if (deps.portable && method.startsWith('portable.')) return servePortable(deps.portable, given)
     if (!isForwardable(method)) return failure(methodNotFound(method))
     const list = given.params ?? []
     // Use geth's message, because other execution clients word this error differently.
@@ -359,6 +364,14 @@ export function createForwarder(
       spool?.drop()
     }
   }
+}
+
+async function servePortable(portable: PortableCalls, { method, params }: Body): Promise<RpcResponse> {
+  const [request] = params as [ReportRequest & CheckRequest]
+  const result = await (method === PORTABLE_METHODS.check
+    ? portable.check(request)
+    : portable.report(request))
+  return toLinkResponse({ kind: 'result', json: JSON.stringify(result) })
 }
 
 /** Converts a fault of the connection to the node, and rethrows any other error. */

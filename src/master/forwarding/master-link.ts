@@ -24,11 +24,16 @@ import { Fault } from '#lib/fault.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { createStateResponder } from '#link/codec/state-sync.ts'
 import { createForwarder } from './forwarder.ts'
+import { ForwardPermits } from './forward-permits.ts'
+import { PortableCalls } from './portable-calls.ts'
 import { HistoryCache } from './history-cache.ts'
 import type { MasterStatusSource } from './status-tracker.ts'
 import type { WatchedClient } from './watched-client.ts'
 import type { Spools } from '#io/storage/spools.ts'
 import { withFilterStore } from '#link/filter-store.ts'
+
+/** The timeout of a probe or a check, and the key under which they queue. */
+const [PORTABLE_CALL_MS, PORTABLE_CALLER] = [4_000, 1]
 
 export interface MasterLinkOptions {
   readonly id: string
@@ -51,6 +56,8 @@ export interface MasterLinkDeps {
   /** Undefined if the node reports no pending transactions. */
   readonly pending?: PendingSource | undefined
   readonly subscribe?: Subscribe | undefined
+  /** Returns the current value of `--portable-calls`. Default: on. */
+  readonly allowsPortableCalls?: () => boolean
 }
 
 /** Spawns a task in `scope` that listens for gateways once the master has joined its feed. */
@@ -61,6 +68,17 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
     if (!client.connected()) return 'unreachable'
     return client.isSilent() ? 'silent' : 'connected'
   }
+  const permits = new ForwardPermits(options.forwardedCallsMax)
+  const portable = new PortableCalls({
+    ...deps,
+    call: (params) => callForPortable(params, permits, deps),
+    isBusy: () => clientState() !== 'connected' || permits.hasWaitingTransactions,
+    // A dev node changes its state without a block.
+    isEnabled: () => deps.allowsPortableCalls?.() !== false && statusSource.now()?.isDevNode === false,
+    status: statusSource.now,
+    connectionId: () => client.connection?.().id,
+  })
+  scope.defer(statusSource.onChange(() => portable.probeHead()))
   const status = (): Omit<MasterStatus, 'inFlight'> | undefined => {
     const now = statusSource.now()
     return (
@@ -82,6 +100,7 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
         conditions: now.conditions,
         dispute: now.dispute,
         rules: now.rules,
+        portable: now.rules && portable.summary(),
         stopped: now.stopped,
       }
     )
@@ -115,6 +134,8 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
             connectionId: () => client.connection?.().id,
             gasCap: () => statusSource.now()?.settings?.now().gasCap,
             callsMax: options.forwardedCallsMax,
+            permits,
+            portable,
             clientState,
             profile: () => statusSource.now()?.profile,
             isProfileStale: () => statusSource.now()?.isProfileStale === true,
@@ -132,6 +153,28 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
     scope.defer(() => port.close())
     deps.log.info('listening for gateways', { link: port.address })
   })
+}
+
+/** Makes an `eth_call` for portable calls, which take turns with the gateways' callers as one more. */
+async function callForPortable(
+  params: readonly unknown[],
+  permits: ForwardPermits,
+  { pool, client, clock }: MasterLinkDeps,
+) {
+  const timeout = new AbortController()
+  const timer = clock.after(PORTABLE_CALL_MS, () =>
+    timeout.abort(new Fault('master/client-timeout', 'the node did not respond to a probe in time')),
+  )
+  const { signal } = timeout
+  const release = await permits.acquire({ method: 'eth_call' }, PORTABLE_CALLER, signal)
+  try {
+    signal.throwIfAborted()
+    return await (pool?.request('eth_call', params, { signal, cancelAfterMs: 0 }) ??
+      client.request('eth_call', params))
+  } finally {
+    timer.cancel()
+    release?.()
+  }
 }
 
 /**

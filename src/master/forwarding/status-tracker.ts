@@ -15,6 +15,8 @@ import { isOtherClient } from '#master/profile/remedies.ts'
 import { type ClientChain, hasBlock } from '#chain/block/client-chain.ts'
 import type { TraceFormat } from '#chain/trace-format.ts'
 import { extendBlocks } from '#master/client/recent-blocks.ts'
+import { forksIn } from '#chain/fork/fork-keys.ts'
+import type { ScheduledFork } from '#chain/fork/rules.ts'
 import type { StatusListener } from '#link/server-deps.ts'
 
 const OFF_FEED = ['feed/unreachable', 'feed/silent', 'master/pipeline-failed'] as const
@@ -50,6 +52,9 @@ export interface MasterStatusSnapshot {
   readonly dispute?: Session['dispute']
   readonly stopped?: Session['stopped']
   readonly rules?: Session['untrustedRules']
+  /** Lists the forks that the node is known to schedule. */
+  readonly forks?: () => readonly ScheduledFork[]
+  readonly setCondition?: Session['conditions']['set']
   readonly profile?: ClientProfile | undefined
   /** True from a reconnect until the next probe. */
   readonly isProfileStale?: boolean
@@ -74,6 +79,10 @@ export function createStatusTracker(session: () => Session): StatusTracker {
   const listeners = new Set<StatusListener>()
   let readBack: ReadBack | undefined
   let restoredAt = -1
+  const forks = (): readonly ScheduledFork[] => {
+    const rules = session().rules?.now()
+    return rules ? [...forksIn(rules.config.json), ...rules.forks] : []
+  }
   return {
     joined: joined.promise,
     join(identity, its, position = restoredAt) {
@@ -106,6 +115,8 @@ export function createStatusTracker(session: () => Session): StatusTracker {
         dispute: session().dispute,
         stopped: session().stopped,
         rules: session().untrustedRules,
+        forks,
+        setCondition: conditions.set,
         profile: session().profile?.now(),
         isProfileStale: session().profile?.isCurrent() === false,
         finality: finalityOf(session()),

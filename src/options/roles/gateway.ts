@@ -3,7 +3,7 @@ import { logOptions } from '#runtime/logging.ts'
 import { secretOptions } from '#runtime/secret.ts'
 import { httpsOptions, tlsOptions } from '#runtime/tls.ts'
 import { traceOptions } from '#runtime/traces.ts'
-import { type methodListOptions, routeOptions } from '#gateway/forward/options.ts'
+import { routeOptions } from '#gateway/forward/options.ts'
 import type { MaxLag } from '#gateway/group/freshness.ts'
 import { gatewayGroupOptions } from '#gateway/group/options.ts'
 import { gatewayOptions } from '#gateway/options.ts'
@@ -14,7 +14,7 @@ import { vhostOptions } from '#io/net/ports.ts'
 import { floorOptions } from '#io/storage/disk-floor.ts'
 import { corsOptions } from '#rpc/cors.ts'
 import { responseSizeOptions } from '#io/storage/spools.ts'
-import type { Origin } from '#options/parse.ts'
+import type { LiveSource } from '#options/parse.ts'
 
 /** Options of the public and admin ports: API keys, HTTPS, the audit log and health checks. */
 const edgeOptions = {
@@ -134,12 +134,5 @@ export const commandOptions = {
 export type GatewayValues = OptionValues<typeof commandOptions> & {
   readonly id: string
   readonly maxLag: MaxLag | undefined
-  readonly listSource?: ListSource | undefined
-}
-
-/** The cluster file that a gateway watches, and where the options that it may change came from. */
-export interface ListSource {
-  readonly path: string
-  readonly machine: string | undefined
-  readonly origins: Readonly<Record<keyof typeof methodListOptions, Origin>>
+  readonly listSource?: LiveSource | undefined
 }

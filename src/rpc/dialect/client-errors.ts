@@ -61,6 +61,11 @@ export function isMissingData(kind: ErrorKind | undefined): boolean {
   return kind === 'unknownBlock' || kind === 'prunedState' || kind === 'prunedHistory'
 }
 
+/** Returns true if an error is about the node, such as its load or its limits, and not about the call. */
+export function isAboutTheServer(kind: ErrorKind): boolean {
+  return ABOUT_THE_SERVER.includes(kind)
+}
+
 /** Returns true if an error, in geth's words, says nothing about the node's recent blocks. */
 export function isIndependentOfHead(error: RpcError): boolean {
   if (['unsupported', 'timeout', 'tooLarge', 'alreadyKnown'].includes(classifyError(error))) return true

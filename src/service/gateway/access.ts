@@ -16,7 +16,7 @@ import { messageOf } from '#lib/fault.ts'
 import { openLineFile } from '#telemetry/node/line-file.ts'
 import { followKeys } from './key-sources.ts'
 import type { GatewayValues } from '#options/roles/gateway.ts'
-import { watchFiles } from './watch-files.ts'
+import { watchFiles } from '#service/watch-files.ts'
 
 export interface Access {
   /** Undefined without `--keys`. */

@@ -9,7 +9,7 @@ import type { Runtime } from '#runtime/runtime.ts'
 import { type ApiKey, type ApiKeys, watchApiKeys, validateApiKey } from '#control/client/api-keys.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { readKeys, keysOptionError } from '#options/key-file.ts'
-import { watchFiles } from './watch-files.ts'
+import { watchFiles } from '#service/watch-files.ts'
 
 const entryShape = v.pipe(
   v.tuple([v.string(), v.unknown()]),

@@ -17,6 +17,7 @@ import { lowerPriority, POOL } from '#io/node/thread/priority.ts'
 import { openScope } from '#lib/scope.ts'
 import { openExternalEndpoints } from './external-endpoints.ts'
 import type { GatewayValues } from '#options/roles/gateway.ts'
+import { methodListOptions } from '#gateway/forward/options.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { shareOf } from '#gateway/routing/shared-slots.ts'
 import { checksum } from '#io/node/checksum/crc32c.ts'
@@ -63,8 +64,9 @@ export async function startGatewayIn(
   scope.spawn('run the gateway', () => gatewayScope.failed)
   scope.defer(() => gatewayScope.close())
   const guard = startMemoryGuard({ memory, clock, log, meter }, scope)
+  const lists = { role: 'gateway', table: methodListOptions, given: values } as const
   const methodLists = values.listSource
-    ? await (await import('./method-lists.ts')).followMethodLists(values, values.listSource, runtime)
+    ? await (await import('#service/live-options.ts')).followOptions(lists, values.listSource, runtime)
     : () => values
   const requestsQueuedMax = shareOf(gatewayLimits.requestsQueuedMax.value, values.processes)
   return startGateway(

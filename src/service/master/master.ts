@@ -25,6 +25,7 @@ import { checkLinkAddress } from '#runtime/members.ts'
 import { prepareJoin } from '#service/gossip/join.ts'
 import { createMasterMember } from '#service/gossip/master.ts'
 import { startThread } from '#runtime/worker.ts'
+import { followOptions } from '#service/live-options.ts'
 import { serveReports } from '#service/reports.ts'
 import { preparePort } from '#runtime/port.ts'
 import { requireSecretUnlessLocal } from '#net/listen.ts'
@@ -81,6 +82,7 @@ const STOP_MS = storeLimits.closeTimeoutMs.value + 6_000
 /** Runs a master until the process is stopped. */
 export async function runMaster({
   values: given,
+  origins,
   cluster,
 }: Invocation<typeof masterCommandOptions>): Promise<void> {
   const values = { ...given, id: await resolveId('master', given) }
@@ -201,6 +203,11 @@ export async function runMaster({
     const pending = createPendingSource(listenForPending(), { clock, random, metrics }, (task) =>
       scope.spawn('receive pending transactions', task),
     )
+    const source = cluster && { path: cluster.file.path, machine: cluster.machine?.name, origins }
+    const table = { portableCalls: masterCommandOptions.portableCalls }
+    const live = source
+      ? await followOptions({ role: 'master', table, given: values }, source, runtime)
+      : () => values
     startMasterLink(
       { id: values.id, link: port, secret, forwardedCallsMax: values.forwardedCallsMax },
       {
@@ -215,6 +222,7 @@ export async function runMaster({
         metrics,
         pending,
         subscribe,
+        allowsPortableCalls: () => live().portableCalls === 'on',
       },
       scope,
     )

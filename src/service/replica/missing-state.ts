@@ -12,7 +12,7 @@ import { floorOf } from '#io/storage/disk-floor.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { openRefillable } from '#service/repair/open-refillable.ts'
 import type { MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
-import { createStateFetcher } from '#replica/rpc/state-fetch/state-fetcher.ts'
+import { createStateFetcher, type ExecutionClientRpc } from '#replica/rpc/state-fetch/state-fetcher.ts'
 import { createMasterClient } from '#replica/rpc/state-fetch/master-client.ts'
 import type { FetchAccount, StateSupplier } from '#replica/rpc/state-fetch/state-need.ts'
 import { createStateSupplierFactory } from '#replica/rpc/trace-state/state-supplier.ts'
@@ -38,9 +38,10 @@ export interface MissingStateFetcher {
  */
 export function startMissingStateFetcher(
   replica: Pick<ReplicaOptions, 'id' | 'dataPath' | 'masters' | 'freeDiskBytesMin' | 'memoryMaxBytes'>,
-  { clock, log, meter, random, scope, secret, transport, peers }: Runtime,
-  currentMasters = (): readonly string[] => replica.masters,
+  runtime: Runtime,
+  currentMasters: () => readonly string[],
 ): MissingStateFetcher | undefined {
+  const { clock, log, meter, scope } = runtime
   if (replica.masters.length === 0) return undefined
   const [path, floorBytes] = [basePath(replica), floorOf('fetchedState', replica)]
   const kv = openRefillable({
@@ -52,26 +53,7 @@ export function startMissingStateFetcher(
     floorBytes,
   })
   scope.defer(() => kv.close())
-  const request = createMasterClient(
-    {
-      name: replica.id,
-      secret,
-      usesCache: true,
-      get masters() {
-        return currentMasters()
-      },
-    },
-    {
-      transport,
-      peers,
-      clock,
-      random,
-      log,
-      hasRoom: createThreadRoomCheck(replica.memoryMaxBytes),
-      chunks: createBufferPool(CHUNK_BYTES, CHUNKS_MAX),
-      signal: scope.signal,
-    },
-  )
+  const request = connectToMasters(replica, runtime, currentMasters)
   const kept = meter.counter(
     'drover_replica_state_keys_fetched_total',
     'State keys fetched on demand: accounts and storage slots that predate the feed.',
@@ -93,6 +75,36 @@ export function startMissingStateFetcher(
       return port2
     },
   }
+}
+
+/** Creates a client that sends each call through one of the current masters. */
+export function connectToMasters(
+  replica: Pick<ReplicaOptions, 'id' | 'memoryMaxBytes'>,
+  { clock, log, random, scope, secret, transport, peers }: Runtime,
+  currentMasters: () => readonly string[],
+): ExecutionClientRpc {
+  const options = {
+    name: replica.id,
+    secret,
+    usesCache: true,
+    get masters() {
+      return currentMasters()
+    },
+  }
+  const [hasRoom, chunks] = [
+    createThreadRoomCheck(replica.memoryMaxBytes),
+    createBufferPool(CHUNK_BYTES, CHUNKS_MAX),
+  ]
+  return createMasterClient(options, {
+    transport,
+    peers,
+    clock,
+    random,
+    log,
+    hasRoom,
+    chunks,
+    signal: scope.signal,
+  })
 }
 
 /** Opens the base store read-only for a worker thread. The main thread must have opened it first. */

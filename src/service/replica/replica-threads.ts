@@ -28,6 +28,7 @@ import { loadAddon } from '#runtime/wasm.ts'
 import { RestartPolicy } from '#lib/restart-policy.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { MissingStateFetcher } from './missing-state.ts'
+import type { Confirmer } from '#replica/rpc/portable/confirmer.ts'
 import { clearSpools } from '#runtime/spools.ts'
 import { THREAD_RESTART, openThreadSlot, type ThreadSlot } from './thread-slot.ts'
 import { portTo, spawnWriterThreads } from './writer-threads.ts'
@@ -55,6 +56,7 @@ export interface ReplicaThreadsOptions {
   readonly memory: SharedArrayBuffer
   readonly sharedStatus: SharedArrayBuffer
   readonly missingState: MissingStateFetcher | undefined
+  readonly confirmer: Confirmer
 }
 
 export interface ReplicaThreads {
@@ -197,6 +199,7 @@ function rpcThreadSpec({
   const { replica, clientVersion, sharedStatus, memory, port } = options
   const heavy = computeThreads(replica) > 0 ? new MessageChannel() : undefined
   const missingKeysPort = options.missingState?.connect()
+  const evidencePort = connectEvidence(options.confirmer)
   const remove = heavy && queue.addRpcThread(createMailbox(heavy.port1))
   const data = {
     options: { ...replica, port: port.port },
@@ -209,6 +212,7 @@ function rpcThreadSpec({
     sockets: channel.end,
     compute: heavy?.port2,
     missingKeysPort,
+    evidencePort,
     stateSyncPort,
     sharesPort: port.canShare,
   } satisfies RpcThreadData
@@ -219,9 +223,15 @@ function rpcThreadSpec({
       maxYoungGenerationSizeMb: Math.min(RPC_YOUNG.mbMax, Math.ceil(RPC_YOUNG.share * memoryMb(replica))),
     },
     data,
-    transfer: [meterPort, applier, stateSyncPort, heavy?.port2, missingKeysPort, channel.end].filter(
-      (one) => typeof one === 'object',
-    ),
+    transfer: [
+      meterPort,
+      applier,
+      stateSyncPort,
+      heavy?.port2,
+      missingKeysPort,
+      evidencePort,
+      channel.end,
+    ].filter((one) => typeof one === 'object'),
     onExit() {
       remove?.()
       heavy?.port1.close()
@@ -233,13 +243,14 @@ function rpcThreadSpec({
 type ComputeThreadKind = 'permanent' | 'extra'
 
 function computeThreadSpec(
-  { replica, clientVersion, sharedStatus, missingState: state }: ReplicaThreadsOptions,
+  { replica, clientVersion, sharedStatus, missingState: state, confirmer }: ReplicaThreadsOptions,
   { queue, kind }: { readonly queue: ComputeQueue; readonly kind: ComputeThreadKind },
   meterPort: MessagePort,
 ): TrackedThreadSpec {
   const { port1, port2 } = new MessageChannel()
   const cancelled = new SharedArrayBuffer(CANCELLED_BYTES)
   const missingKeysPort = state?.connect()
+  const evidencePort = connectEvidence(confirmer)
   let remove: (() => void) | undefined
   return {
     name: 'compute',
@@ -252,8 +263,9 @@ function computeThreadSpec(
       cancelled,
       queue: port2,
       missingKeysPort,
+      evidencePort,
     } satisfies ComputeThreadData,
-    transfer: [meterPort, port2, ...(missingKeysPort ? [missingKeysPort] : [])],
+    transfer: [meterPort, port2, evidencePort, ...(missingKeysPort ? [missingKeysPort] : [])],
     resourceLimits: { maxOldGenerationSizeMb: COMPUTE_HEAP_MB, maxYoungGenerationSizeMb: COMPUTE_YOUNG_MB },
     onStart(thread) {
       const box = createMailbox<ComputeJob, ComputeJobResult>(port1)
@@ -269,6 +281,13 @@ function computeThreadSpec(
       port1.close()
     },
   }
+}
+
+/** Creates a thread's port to the evidence for portable calls. The port closes when that thread exits. */
+function connectEvidence(confirmer: Confirmer): MessagePort {
+  const { port1, port2 } = new MessageChannel()
+  port1.once('close', confirmer.addThread(createMailbox(port1))).unref()
+  return port2
 }
 
 type ThreadCounts = Pick<ReplicaThreadsOptions['replica'], 'rpcThreads' | 'computeThreads' | 'memoryMaxBytes'>

@@ -14,7 +14,8 @@ import { checkLinkAddress } from '#runtime/members.ts'
 import { prepareJoin } from '#service/gossip/join.ts'
 import { joinAsReplica } from '#service/gossip/replica.ts'
 import { listenForDrain } from './drain-request.ts'
-import { startMissingStateFetcher } from './missing-state.ts'
+import { connectToMasters, startMissingStateFetcher } from './missing-state.ts'
+import { Confirmer } from '#replica/rpc/portable/confirmer.ts'
 import { startReplicaThreads } from './replica-threads.ts'
 import { isStateSyncEnabled } from './synced-state.ts'
 import { serveReports } from '#service/reports.ts'
@@ -117,6 +118,8 @@ export async function runReplica({
       for (; ; shareMemory(processMemory, memory))
         await waitForTick(runtime.clock, sampleIntervalMs(readShared(memory)), signal)
     })
+    const masters = (): readonly string[] => found?.().masters ?? replica.masters
+    const connect = (address: string) => connectToMasters(replica, runtime, () => [address])
     const threads = await startReplicaThreads(
       {
         replica,
@@ -125,7 +128,8 @@ export async function runReplica({
         internalPort: port,
         memory,
         sharedStatus,
-        missingState: startMissingStateFetcher(replica, runtime, found && (() => found().masters)),
+        missingState: startMissingStateFetcher(replica, runtime, masters),
+        confirmer: new Confirmer({ ...runtime, masters, connect }),
       },
       runtime,
     )

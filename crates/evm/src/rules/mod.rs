@@ -10,6 +10,7 @@ pub use op_stack::{Deposit, Surcharge};
 use crate::{
     codec::TxResult,
     execute::Evm,
+    guard::{self, Opcodes, Usage},
     instructions::{consume_fuel, enter_frame, is_suspending, Ctx},
     operands::run_frame,
     precompiles::PrecompileRule,
@@ -22,7 +23,10 @@ use revm::{
         Context, TxEnv,
     },
     context_interface::{context::take_error, transaction::AuthorizationTr, Cfg, JournalTr, LocalContextTr},
-    handler::{execution, post_execution, pre_execution, validation, EvmTr, FrameResult, Handler, ItemOrResult, SystemCallTx},
+    handler::{
+        execution, post_execution, pre_execution, validation, EvmTr, FrameResult, Handler, ItemOrResult, PrecompileProvider,
+        SystemCallTx,
+    },
     inspector::InspectorEvmTr,
     interpreter::{interpreter_action::FrameInit, FrameInput, GasTracker, InitialAndFloorGas},
     primitives::{hardfork::SpecId, Address, Bytes, U256},
@@ -47,6 +51,8 @@ pub struct ChainRules {
     pub precompiles: Vec<PrecompileRule>,
     /// Each of Bor's system calls begins with the access list and transient storage of a new transaction.
     pub resets_system_calls: bool,
+    /// The opcodes that may run, if executions are guarded (guard.rs).
+    pub confirmed: Option<Opcodes>,
 }
 
 /// How the current transaction pays its fees.
@@ -67,6 +73,7 @@ pub struct Chain {
     /// True if the current execution has created a frame. A direct call to a precompile creates none, so the frame
     /// stack still holds a frame from an earlier execution.
     pub has_frame: bool,
+    pub usage: Usage,
     carried_state: bor::CarriedState,
 }
 
@@ -370,6 +377,7 @@ fn frame_loop<const TRACED: bool, DB: Database>(
             ItemOrResult::Item(inner) => init_frame::<TRACED, DB>(evm, inner)?,
             ItemOrResult::Result(result) => {
                 consume_fuel(result.gas().remaining());
+                guard_exit(evm, &result)?;
                 Some(result)
             }
         };
@@ -387,12 +395,18 @@ fn init_frame<const TRACED: bool, DB: Database>(
     evm: &mut Evm<DB>,
     init: FrameInit,
 ) -> Result<Option<FrameResult>, HandlerError<DB>> {
+    if evm.ctx.chain.rules.confirmed.is_some() {
+        guard::enter(evm, &init.frame_input).map_err(|reason| refuse(evm, reason))?;
+    }
     let transfer =
         if evm.ctx.chain.rules.set == RuleSet::Bor { bor::Transfer::from_frame(&init.frame_input, &evm.ctx) } else { None };
     let finished = match if TRACED { evm.inspect_frame_init(init)? } else { evm.frame_init(init)? } {
         ItemOrResult::Item(_) => None,
         ItemOrResult::Result(result) => Some(result),
     };
+    if let Some(result) = &finished {
+        guard_exit(evm, result)?;
+    }
     if let Some(transfer) = transfer {
         let logs = evm.ctx.journaled_state.logs().len();
         transfer.log(&mut evm.ctx, finished.as_ref());
@@ -401,4 +415,19 @@ fn init_frame<const TRACED: bool, DB: Database>(
         }
     }
     Ok(finished)
+}
+
+#[inline(always)]
+fn guard_exit<DB: Database>(evm: &mut Evm<DB>, result: &FrameResult) -> Result<(), HandlerError<DB>> {
+    if evm.ctx.chain.rules.confirmed.is_none() {
+        return Ok(());
+    }
+    let precompiles = PrecompileProvider::<Ctx<DB>>::warm_addresses(&evm.precompiles);
+    evm.ctx.chain.usage.exit(result, precompiles).map_err(|reason| refuse(evm, reason))
+}
+
+#[cold]
+fn refuse<DB: Database>(evm: &mut Evm<DB>, reason: &'static str) -> HandlerError<DB> {
+    evm.ctx.chain.usage.refusal = Some(reason);
+    EVMError::Custom(reason.into())
 }

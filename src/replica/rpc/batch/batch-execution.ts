@@ -90,6 +90,7 @@ export interface BatchDeps extends Pick<SlicedCallsDeps, 'nextTurn' | 'sliceMs'>
   readonly config: ChainConfig
   /** See `RpcContext`. */
   readonly missed?: RpcContext['missed']
+  readonly evidence?: RpcContext['evidence']
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
@@ -231,6 +232,10 @@ export class BatchExecution implements RpcContext {
     this.#nowMs = deps.clock.nowMs()
     this.#sliceEndsMs = this.#nowMs + SLICE_MS_MAX
     this.#snapshotEndsMs = this.#nowMs + SNAPSHOT_MS_MAX
+  }
+
+  get evidence(): RpcContext['evidence'] {
+    return this.#deps.evidence
   }
 
   get cache(): ResultCache {

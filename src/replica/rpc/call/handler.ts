@@ -1,5 +1,7 @@
 /** The type of a JSON-RPC method handler, and of the table that maps method names to handlers. */
 import type { EncodedResult } from '#rpc/response.ts'
+import type { RpcError } from '#rpc/errors.ts'
+import type { Hex } from '#lib/bytes.ts'
 import type { Steps } from '#lib/steps.ts'
 import type { Json } from '#rpc/encode/encode.ts'
 import type { Method } from '#rpc/method-table.ts'
@@ -14,8 +16,17 @@ import type { SpooledResult } from '#replica/rpc/view/trace-output.ts'
  * @throws RpcFailure, ForwardRequired, BlockNotYetServed, and whatever `context.pace` throws
  */
 export type Handler = (params: unknown, context: RpcContext) => Result | Steps<Result>
-export type Result = Json | EncodedResult | ResultPage | SpooledResult
+export type Result = Json | EncodedResult | ResultPage | SpooledResult | PortableResult
 export type Handlers = Readonly<Record<string, Handler>>
+
+/** The output or the revert of a portable call, whose response is marked as such. */
+export class PortableResult {
+  readonly outcome: Hex | RpcError
+
+  constructor(outcome: Hex | RpcError) {
+    this.outcome = outcome
+  }
+}
 
 /** The methods that a replica serves, by name: the handler, and where the method table schedules it. */
 export type Methods = ReadonlyMap<

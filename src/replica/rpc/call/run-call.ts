@@ -50,7 +50,7 @@ import { blockSelector } from '#rpc/decode/params.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import { fromHex } from '#lib/bytes.ts'
 import { toClientParams } from '#rpc/dialect/client-params.ts'
-import { type Handler, isResumable, type Methods, type Result } from './handler.ts'
+import { type Handler, isResumable, type Methods, PortableResult, type Result } from './handler.ts'
 import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
 import { TRACE_PARAMS } from '#rpc/decode/trace-params.ts'
 import { checkGethRange, findStored } from '#replica/rpc/tracers/parity-sources.ts'
@@ -125,6 +125,7 @@ export function* runCallInSteps(
     if (call.method === 'debug_traceBlock') requireRules(context, context.head.head.number)
     const result = yield* invokeHandler(handler, call, context)
     if (result instanceof SpooledResult) return { item: SILENT, spool: result.spool }
+    if (result instanceof PortableResult) return portable(call, result)
     return result instanceof ResultPage ? page(call, result, context.paging) : success(call, result)
   } catch (caught) {
     context.snapshot.pageCache.endIfMissed()
@@ -291,6 +292,11 @@ function success({ idText, notification }: Call, result: Json | EncodedResult): 
   }
   const item: ResponseItem = { kind: 'encoded', parts: resultParts(idText, bytes) }
   return free === undefined ? { item } : { item, free }
+}
+
+function portable(call: Call, { outcome }: PortableResult): CallResponse {
+  const response = typeof outcome === 'string' ? success(call, outcome) : failure(call, outcome)
+  return { ...response, item: { ...response.item, isPortable: true } }
 }
 
 /** The response object opens with the first page and closes with the last. */

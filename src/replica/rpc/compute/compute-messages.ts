@@ -56,7 +56,7 @@ const LONG_TEXT_CHARACTERS = 16_384
  */
 export function encodeIfLong(item: ResponseItem): ResponseItem {
   return item.kind === 'responded' && item.json.length >= LONG_TEXT_CHARACTERS
-    ? { kind: 'encoded', parts: [utf8(item.json)] }
+    ? { kind: 'encoded', parts: [utf8(item.json)], ...(item.isPortable && { isPortable: true }) }
     : item
 }
 

@@ -62,6 +62,7 @@ export interface ComputeWorkerDeps {
   readonly config: ChainConfig | undefined
   /** See `RpcContext`. */
   readonly missed?: RpcContext['missed']
+  readonly evidence?: RpcContext['evidence']
   readonly spools?: RpcContext['spools']
   readonly hasRoom?: RpcContext['hasRoom']
   readonly clock: Clock
@@ -138,6 +139,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
         missed: call.waitsForState && supplied ? (missing) => void awaited.push(missing) : deps.missed,
         paging: call.notification ? undefined : call.paging,
         spools: deps.spools,
+        evidence: deps.evidence,
         hasRoom: deps.hasRoom,
         client,
         nowMs: runningMs,

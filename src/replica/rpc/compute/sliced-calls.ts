@@ -295,6 +295,7 @@ export class SlicedCall {
     const context: RpcContext = {
       snapshot: view.snapshot,
       client: request.client,
+      evidence: batch.evidence,
       head,
       announcedNumber,
       config,

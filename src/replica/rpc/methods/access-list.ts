@@ -20,7 +20,7 @@ import {
 import { accessListJson, quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
 import type { Handler } from '#replica/rpc/call/handler.ts'
-import { type RpcContext, missingState } from '#replica/rpc/view/rpc-context.ts'
+import { type RpcContext, missingState, stateAt } from '#replica/rpc/view/rpc-context.ts'
 import { callFailure, evmPace, stateForCall } from './call-context.ts'
 
 const ZERO_ADDRESS = new Uint8Array(20)
@@ -34,7 +34,7 @@ export function createAccessList(runner: CallRunner, suggestedTip: (context: Rpc
       optional<StateOverrides>(stateOverrides, new Map()),
     )
     checkBlobFeeCap(call)
-    const { view: own, header, rules } = stateForCall(context, where, params)
+    const { view: own, header, rules } = stateForCall(context, stateAt(context, where), params)
     // geth rejects moving precompiles here, and runs them regardless of overrides.
     const overridden = overrideState(own, state, undefined)
     if ('kind' in overridden) throw callFailure(overridden, context)

@@ -11,7 +11,6 @@ import { environmentOf } from '#evm/environment.ts'
 import { toHex } from '#lib/bytes.ts'
 import type { Pace } from '#lib/pace.ts'
 import type { HeaderOverrides, StateOverrides } from '#chain/call-input.ts'
-import type { BlockSelector } from '#rpc/decode/params.ts'
 import { revertMessage } from '#rpc/encode/revert.ts'
 import { failed, type RpcFailure } from '#rpc/errors.ts'
 import {
@@ -21,7 +20,6 @@ import {
   needsExecutionClient,
   type BlockState,
   DeadlineExceeded,
-  stateAt,
 } from '#replica/rpc/view/rpc-context.ts'
 import { stateOfCalls } from '#replica/rpc/trace-state/traced-state.ts'
 import { requireRules } from '#replica/rpc/view/block-rules.ts'
@@ -37,8 +35,11 @@ export interface CallOverrides {
  * Returns the state for a method whose parameters are a call, a block and overrides. If the call may wait
  * for missing state, the view requests it as that of a trace does.
  */
-export function stateForCall(context: RpcContext, where: BlockSelector, params: unknown): BlockState {
-  const state = stateAt(context, where)
+export function stateForCall<State extends Omit<BlockState, 'rules'>>(
+  context: RpcContext,
+  state: State,
+  params: unknown,
+): State {
   if (context.supplied === undefined) return state
   const [call, , stateOverrides, blockOverrides] = params as readonly unknown[]
   const view = stateOfCalls(context, state.header.number, [{ call, stateOverrides, blockOverrides }])

@@ -18,7 +18,9 @@ import {
 import { quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
-import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
+import { rulesIfTrusted } from '#replica/rpc/view/block-rules.ts'
+import { type RpcContext, stateAt, viewAndHeaderAt } from '#replica/rpc/view/rpc-context.ts'
+import { portableCall } from './portable-call.ts'
 import { callContext, callFailure, callMergeRule, stateForCall } from './call-context.ts'
 
 const CALL = [
@@ -36,8 +38,17 @@ export function callMethods(runner: CallRunner) {
     *eth_call(params, context) {
       const [call, where, state, block] = readParams(params, ...CALL)
       checkBlobFeeCap(call)
-      const isMerged = callMergeRule(block)
-      const at = callContext(context, stateForCall(context, where, params), { state, block, isMerged })
+      const { view, header } = stateForCall(context, viewAndHeaderAt(context, where), params)
+      const rules = rulesIfTrusted(context, header)
+      if (rules === undefined) {
+        const [json, hasOverrides] = [(params as [object])[0], state.size + Object.keys(block).length > 0]
+        return yield* portableCall({ json, call, hasOverrides }, { view, header }, context)
+      }
+      const at = callContext(
+        context,
+        { view, header, rules },
+        { state, block, isMerged: callMergeRule(block) },
+      )
       const outcome = yield* runner.callInSteps(
         call,
         context.settings.callGasMax === 0 ? { ...at, gasMax: UNCAPPED_GAS } : at,
@@ -51,7 +62,11 @@ export function callMethods(runner: CallRunner) {
       // geth builds a header from the overrides here, and treats a block with zero difficulty as post-merge.
       const isMerged = ({ difficulty }: Header): boolean =>
         (difficulty === 0n ? 0n : (block.difficulty ?? difficulty)) === 0n
-      const at = callContext(context, stateForCall(context, where, params), { state, block, isMerged })
+      const at = callContext(context, stateForCall(context, stateAt(context, where), params), {
+        state,
+        block,
+        isMerged,
+      })
       return quantityText(yield* estimatedGas(runner, { call, at: withDefaultPrecompiles(at) }, context))
     },
   } satisfies Handlers

@@ -59,6 +59,7 @@ export interface RpcServiceDeps {
   readonly config: ChainConfig | undefined
   /** See `RpcContext`. */
   readonly missed?: RpcHandlerDeps['missed']
+  readonly evidence?: RpcHandlerDeps['evidence']
   /** Serves state sync requests from other members. Undefined if this replica has no state syncer. */
   readonly serveState?: LinkServerDeps['state']
   /** The spool files to which compute workers write large traces. */
@@ -129,6 +130,7 @@ export async function startRpcService(
     sharedStatus,
     isOpen: () => store !== undefined,
     missed: deps.missed,
+    evidence: deps.evidence,
     config: storedConfig(deps.config, requireStore, sharedStatus),
     clock: deps.clock,
     log: deps.log,

@@ -5,7 +5,8 @@
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { ChainConfig, Rules } from '#chain/fork/rules.ts'
-import { Fault } from '#lib/fault.ts'
+import type { Header } from '#chain/header/header.ts'
+import { Fault, unlessFault } from '#lib/fault.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 
 /** The part of an `RpcContext` that decides about rules. */
@@ -34,12 +35,26 @@ export function rulesOfBlock(context: View, number: number, timestamp: number): 
  * @throws Fault chain/unknown-fork
  */
 export function requireRules(context: View, number: number): void {
-  const { snapshot, head, usesNearestRules } = context
+  if (lacksRules(context, number))
+    throw new Fault(
+      'chain/unknown-fork',
+      noRulesMessage(Math.min(Math.max(number, context.snapshot.chainFrom), context.head.head.number)),
+    )
+}
+
+/** Like `rulesOfBlock`, but returns undefined if there are none. */
+export function rulesIfTrusted(context: View, { number, timestamp }: Header): Rules | undefined {
+  return lacksRules(context, number)
+    ? undefined
+    : unlessFault(() => context.config.rulesAt(number, timestamp))
+}
+
+export function noRulesMessage(number: number): string {
+  return `there are no trusted rules for block ${number}, so only a node that has this method can serve it, through a gateway`
+}
+
+function lacksRules({ snapshot, head, usesNearestRules, announcedNumber }: View, number: number): boolean {
   const stored = Math.max(Math.min(number, head.head.number), snapshot.chainFrom)
-  const isOnItsWay = stored > snapshot.heads.head.number && stored <= context.announcedNumber
-  if (!isOnItsWay && (usesNearestRules || !snapshot.isWithoutRules(stored))) return
-  throw new Fault(
-    'chain/unknown-fork',
-    `there are no trusted rules for block ${Math.min(stored, head.head.number)}, so only a node that has this method can serve it, through a gateway`,
-  )
+  const isOnItsWay = stored > snapshot.heads.head.number && stored <= announcedNumber
+  return isOnItsWay || (!usesNearestRules && snapshot.isWithoutRules(stored))
 }

@@ -23,6 +23,7 @@ import { blockToFetch, fetchTarget } from '#replica/rpc/state-fetch/fetch-target
 import type { MissingKey, MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
 import { PartialStateView } from '#replica/rpc/state-fetch/partial-state-view.ts'
 import type { StateNeed, SuppliedState } from '#replica/rpc/state-fetch/state-need.ts'
+import type { Evidence } from '#replica/rpc/portable/evidence.ts'
 import { rulesOfBlock } from './block-rules.ts'
 import { type Branch, branchTo } from './side-chain.ts'
 import type { ResultCache } from './result-cache.ts'
@@ -214,6 +215,8 @@ export interface RpcContext {
   readonly usesNearestRules?: boolean
   /** Reports state that this replica lacks. Present if the replica fetches missing state. */
   readonly missed?: ((missing: MissingKeys) => void) | undefined
+  /** What the nodes have confirmed for calls at blocks without trusted rules. */
+  readonly evidence?: Evidence | undefined
   /** Present if the call may wait for missing state. */
   readonly supplied?: SuppliedState | undefined
   /** Present if a large trace may be spooled to disk. */
@@ -297,7 +300,7 @@ export function withUnknownHashAbsent(context: RpcContext): RpcContext {
 
 /** Returns a view of the same chain in which calls run under `config`, although it is not trusted. */
 export function withNearestRules(context: RpcContext, config: ChainConfig): RpcContext {
-  return { ...withUnknownHashAbsent(context), config, usesNearestRules: true }
+  return { ...withUnknownHashAbsent(context), config, usesNearestRules: true, evidence: undefined }
 }
 
 function inBranch(context: RpcContext, { snapshot, head }: Branch): RpcContext {
@@ -305,6 +308,7 @@ function inBranch(context: RpcContext, { snapshot, head }: Branch): RpcContext {
   const { paging, spools, hasRoom, client, offloadNow, isSliceOver, settings, clientTip } = context
   return {
     treatsUnknownHashAsAbsent: true,
+    evidence: context.evidence,
     settings,
     clientTip,
     snapshot,

@@ -11,6 +11,7 @@ import { createClock } from '#io/node/clock/clock.ts'
 import { dropInstances, nativeEvmBytes } from '#wasm/evm.ts'
 import { releaseWhenIdle, threadUsage } from '#io/node/memory/idle-release.ts'
 import { collectGarbage, createThreadRoomCheck } from '#io/node/memory/memory.ts'
+import { createRandom } from '#io/node/random/random.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import { createThreadMeter } from '#telemetry/node/process-meter.ts'
 import { createSharedStatus } from '#store/progress/shared-status.ts'
@@ -21,6 +22,7 @@ import {
 } from '#replica/rpc/compute/compute-messages.ts'
 import { startComputeWorker } from '#replica/rpc/compute/compute-worker.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
+import { Evidence } from '#replica/rpc/portable/evidence.ts'
 import { runThread } from '#runtime/worker-entry.ts'
 import { lowerOwnPriority } from '#io/node/thread/priority.ts'
 import type { RepositoryOptions } from '#snapshot/options.ts'
@@ -35,6 +37,8 @@ export interface ComputeThreadData {
   readonly queue: MessagePort
   /** Reports missing state keys to the main thread, which fetches them. Undefined without masters. */
   readonly missingKeysPort: MessagePort | undefined
+  /** Connects to the evidence for portable calls, which the main thread gathers. */
+  readonly evidencePort: MessagePort
 }
 
 const data = workerData as ComputeThreadData
@@ -48,6 +52,7 @@ await runThread('compute', async ({ scope }) => {
   scope.defer(() => {
     queue.close()
     data.missingKeysPort?.close()
+    data.evidencePort.close()
   })
   const clock = createClock()
   const release = (): void => {
@@ -61,6 +66,7 @@ await runThread('compute', async ({ scope }) => {
     { ...options, clientVersion: data.clientVersion },
     {
       missed: data.missingKeysPort && ((keys) => data.missingKeysPort?.postMessage(keys)),
+      evidence: new Evidence(createMailbox(data.evidencePort), { clock, random: createRandom() }),
       openStore,
       spools: openSpools(options),
       hasRoom: createThreadRoomCheck(options.memoryMaxBytes),

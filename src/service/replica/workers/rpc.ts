@@ -31,6 +31,7 @@ import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { HttpListener } from '#io/net/http.ts'
 import { type RpcService, startRpcService } from '#replica/rpc/server/rpc-service.ts'
 import { relayTo } from '#replica/state-sync/serve/relay.ts'
+import { Evidence } from '#replica/rpc/portable/evidence.ts'
 import { runThread } from '#runtime/worker-entry.ts'
 import type { RepositoryOptions } from '#snapshot/options.ts'
 import { storeOpener } from '#service/replica/reader-store.ts'
@@ -54,6 +55,8 @@ export interface RpcThreadData {
   readonly compute: MessagePort | undefined
   /** Reports missing state keys to the main thread, which fetches them. Undefined without masters. */
   readonly missingKeysPort: MessagePort | undefined
+  /** Connects to the evidence for portable calls, which the main thread gathers. */
+  readonly evidencePort: MessagePort
   /** The addresses of the replica's internal port, this thread's number there, and the number of RPC threads. */
   readonly link: Pick<ProcessPort, 'address' | 'localAddress'> & {
     readonly slot: number
@@ -87,6 +90,7 @@ await runThread('rpc', async ({ scope, onCommand, stop }) => {
     data.stateSyncPort?.close()
     data.compute?.close()
     data.missingKeysPort?.close()
+    data.evidencePort.close()
   })
   const openStore = storeOpener(options, { hasBase: data.missingKeysPort !== undefined }, scope)
   const clock = createClock()
@@ -128,6 +132,7 @@ await runThread('rpc', async ({ scope, onCommand, stop }) => {
       openStore,
       spools: openSpools(options),
       missed: data.missingKeysPort && ((keys) => data.missingKeysPort?.postMessage(keys)),
+      evidence: new Evidence(createMailbox(data.evidencePort), { clock, random }),
       serveState: data.stateSyncPort && relayTo(createMailbox(data.stateSyncPort)),
       config: genesisSource(options)?.config,
       sharedStatus,

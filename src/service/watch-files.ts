@@ -1,5 +1,5 @@
 /**
- * Reloads files that an operator changes while the gateway runs, such as API keys and certificates. If a
+ * Reloads files that an operator changes while a process runs, such as API keys and certificates. If a
  * changed file is invalid, the error is logged and the previous contents stay in effect.
  */
 import { statSync } from 'node:fs'

@@ -1,0 +1,65 @@
+/** Serves `eth_call` at a block without trusted rules, if the node has confirmed all that the call depends on. */
+import type { Header } from '#chain/header/header.ts'
+import type { StateView } from '#chain/state-view.ts'
+import { checksFor, factsOf, runGuarded, sampleOf } from '#evm/portable/guard.ts'
+import { toHex } from '#lib/bytes.ts'
+import type { Steps } from '#lib/steps.ts'
+import type { CallObject } from '#rpc/decode/call-object.ts'
+import { revertMessage } from '#rpc/encode/revert.ts'
+import { CODE } from '#rpc/errors.ts'
+import { FORWARD_REASONS, type ForwardReason } from '#rpc/forward-reasons.ts'
+import { PortableResult } from '#replica/rpc/call/handler.ts'
+import { noRulesMessage } from '#replica/rpc/view/block-rules.ts'
+import { ForwardRequired, missingState, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
+import { evmPace } from './call-context.ts'
+
+/**
+ * Runs a call under the guard (docs/internals/portable-calls.md). One that lacks a fact is forwarded, and the fact is
+ * checked in the background.
+ *
+ * @param request.json the call object as the caller has written it
+ * @throws ForwardRequired with the condition that has failed
+ */
+export function* portableCall(
+  request: { readonly json: object; readonly call: CallObject; readonly hasOverrides: boolean },
+  { view, header }: { readonly view: StateView; readonly header: Header },
+  context: RpcContext,
+): Steps<PortableResult> {
+  const { evidence, settings, snapshot, isSliceOver, client } = context
+  const forward = (reason: ForwardReason): ForwardRequired => {
+    const message =
+      noRulesMessage(header.number) + (reason === 'no_rules' ? '' : ` (${FORWARD_REASONS[reason]})`)
+    return new ForwardRequired({ reason, error: { code: CODE.server, message } })
+  }
+  if (evidence === undefined || evidence.isOff) throw forward('no_rules')
+  if (request.hasOverrides) throw forward('call_request')
+  const block = evidence.blockAt(header)
+  if (block === undefined) throw forward('call_no_profile')
+  const gasMax = settings.isGasCapLowered ? context.gasMax : undefined
+  const limits = { view, gasMax, pace: evmPace(context), isSliceOver }
+  const run = yield* runGuarded(request, block, limits)
+  snapshot.pageCache.endIfMissed() // a run on guessed values is no evidence
+  if (typeof run === 'string') throw forward(`call_${run}`)
+  if (run.kind === 'missing') throw missingState(context)
+  const unknown = evidence.unknown(block.profile, factsOf(run))
+  if (unknown.some((fact) => evidence.isRefuted(fact))) throw forward('call_refuted')
+  if (unknown.length > 0) {
+    // One caller's calls that confirm nothing must not delay the same facts for others.
+    if (
+      evidence.mayRequest(
+        `${client} ${block.profile.fingerprint} ${unknown.length} ${unknown[0]} ${unknown.at(-1)}`,
+      )
+    ) {
+      const checks = yield* checksFor(run, new Set(unknown), { block, context: limits })
+      snapshot.pageCache.endIfMissed()
+      evidence.check(block, checks, client)
+    }
+    throw forward('call_unconfirmed')
+  }
+  if (evidence.takesSample()) evidence.check(block, [sampleOf(run, block)], client)
+  const { kind, output } = run.outcome
+  const data = toHex(output)
+  return new PortableResult(
+    kind === 'returned' ? data : { code: CODE.reverted, message: revertMessage(output), data },
+  )
+}

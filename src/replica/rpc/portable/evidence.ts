@@ -1,0 +1,155 @@
+/**
+ * What the nodes have confirmed for portable calls (docs/internals/portable-calls.md), as one RPC or compute thread knows
+ * it. The replica's main thread owns this knowledge (confirmer.ts), and sends every change to every thread.
+ */
+import { LRUCache } from 'lru-cache'
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { CallCheck, CallProfile } from '#chain/call-profile.ts'
+import type { Header } from '#chain/header/header.ts'
+import { type GuardedBlock, guardBlock } from '#evm/portable/guard.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Mailbox } from '#io/mailbox.ts'
+import type { Random } from '#io/random.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
+
+/** The newest blocks at which calls can stay local without another request to a master. */
+export const PROFILES_MAX = 4_096
+/** One served call in so many is sampled, on average, and at least one in this time. */
+const SAMPLING = { calls: 100, intervalMs: 1_000 }
+/** The delay before a profile or a fact is requested again doubles from `firstMs` to `maxMs`. */
+const BACKOFF = { firstMs: 100, maxMs: 60_000, keysMax: 4_096 }
+/** How long after the first request for a new head's profile calls may wait for it. */
+const PROFILE_WAIT_MS = 100
+
+/** A profile, with the link address of the master whose node it describes. */
+export type SourcedProfile = CallProfile & { readonly master: string }
+
+/** A change. A fact is named by its fingerprint, followed by its key. */
+export interface EvidenceUpdate {
+  /** Undefined while portable calls are off. Otherwise the fingerprints that the nodes have now. */
+  readonly fingerprints: readonly string[] | undefined
+  readonly profiles?: readonly SourcedProfile[]
+  readonly confirmed?: readonly string[]
+  readonly dropped?: readonly string[]
+  /** The keys of all refuted facts. */
+  readonly refuted?: readonly string[]
+}
+
+export type EvidenceRequest =
+  | { readonly kind: 'profile'; readonly block: BlockRef }
+  | {
+      readonly kind: 'checks'
+      readonly profile: SourcedProfile
+      readonly checks: readonly CallCheck[]
+      readonly caller: CallerKey
+    }
+
+export class Evidence {
+  readonly #mailbox: Mailbox<EvidenceRequest, EvidenceUpdate>
+  readonly #deps: { readonly clock: Clock; readonly random: Random }
+  readonly #profiles = new LRUCache<string, { readonly profile: SourcedProfile; block?: GuardedBlock }>({
+    max: PROFILES_MAX,
+  })
+  readonly #facts = new Set<string>()
+  readonly #backoffs = new LRUCache<string, { readonly untilMs: number; readonly delayMs: number }>({
+    max: BACKOFF.keysMax,
+  })
+  #refuted: ReadonlySet<string> = new Set()
+  #fingerprints: readonly string[] | undefined = []
+  #awaited: { readonly hash: string; done: PromiseWithResolvers<void> | undefined } | undefined
+  #sample = { afterCalls: 0, atMs: 0 }
+
+  constructor(
+    mailbox: Mailbox<EvidenceRequest, EvidenceUpdate>,
+    deps: { readonly clock: Clock; readonly random: Random },
+  ) {
+    this.#mailbox = mailbox
+    this.#deps = deps
+    mailbox.onMessage(({ fingerprints, profiles = [], confirmed = [], dropped = [], refuted }) => {
+      this.#fingerprints = fingerprints
+      for (const profile of profiles) this.#profiles.set(profile.block.hash, { profile })
+      for (const fact of confirmed) this.#facts.add(fact)
+      for (const fact of dropped) this.#facts.delete(fact)
+      if (refuted !== undefined) this.#refuted = new Set(refuted)
+      if (this.#profiles.has(this.#awaited?.hash ?? '')) this.#awaited?.done?.resolve()
+    })
+  }
+
+  get isOff(): boolean {
+    return this.#fingerprints === undefined
+  }
+
+  /** True once a node's probe has succeeded. */
+  get isInUse(): boolean {
+    return Boolean(this.#fingerprints?.length)
+  }
+
+  /** Returns the profile of a block. If there is none, requests it for later calls. */
+  blockAt(header: Header): GuardedBlock | undefined {
+    const known = this.#profiles.get(header.hash)
+    if (known !== undefined && this.#fingerprints?.includes(known.profile.fingerprint))
+      return (known.block ??= guardBlock(known.profile, header))
+    this.#requestProfile(header)
+    return undefined
+  }
+
+  /**
+   * Requests the profile of a new head, which its master has usually made already. Returns a promise if calls should wait
+   * a moment for it, because at short block times the node would otherwise get a large part of them.
+   */
+  awaitProfile(head: BlockRef, isWithoutRules: () => boolean): Promise<void> | undefined {
+    if (this.#profiles.has(head.hash)) return undefined
+    if (this.#awaited?.hash === head.hash) return this.#awaited.done?.promise
+    const awaited = { hash: head.hash, done: isWithoutRules() ? Promise.withResolvers<void>() : undefined }
+    this.#awaited = awaited
+    const { done } = awaited
+    if (done === undefined) return undefined
+    this.#requestProfile(head)
+    const timer = this.#deps.clock.after(PROFILE_WAIT_MS, done.resolve)
+    void done.promise.then(() => {
+      timer.cancel()
+      awaited.done = undefined
+    })
+    return done.promise
+  }
+
+  /** Returns those of the facts that are not confirmed. */
+  unknown({ fingerprint }: CallProfile, facts: readonly string[]): string[] {
+    return facts.filter((fact) => !this.#facts.has(fingerprint + fact))
+  }
+
+  isRefuted(fact: string): boolean {
+    return this.#refuted.has(fact)
+  }
+
+  /** Returns true if it is time to request something again, and then starts the next, longer delay. */
+  mayRequest(key: string): boolean {
+    const nowMs = this.#deps.clock.nowMs()
+    const last = this.#backoffs.get(key)
+    if (last !== undefined && nowMs < last.untilMs) return false
+    const isRetry = last !== undefined && nowMs < last.untilMs + BACKOFF.maxMs
+    const delayMs = isRetry ? Math.min(2 * last.delayMs, BACKOFF.maxMs) : BACKOFF.firstMs
+    this.#backoffs.set(key, { untilMs: nowMs + delayMs, delayMs })
+    return true
+  }
+
+  /** Counts a served call, and returns true if it should be repeated at the node. */
+  takesSample(): boolean {
+    const { clock, random } = this.#deps
+    if (--this.#sample.afterCalls > 0 && clock.nowMs() < this.#sample.atMs) return false
+    // The gaps are geometric, so that no pattern of calls can avoid them.
+    const afterCalls = -Math.log(1 - random.unit()) * SAMPLING.calls
+    this.#sample = { afterCalls, atMs: clock.nowMs() + SAMPLING.intervalMs }
+    return true
+  }
+
+  /** Has the checks made in the background, in order, as far as the node's budget allows. */
+  check({ profile }: GuardedBlock, checks: readonly CallCheck[], caller: CallerKey): void {
+    if (checks.length > 0)
+      this.#mailbox.post({ kind: 'checks', profile: profile as SourcedProfile, checks, caller })
+  }
+
+  #requestProfile({ number, hash }: BlockRef): void {
+    if (this.mayRequest(hash)) this.#mailbox.post({ kind: 'profile', block: { number, hash } })
+  }
+}

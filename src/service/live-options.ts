@@ -1,0 +1,31 @@
+/** Follows options in the cluster file whose change needs no restart, such as `--prefer-node`. */
+import { openCluster, optionsFor } from '#cluster-file/machine.ts'
+import type { OptionTable, OptionValues } from '#lib/options.ts'
+import { type LiveSource, parseOptions } from '#options/parse.ts'
+import type { Runtime } from '#runtime/runtime.ts'
+import { reload, watchChanges } from './watch-files.ts'
+
+/** Returns the current values of the options in `table`. One that was set by a flag or a variable never changes. */
+export async function followOptions<Table extends OptionTable>(
+  {
+    role,
+    table,
+    given,
+  }: { readonly role: 'gateway' | 'master'; readonly table: Table; readonly given: OptionValues<Table> },
+  source: LiveSource,
+  runtime: Runtime,
+): Promise<() => OptionValues<Table>> {
+  let current = given
+  const load = async (): Promise<void> => {
+    const file = optionsFor(role, await openCluster(source, process.env))
+    const { values } = parseOptions(table, { args: [], environment: {}, file })
+    const fromFile = Object.entries(values).filter(
+      ([name]) => !['flag', 'environment'].includes(source.origins[name] ?? ''),
+    )
+    current = { ...given, ...Object.fromEntries(fromFile) }
+  }
+  watchChanges([source.path], load, runtime)
+  // A worker that replaces another was given the values with which the gateway started.
+  await reload(load, runtime.log)
+  return () => current
+}
