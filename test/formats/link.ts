@@ -169,6 +169,7 @@ const TO_CALLER = messages<ToCaller>(
     'masterStatus.full': {
       ...master, head: HEAD, passed: [HEAD], leader: 'm1', conditions: ['a/b'], dispute: { block: 5, text: 'disputed' },
       stopped: { block: 6, text: 'stopped' }, rules: { reason: 'a fork', matched: 7, remedy: 'upgrade' },
+      portable: { state: 'suspended', samples: 8, problem: 'refused', difference: 'a call' },
     }, // biome-ignore format: fields
     piece: { kind: 'piece', id: 1, last: true, bytes: bytesOf(2) },
     notHeld: { kind: 'notHeld', id: 1 },
@@ -228,6 +229,7 @@ const RESPONSES = messages<RpcResponse>(
       items: [
         { kind: 'responded', json: '{}' },
         { kind: 'responded', json: '[]', usedClient: true },
+        { kind: 'responded', json: '0', isPortable: true },
       ],
     },
     silent: { batch: false, items: [{ kind: 'silent' }] },

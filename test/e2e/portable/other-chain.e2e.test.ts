@@ -217,8 +217,8 @@ test(`no wrong result is served beside another chain, and an unseen difference e
   })
   await untilLocal(callTo(CONTEXT, 0))
   const file = join(cluster.dir, 'drover.yaml')
-  const { stdout } = await new DroverProcess('status', '--config', file).run()
-  assert.match(stdout, /calls +[\d.]+ % of [\d,]+ calls stayed off the node.* Samples checked at the node: \d+\. Last difference: eth_call/)
+  const { output } = await DroverProcess.run('status', '--gateway', url)
+  assert.match(output, /calls +[\d.]+ % of [\d,]+ calls stayed off the node.* Samples checked at the node: \d+\. Last difference: eth_call/)
 
   const setPortableCalls = (portableCalls: string): void => {
     const settings = parse(readFileSync(file, 'utf8'))
