@@ -31,19 +31,18 @@ export interface Targets extends World {
 
 type Request = readonly [method: string, ...params: unknown[]]
 
-interface Kind {
+interface Kind<T = Targets> {
   /** The number of requests in a round of scale 1, which takes geth a tenth of a second or more. */
   readonly count: number
   /** The number of requests among 1,000 of the mix. */
   readonly share: number
-  draw(prng: Prng, targets: Targets): Request
+  draw(prng: Prng, targets: T): Request
 }
 
 const TRANSFER = toEventSelector('Transfer(address,address,uint256)')
 const SWAP = toEventSelector('Swap(address,address,int256,int256,uint160,uint128,int24)')
 
-/** The kinds that run the EVM. The one with the highest ratio to geth is the figure `worst`. */
-const EXECUTING = {
+const CALLS = {
   balanceOf: { count: 800, share: 310, draw: (prng, targets) => call(drawBalanceOf(prng, targets)) },
   multicall20: { count: 120, share: 70, draw: balances(20) },
   multicall100: { count: 40, share: 30, draw: balances(100) },
@@ -74,6 +73,11 @@ const EXECUTING = {
     share: 0,
     draw: (prng, targets) => call(arithmetic(targets, below(prng, 2 ** 32), 2_200)),
   },
+} satisfies Record<string, Kind<World>>
+
+/** The kinds that run the EVM. The one with the highest ratio to geth is the figure `worst`. */
+const EXECUTING = {
+  ...CALLS,
   estimateSwap: {
     count: 60,
     share: 10,
@@ -169,17 +173,32 @@ export function drawRequests(
   from: { readonly prng: Prng; readonly targets: Targets },
 ): string[] {
   const { prng, targets } = from
-  const draw = (kind: Kind, count: number): string[] =>
-    times(Math.ceil(count), () => {
-      const [method, ...params] = kind.draw(prng, targets)
-      return JSON.stringify({ jsonrpc: '2.0', id: 1, method, params })
-    })
-  if (load !== 'mix') return draw(KINDS[load], KINDS[load].count * scale)
-  return Object.values<Kind>(KINDS)
-    .flatMap((kind) => draw(kind, kind.share * Math.ceil(scale)))
-    .map((body) => ({ body, place: prng.unit() }))
+  const requests =
+    load === 'mix'
+      ? drawMix(Object.values<Kind>(KINDS), scale, from)
+      : times(Math.ceil(KINDS[load].count * scale), () => KINDS[load].draw(prng, targets))
+  return requests.map(bodyOf)
+}
+
+/** Draws the `eth_call`s among `scale` thousand requests of the mix, in random order. */
+export function drawCalls(scale: number, from: { readonly prng: Prng; readonly targets: World }): Call[] {
+  return drawMix(Object.values<Kind<World>>(CALLS), scale, from).map(([, input]) => input as Call)
+}
+
+export function bodyOf([method, ...params]: Request): string {
+  return JSON.stringify({ jsonrpc: '2.0', id: 1, method, params })
+}
+
+function drawMix<T>(
+  kinds: readonly Kind<T>[],
+  scale: number,
+  { prng, targets }: { readonly prng: Prng; readonly targets: T },
+): Request[] {
+  return kinds
+    .flatMap((kind) => times(kind.share * Math.ceil(scale), () => kind.draw(prng, targets)))
+    .map((request) => ({ request, place: prng.unit() }))
     .sort((a, b) => a.place - b.place)
-    .map(({ body }) => body)
+    .map(({ request }) => request)
 }
 
 function call(input: Call): Request {
@@ -191,12 +210,12 @@ function swap(prng: Prng, low: number, high: number) {
 }
 
 /** A fifth of the owners have no balance. */
-function drawBalanceOf(prng: Prng, world: World): Call {
+export function drawBalanceOf(prng: Prng, world: World): Call {
   const index = skewed(prng, TOKENS)
   return balanceOf(index, holder(below(prng, holdersOf(world, index) * 1.25)))
 }
 
-function balances(count: number): Kind['draw'] {
+function balances(count: number): Kind<World>['draw'] {
   return (prng, targets) =>
     call(
       multicall(

@@ -19,7 +19,7 @@ export function nextKey({ next }: { readonly next?: string }): string | undefine
 }
 
 /** Dumps geth's full state at a block. It needs preimages. */
-async function dumpState(node: GethNode, number: number): Promise<Dump> {
+export async function dumpState(node: GethNode, number: number): Promise<Dump> {
   type Account = { balance: string; nonce?: number; code?: string; storage?: Record<string, string> }
   type Page = { accounts: Record<string, Account>; next?: string }
   const accounts: Record<string, Account> = {}
@@ -100,7 +100,12 @@ async function compareState(
  * Compares the JSON of blocks (with hashes and with full transactions), receipts and logs, by number and by
  * hash.
  */
-export async function compareChains(node: GethNode, url: string, from: number, to: number): Promise<void> {
+export async function compareChains(
+  node: Pick<GethNode, 'rpc'>,
+  url: string,
+  from: number,
+  to: number,
+): Promise<void> {
   for (let number = from; number <= to; number++) {
     const at = `0x${number.toString(16)}`
     const { hash } = (await node.rpc('eth_getBlockByNumber', at, false)) as { hash: string }
