@@ -49,6 +49,7 @@ export const LONG_FILES: readonly string[] = [
   // Mutants match source text, so a refactoring may break them.
   'test/sim/runner/mutants.test.ts',
   // These run only with --full, or need downloads or peers that CI does without.
+  'test/e2e/chains/bsc.e2e.test.ts',
   'test/e2e/chains/geth-upgrade.e2e.test.ts',
   'test/e2e/chains/op-stack.e2e.test.ts',
   'test/e2e/chains/op-trie-sources.e2e.test.ts',

@@ -45,7 +45,7 @@ async function runSelected(): Promise<void> {
     exitWithError('suites', 'set DROVER_TEST_DATA to the test data directory (docs/internals/testing.md)')
   await startProcessesFromBundle()
   process.env['DROVER_TEST_REQUIRE'] ??=
-    'data,geth,tracer-vectors,anvil,kafka,etcd,chromium,prometheus,haproxy,old-geth,lodestar,op-geth,op-revm,s3,libraries'
+    'data,geth,tracer-vectors,anvil,kafka,etcd,chromium,prometheus,haproxy,old-geth,lodestar,op-geth,op-revm,bsc,coreth,s3,libraries'
   const commit = execFileSync('git', ['describe', '--always', '--dirty'], { encoding: 'utf8' }).trim()
   const interrupted = new AbortController()
   for (const name of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(name, () => interrupted.abort())

@@ -21,6 +21,8 @@ export const LIBRARIES = join(root, '.peers', 'libraries')
 export const PROGRAMS = join(root, '.peers', 'programs')
 export const LODESTAR = join(root, '.peers', 'lodestar')
 export const OP_STACK = join(root, '.peers', 'op-stack')
+export const BSC = join(root, '.peers', 'bsc', 'bsc')
+export const CORETH = join(root, '.peers', 'coreth', 'coreth')
 export const WORKLOAD_BEDS = join(root, '.peers', 'workload')
 export const TRACER_VECTORS = join(root, '.peers', 'tracer-vectors', GETH_VERSION)
 export const ETCD = join(root, '.peers', 'bin', 'etcd')
@@ -72,6 +74,8 @@ const isInstalled: Record<Program, () => boolean> = {
   lodestar: () => existsSync(join(LODESTAR, '.done')),
   'op-geth': () => existsSync(join(OP_STACK, '.done')),
   'op-revm': () => existsSync(OP_REVM),
+  bsc: () => existsSync(BSC),
+  coreth: () => existsSync(CORETH),
   s3: () => existsSync(VERSITYGW),
   etcd: () => existsSync(ETCD),
   anvil: () => anvilPath() !== undefined,
@@ -97,6 +101,8 @@ const remedy: Record<Program, string> = {
   lodestar: 'Lodestar is not installed: npm run setup:peers -- --lodestar',
   'op-geth': 'op-geth is not installed: npm run setup:peers -- --op-stack',
   'op-revm': 'op-revm is not installed: npm run setup:peers -- --op-revm',
+  bsc: 'BNB Smart Chain’s client is not installed: npm run setup:peers -- --bsc',
+  coreth: 'coreth is not installed: npm run setup:peers -- --coreth',
   s3: 'versitygw is not installed: npm run setup:peers -- --s3',
   etcd: 'etcd is not installed: npm run setup:peers',
   anvil: 'anvil has no package for this platform',
@@ -123,6 +129,8 @@ type Program =
   | 'lodestar'
   | 'op-geth'
   | 'op-revm'
+  | 'bsc'
+  | 'coreth'
   | 'anvil'
   | 'kafka'
   | 'kubernetes'
