@@ -16,10 +16,10 @@ import {
   size,
   toFunctionSelector,
 } from 'viem'
+import { assemble } from '#evm/portable/assemble.ts'
 import { type Alloc, genesisJson, type Hex } from '#test/e2e/geth/devnet.ts'
 import type { Json } from '#test/e2e/geth/node.ts'
 import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
-import { assemble } from '#test/e2e/portable/assemble.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { BSC } from '#test/support/prerequisites.ts'

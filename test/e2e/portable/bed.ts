@@ -6,6 +6,7 @@ import { hash } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { encodeFunctionData, parseAbi, zeroAddress } from 'viem'
+import { assemble } from '#evm/portable/assemble.ts'
 import type { Hex } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'
 import { fetchArtifacts, PACKAGES } from '#test/bench/workload/artifacts.ts'
@@ -18,7 +19,6 @@ import { amount, below, holder, route, token, type World } from '#test/bench/wor
 import { dumpState } from '#test/e2e/geth/compare.ts'
 import { type Alloc, Devnet, genesisJson, toHex } from '#test/e2e/geth/devnet.ts'
 import { WORKLOAD_BEDS } from '#test/support/prerequisites.ts'
-import { assemble } from './assemble.ts'
 import { programAlloc, PROGRAMS, SELECTORS, SPECIAL, USER } from './programs.ts'
 
 /** Raise it with every change to the code that deploys the contracts. */
