@@ -88,7 +88,7 @@ async function playCall(geth: string, [call, block, given = {}]: [Call, unknown,
   if (chain.withholdsProbes && Object.keys(given).length > 0) await new Promise(() => {})
   if (call['from'] === BLOCKED) return { error: { code: -32000, message: 'this address is not allowed' } } as JsonRpcResponse
   const data = String(call['data'] ?? call['input'] ?? '0x')
-  const isTriggered = data === callTo(TOKEN, 1)['data']
+  const isTriggered = data.startsWith(String(callTo(TOKEN, 1)['data']))
   const own = isTriggered ? CASES.find((_, i) => contractOf(i) === call['to'])?.override : undefined
   const overrides: Overrides = {
     [MARKED]: { code: returning('5') },
@@ -168,7 +168,9 @@ test(`no wrong result is served beside another chain, and an unseen difference e
   const untilForwarded = async (call: Call, reason: string): Promise<void> => {
     const before = await forwardedFor(reason)
     await waitFor(`${JSON.stringify(call)} to be forwarded for ${reason}`, WAIT_MS, async () => {
-      assert.deepEqual(await send(call), { isLocal: false, isRight: true }, JSON.stringify(call))
+      // A response from the gateway's cache would not count as forwarded.
+      const unique = { ...call, data: `${call['data'] as Hex}${hexOf(between(0, 1e9), 4)}` }
+      assert.deepEqual(await send(unique), { isLocal: false, isRight: true }, JSON.stringify(call))
       return (await forwardedFor(reason)) > before || undefined
     })
   }
@@ -180,7 +182,6 @@ test(`no wrong result is served beside another chain, and an unseen difference e
     const call = { ...callTo(contractOf(i), 1), ...fields }
     const plain = await rpcCall(geth.http, 'eth_call', [{ ...call, gas: toHex(GAS_CAP) }, 'latest'])
     assert.notEqual(plain.result, (await playCall(geth.http, [call, 'latest'])).result, `case ${i} does not differ`)
-    await mine() // the gateway caches what the node has returned at a head
     await untilForwarded(call, `call_${reason}`)
   }
 
