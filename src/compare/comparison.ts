@@ -23,7 +23,7 @@ import {
 } from '#rpc/compare/calls.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import type { Endpoint } from './endpoint.ts'
-import { judge, judgeGenerated, type Verdict } from '#rpc/compare/judge.ts'
+import { judge, judgeGenerated, judgeOutcomes, type Verdict } from '#rpc/compare/judge.ts'
 
 /** The common block is looked up again after this long, so that the node never prunes its state. */
 const BLOCK_AGE_MS_MAX = 1_000
@@ -93,6 +93,8 @@ export class Comparison {
       return reason === undefined
     })
     const hasSubmission = calls.some(({ method }) => isSubmission(method))
+    const { untrustedRules, isGenerated } = this.#mode
+    const judgeReplies = untrustedRules ? judgeOutcomes : isGenerated ? judgeGenerated : judge
     for (let attempt = 1; calls.length > 0; attempt++) {
       const block = await this.commonBlock(pair)
       const request = { isBatch: given.isBatch, calls: calls.map((call) => pinCall(call, block.tags)) }
@@ -101,7 +103,7 @@ export class Comparison {
       if (hasSubmission) await sent
       const [client, gateway] = await Promise.all([
         sent,
-        pair.gateway.send(this.#mode.untrustedRules ? wrapped(request) : request),
+        pair.gateway.send(untrustedRules ? wrapped(request) : request),
       ])
       if (attempt === 1)
         this.#observer.latency(given.isBatch ? '(batch)' : (calls[0] as Call).method, {
@@ -110,7 +112,7 @@ export class Comparison {
         })
       const outcomes = request.calls.map((call, i) => {
         const replies = [client.replies[i], gateway.replies[i]] as [Reply, Reply]
-        return { call, replies, verdict: (this.#mode.isGenerated ? judgeGenerated : judge)(call, ...replies) }
+        return { call, replies, verdict: judgeReplies(call, ...replies) }
       })
       const mismatches = outcomes.filter(({ verdict }) => verdict.kind === 'different')
       const cause = mismatches.length === 0 ? undefined : await this.#explain(mismatches, block, pair)

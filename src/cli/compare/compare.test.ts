@@ -1,17 +1,37 @@
 import assert from 'node:assert/strict'
-import test from 'node:test'
+import test, { type TestContext } from 'node:test'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { json } from 'node:stream/consumers'
+import { encodeErrorResult, parseAbi } from 'viem'
 import { METHODS } from '#rpc/method-table.ts'
 import { NO_RESPONSE, pinCall, type Reply, whyNotSent } from '#rpc/compare/calls.ts'
 import { parseRequest } from '#compare/captured-requests.ts'
 import { Comparison } from '#compare/comparison.ts'
 import { Endpoint } from '#compare/endpoint.ts'
-import { firstDifference, judge } from '#rpc/compare/judge.ts'
+import { firstDifference, judge, judgeOutcomes } from '#rpc/compare/judge.ts'
 
 const error = (code: number, message: string): Reply => ({ error: { code, message } })
+const CANONICAL = `0x${'aa'.repeat(32)}`
+
+/** Starts a server at block 1, which responds to all other methods with that block. */
+async function startEndpoint(t: TestContext, given: Record<string, Reply>): Promise<Endpoint> {
+  const replies: Record<string, Reply> = { eth_blockNumber: { result: '0x1' }, ...given }
+  const block = { result: { number: '0x1', hash: CANONICAL } }
+  const server = createServer((request, response) => {
+    void json(request).then((call) =>
+      response.end(JSON.stringify({ id: 1, ...(replies[(call as { method: string }).method] ?? block) })),
+    )
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const endpoint = new Endpoint(`http://127.0.0.1:${(server.address() as AddressInfo).port}`, 60_000)
+  t.after(() => {
+    endpoint.close()
+    server.close()
+  })
+  return endpoint
+}
 
 test('whyNotSent lets only reads through, and signed transactions only on request', () => {
   const isSent = (method: string, sendsTransactions: boolean, params: unknown = []) =>
@@ -95,24 +115,65 @@ test('judge tells differences from refusals, known differences and replies that 
     )
 })
 
-test('Comparison excuses missing data only for a block that was reorged out', async (t) => {
-  const [canonical, side] = ['aa', 'bb'].map((byte) => `0x${byte.repeat(32)}`)
-  const start = async (logs: Reply) => {
-    const replies: Record<string, Reply> = { eth_blockNumber: { result: '0x1' }, eth_getLogs: logs }
-    const block = { result: { number: '0x1', hash: canonical } }
-    const server = createServer((request, response) => {
-      void json(request).then((call) =>
-        response.end(JSON.stringify({ id: 1, ...(replies[(call as { method: string }).method] ?? block) })),
-      )
-    })
-    await once(server.listen(0, '127.0.0.1'), 'listening')
-    const endpoint = new Endpoint(`http://127.0.0.1:${(server.address() as AddressInfo).port}`, 60_000)
-    t.after(() => {
-      endpoint.close()
-      server.close()
-    })
-    return endpoint
+test('judgeOutcomes ignores the wording and the code of an error, but no difference of the outcome', () => {
+  const halt = (message: string) => error(-32000, message)
+  const revert = (reason: string, data: string): Reply => ({
+    error: { code: 3, message: `execution reverted${reason && `: ${reason}`}`, data },
+  })
+  const reasonData = (reason: string) =>
+    encodeErrorResult({ abi: parseAbi(['error Error(string)']), args: [reason] })
+  const [no, yes] = [reasonData('no'), reasonData('yes')]
+  const undefinedOpcode = halt('invalid opcode: opcode 0xe6 not defined')
+  const cases: [string, Reply, Reply, string][] = [
+    ['equal halts', undefinedOpcode, undefinedOpcode, 'same'],
+    ['a name for an undefined opcode', halt('invalid opcode: DUPN'), undefinedOpcode, 'known'],
+    ['another code', error(-32015, 'VM execution error'), undefinedOpcode, 'known'],
+    ['another cause of a halt', halt('out of gas'), halt('stack underflow (0 <=> 1)'), 'known'],
+    ['a rejection', error(-32003, 'not enough funds'), halt('insufficient funds for transfer'), 'known'],
+    ['revert data in the message', revert('0x1234', '0x1234'), revert('', '0x1234'), 'known'],
+    ['revert data after the reason', revert(`no: ${no}`, no), revert('no', no), 'known'],
+    ['an empty revert', revert('0x', '0x'), halt('execution reverted'), 'known'],
+    ['a reason without its data', halt('execution reverted: no'), revert('no', no), 'known'],
+    ['another reason without its data', halt('execution reverted: yes'), revert('no', no), 'different'],
+    ['another reason', revert('yes', yes), revert('no', no), 'different'],
+    ['other revert data', revert('', '0x12'), revert('', '0x34'), 'different'],
+    ['revert data at one side', halt('execution reverted'), revert('', '0x34'), 'different'],
+    ['a revert at the node', revert('', '0x'), undefinedOpcode, 'different'],
+    ['a revert at the replica', undefinedOpcode, revert('', '0x'), 'different'],
+    ['a success at the node', { result: '0x' }, undefinedOpcode, 'different'],
+    ['a success at the replica', undefinedOpcode, { result: '0x' }, 'different'],
+    ['another result', { result: '0x01' }, { result: '0x02' }, 'different'],
+    ['a block that the node lacks', halt('header not found'), undefinedOpcode, 'different'],
+    ['a block that the replica lacks', undefinedOpcode, halt('header not found'), 'different'],
+    ['a bug of the replica', undefinedOpcode, error(-32603, 'internal error'), 'different'],
+    ['an overloaded replica', undefinedOpcode, error(-32005, 'too many requests'), 'refused'],
+    ['an overloaded node', error(-32005, 'too many requests'), undefinedOpcode, 'skipped'],
+  ]
+  for (const method of ['eth_call', 'eth_estimateGas'])
+    for (const [name, client, gateway, kind] of cases)
+      assert.equal(judgeOutcomes({ method, params: [] }, client, gateway).kind, kind, name)
+})
+
+test('Comparison ignores the wording of an error only with untrusted rules', async (t) => {
+  const pair = {
+    client: await startEndpoint(t, { eth_call: error(-32000, 'invalid opcode: DUPN') }),
+    gateway: await startEndpoint(t, {
+      eth_call: error(-32000, 'invalid opcode'),
+      drover_callWithNearestRules: error(-32000, 'invalid opcode'),
+    }),
   }
+  const kinds: string[] = []
+  for (const untrustedRules of [false, true])
+    await new Comparison(
+      { sendsTransactions: false, untrustedRules },
+      { latency() {}, verdict: (_, { kind }) => void kinds.push(kind) },
+    ).compare({ isBatch: false, calls: [{ method: 'eth_call', params: [{}] }] }, pair)
+  assert.deepEqual(kinds, ['different', 'known'])
+})
+
+test('Comparison excuses missing data only for a block that was reorged out', async (t) => {
+  const side = `0x${'bb'.repeat(32)}`
+  const start = (logs: Reply) => startEndpoint(t, { eth_getLogs: logs })
   const client = await start(error(-32000, 'failed to get logs for block #1 (0xbb)'))
   const pair = { client, gateway: await start({ result: [] }) }
   const kinds: string[] = []
@@ -120,7 +181,7 @@ test('Comparison excuses missing data only for a block that was reorged out', as
     { sendsTransactions: false },
     { latency() {}, verdict: (_, { kind }) => void kinds.push(kind) },
   )
-  for (const blockHash of [canonical, side])
+  for (const blockHash of [CANONICAL, side])
     await comparison.compare(
       { isBatch: false, calls: [{ method: 'eth_getLogs', params: [{ blockHash }] }] },
       pair,

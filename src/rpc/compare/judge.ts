@@ -82,6 +82,22 @@ export function judgeResults(call: Call, client: Reply, gateway: Reply): Verdict
   return difference === undefined ? { kind: 'same' } : { kind: 'different', ...difference }
 }
 
+/**
+ * Judges like {@link judge}, but only by what the rules of an EVM decide: the result, the revert data, or that the call
+ * has failed in another way. Nodes word their errors differently, and notice different causes of one failure first.
+ */
+export function judgeOutcomes(call: Call, client: Reply, gateway: Reply): Verdict {
+  const verdict = judge(call, client, gateway)
+  if (verdict.kind !== 'different' || !client.error || !gateway.error) return verdict
+  if (kindOf(client.error) === 'unknownBlock' || kindOf(gateway.error) === 'unknownBlock') return verdict
+  const [theirs, ours] = [toGethError(call.method, client.error), toGethError(call.method, gateway.error)]
+  const hasReverted = theirs.code === CODE.reverted || ours.code === CODE.reverted
+  // The translated message of a revert follows from its data, which a node may omit.
+  const isSameRevert = theirs.message === ours.message && (theirs.data ?? ours.data) === ours.data
+  const isSame = hasReverted ? isSameRevert : ours.code !== CODE.internal
+  return isSame ? { kind: 'known', reason: 'dialect', isEmpty: true } : verdict
+}
+
 /** In a block's trace, geth reports a transaction's timeout inside the result. A gateway may have forwarded it. */
 function hasTimedOutTrace({ result }: Reply): boolean {
   return Array.isArray(result) && result.some((trace) => trace?.error === 'execution timeout')
