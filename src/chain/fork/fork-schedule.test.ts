@@ -228,7 +228,7 @@ test('BPO3 may follow or precede Amsterdam, but not precede BPO2', () => {
   assert.match(rejection({ ...base, bpo3Time: 1 }, checkForkOrder), /bpo3Time is at 1, but config.bpo2Time/)
 })
 
-test("every fork of Polygon's mainnet is known, and those from Lisovo on are untested", () => {
+test("every fork of Polygon's mainnet is known, and those after Chicago are untested", () => {
   const later = { lisovo: 83_756_500, lisovoPro: 83_756_500, giugliano: 85_268_500, chicago: 87_218_600 }
   const newest = { valencia: 89_531_000, austin: 91_949_700, uburu: 96_787_900, salvador: 98_350_200 }
   const forks = Object.entries({ ...later, ...newest }).map(([name, at]) => [`${name}Block`, at] as const)
@@ -249,6 +249,6 @@ test("every fork of Polygon's mainnet is known, and those from Lisovo on are unt
   assert.deepEqual(unknownForks, [])
   assert.deepEqual(
     untestedForks?.map(({ key, at }) => [key, at]),
-    forks.map(([key, at]) => [`bor.${key}`, at]),
+    Object.entries(newest).map(([name, at]) => [`bor.${name}Block`, at]),
   )
 })
