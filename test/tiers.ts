@@ -50,9 +50,11 @@ export const LONG_FILES: readonly string[] = [
   'test/sim/runner/mutants.test.ts',
   // These run only with --full, or need downloads or peers that CI does without.
   'test/e2e/chains/bsc.e2e.test.ts',
+  'test/e2e/chains/coreth-doctor.e2e.test.ts',
   'test/e2e/chains/geth-upgrade.e2e.test.ts',
   'test/e2e/chains/op-stack.e2e.test.ts',
   'test/e2e/chains/op-trie-sources.e2e.test.ts',
+  'test/e2e/portable/guard.e2e.test.ts',
   'test/e2e/cli/package.e2e.test.ts',
   'test/e2e/control/etcd-gateways.e2e.test.ts',
   'test/e2e/deploy/deploy.e2e.test.ts',

@@ -305,7 +305,7 @@ async function checkClient(clientUrl: string, values: DevOptions): Promise<Exami
     clientTimeoutMs: CLIENT_TIMEOUT_MS,
     genesis: values.genesisPath === undefined ? undefined : readGenesisBlock(values.genesisPath),
     expected: readExpectedChain(values),
-    checksPeerPort: false, // the replica that syncs the state reports on its source
+    isThorough: false, // the master and the replica that syncs the state report on their sources
   })
   // A master continues an existing feed under rules with which it would not create one.
   const hasStore = hasFeed && existsSync(localStorePath({ dataPath: join(values.dataPath ?? '', 'm1') }))

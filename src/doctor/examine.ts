@@ -24,15 +24,17 @@ import { changeSourcesFinding, type Finding, settingsFindings, findingsOf } from
 import { type ClientProfile, lacksOnlyExecutionState } from '#master/profile/profile.ts'
 import { ProfileTracker } from '#master/profile/tracker.ts'
 import { checkExpectedChain, type ExpectedChain } from '#master/source/chain-check.ts'
-import { fetchRules, requireAgreement } from '#master/source/chain-config.ts'
+import { fetchRules, requireAgreement, type RulesSubject } from '#master/source/chain-config.ts'
+import { probeChangeSources } from '#master/source/change-sources.ts'
 import { describeRejections } from '#master/source/choose-rules.ts'
 import { isTransientClientError } from '#master/session/session.ts'
-import { checkChangeSources } from './change-sources.ts'
 import { checkDiskSpace, type DiskPlan } from './disk-space.ts'
 import { checkHeadAge } from './head-age.ts'
 import { describeLocalProving } from './local-proving.ts'
 import { describeMissingRules } from './missing-rules.ts'
 import { checkPeerPort } from './peer-port.ts'
+import { checkBlockProof } from './prove-block.ts'
+import { createReadOnlyPeer } from './read-only-peer.ts'
 import { requireClient } from './require-client.ts'
 import { describeUntrustedForks } from './untrusted-forks.ts'
 import { SettingsTracker } from '#master/profile/settings-tracker.ts'
@@ -43,8 +45,8 @@ export interface ExamineOptions {
   readonly clientTimeoutMs: number
   readonly genesis: GenesisBlock | undefined
   readonly expected: ExpectedChain | undefined
-  /** Whether to find out if replicas can sync the state from the node, and which change sources it offers. */
-  readonly checksPeerPort: boolean
+  /** Whether to prove a block, to try each change source, and to find out if replicas can sync from the node. */
+  readonly isThorough: boolean
   /** The volume to check, except beside a dev node. */
   readonly disk?: DiskPlan | undefined
   readonly file?: ClusterFile | undefined
@@ -55,6 +57,8 @@ export interface Examination {
   /** A failed finding has the code of the error with which a master would exit. */
   readonly findings: readonly (Finding & { readonly code?: string })[]
 }
+
+type Subject = Pick<RulesSubject, 'chain' | 'feed'>
 
 /**
  * Connects to a node and examines it.
@@ -83,26 +87,34 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
     const [client, heavy] = await Promise.all([connect(), connect()])
     await requireMethods(client, clock)
     const hasProvenStore = (): boolean => genesis !== undefined
-    const profile = (await ProfileTracker.open(client, { heavy, hasProvenStore, clock, log: silent })).now()
+    const profiles = await ProfileTracker.open(client, { heavy, hasProvenStore, clock, log: silent })
+    const profile = profiles.now()
     const tracker = profile.isDev ? undefined : new SettingsTracker(client, { clock, log: silent })
     await tracker?.probe()
-    const needsPeer = options.checksPeerPort && genesis === undefined && !profile.isDev
-    const { hasRules = true, ...rules } = await checkRules(client, profile, options)
+    const needsPeer = options.isThorough && genesis === undefined && !profile.isDev
+    const { hasRules = true, subject, ...rules } = await checkRules(client, profile, options)
     const isUsable = rules.status === 'ok' || rules.status === 'limited'
     const isReady = isUsable && !profile.isDev && profile.notReadyReason === undefined
     const isDecisive = genesis === undefined && lacksOnlyExecutionState(profile)
-    const checksSources = isReady && (options.checksPeerPort || isDecisive)
-    const sources = checksSources
-      ? await checkChangeSources(client, { url, profile, heavy, clock })
-      : undefined
+    const checksSources = isReady && (options.isThorough || isDecisive)
+    const proven = new AbortController()
+    const sharedPeer = createReadOnlyPeer(client, { url, clock }, anySignal(proven.signal, scope.signal))
+    const proving = { heavy, profile: profiles, sharedPeer, clock, log: silent }
+    const sources = checksSources ? await probeChangeSources(client, proving) : undefined
     const hasChangeSource = sources !== undefined && sources.proving.length > 0
+    const served = findingsOf(profile, { hasStore: genesis !== undefined, hasChangeSource })
+    const mayProve =
+      options.isThorough && isUsable && !served.some(({ status }) => /failed|waiting/.test(status))
+    const proof = mayProve && subject ? [await checkBlockProof(client, { ...proving, ...subject })] : []
+    proven.abort() // frees the peer slot for `checkPeerPort`
     const genesisHash = isUsable && !profile.isDev ? (await fetchGenesisHeader(client)).hash : undefined
     const findings = [
       rules,
       ...(isUsable && !profile.isDev ? await checkHead(client, clock.wallMs()) : []),
-      ...findingsOf(profile, { hasStore: genesis !== undefined, hasChangeSource }).map((finding) =>
+      ...served.map((finding) =>
         finding.status === 'failed' ? { ...finding, code: 'master/no-state' } : finding,
       ),
+      ...proof,
       ...(isReady ? [await checkOutage(client, profile, { hasRules })] : []),
       ...(sources ? [changeSourcesFinding(sources, profile)] : []),
       ...(tracker ? settingsFindings(tracker.now()) : []),
@@ -129,7 +141,7 @@ async function checkRules(
   client: ExecutionClient,
   { isDev, notReadyReason }: ClientProfile,
   { genesis: file, expected }: ExamineOptions,
-): Promise<Examination['findings'][number] & { readonly hasRules?: boolean }> {
+): Promise<Examination['findings'][number] & { readonly hasRules?: boolean; readonly subject?: Subject }> {
   const topic = 'rules'
   try {
     const chainId = await fetchChainId(client)
@@ -143,18 +155,16 @@ async function checkRules(
     const given = file
       ? ({ source: '--genesis', config: file.config } as const)
       : expected?.config && ({ source: '--chain', config: expected.config } as const)
-    const verdict = await fetchRules(client, { chainId, genesis, isDev, given })
+    const chain = { chainId, genesis, isDev, given }
+    const verdict = await fetchRules(client, chain)
     requireAgreement(verdict)
+    const subject = { chain, feed: { ...verdict, base: verdict.head } }
     const text = `${name}; source: ${verdict.source}; confirmed by: ${verdict.confirmedBy}`
     const { noRules } = verdict.config
     const forks = describeUntrustedForks(verdict.config, verdict.head)
     const [missing] = verdict.missingAtClient
-    const limited = (why: string, remedy?: string): Finding => ({
-      topic,
-      status: 'limited',
-      text: `${text}; ${why}`,
-      remedy,
-    })
+    const limited = (why: string, remedy?: string) =>
+      ({ topic, status: 'limited', text: `${text}; ${why}`, remedy, subject }) as const
     if (noRules !== undefined || verdict.confirmedBy === 'nothing') {
       const { text: why, remedy } = await describeMissingRules(client, verdict)
       return { ...limited(why, remedy), hasRules: false }
@@ -167,7 +177,7 @@ async function checkRules(
       )
     if (verdict.rejected.some(({ source }) => source !== 'node config'))
       return limited(`rejected: ${describeRejections(verdict)}`)
-    return { topic, status: 'ok', text }
+    return { topic, status: 'ok', text, subject }
   } catch (error) {
     if (!(error instanceof Fault)) throw error
     if (isTransientClientError(error)) return { topic, status: 'waiting', text: error.message }

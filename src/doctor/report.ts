@@ -19,10 +19,10 @@ export async function attempt(
 }
 
 /** Waits for work that may hang on the network or on DNS. @throws Fault net/timeout */
-export async function inTime<T>(what: string, work: Promise<T>): Promise<T> {
+export async function inTime<T>(what: string, work: Promise<T>, timeoutMs = CHECK_TIMEOUT_MS): Promise<T> {
   const { promise, reject } = Promise.withResolvers<never>()
-  const message = `no response from ${what} within ${CHECK_TIMEOUT_MS / 1_000} s: check the address, DNS and the firewall`
-  const timer = setTimeout(() => reject(new Fault('net/timeout', message)), CHECK_TIMEOUT_MS)
+  const message = `no response from ${what} within ${timeoutMs / 1_000} s: check the address, DNS and the firewall`
+  const timer = setTimeout(() => reject(new Fault('net/timeout', message)), timeoutMs)
   return Promise.race([work, promise]).finally(() => clearTimeout(timer))
 }
 

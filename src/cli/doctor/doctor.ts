@@ -17,6 +17,7 @@ import type { Finding } from '#master/profile/findings.ts'
 import { defaultFloorBeside, type DiskPlan } from '#doctor/disk-space.ts'
 import { type Examination, examineClient } from '#doctor/examine.ts'
 import { checkNativeModules } from '#doctor/native-modules.ts'
+import { PROOF_TOPIC } from '#doctor/prove-block.ts'
 import { attempt } from '#doctor/report.ts'
 import { renderFindings } from './findings.ts'
 import { checkBlockHistory } from '#doctor/block-history.ts'
@@ -69,11 +70,12 @@ const VERDICTS = [
   },
   { status: 'ok', exitCode: 0, client: 'Drover works with this node.', cluster: 'All checks have passed.' },
 ] as const
+const UNPROVEN = 'Nothing has failed, but only a proven block shows that Drover works with this node.'
 
 const command = defineCommand({
   name: 'doctor',
   description:
-    'Checks the cluster file (default: /etc/drover/drover.yaml), this machine, its node, the feed, the control store and each other process, and says what to correct. With --client, it only probes that node as a master would, and names the flags that help. Exits with 1 if a check fails, and with 75 if the node is not ready yet.',
+    'Checks the cluster file (default: /etc/drover/drover.yaml), this machine, its node, the feed, the control store and each other process, and says what to correct. With --client, it only probes that node and proves a recent block as a master would, and names the flags that help. Exits with 1 if a check fails, and with 75 if the node is not ready yet.',
   examples: [
     'drover doctor',
     'drover doctor --client ipc:/tmp/reth.ipc --chain mainnet',
@@ -151,7 +153,7 @@ async function examine(
     clientUrl: url,
     genesis: values.genesisPath === undefined ? undefined : readGenesisBlock(values.genesisPath),
     expected: readExpectedChain(values),
-    checksPeerPort: true,
+    isThorough: true,
     disk,
     file: cluster?.file,
   })
@@ -165,10 +167,12 @@ function print(
   fields: object,
 ): void {
   const verdict = VERDICTS.find((one) => findings.some(({ status }) => status === one.status)) ?? VERDICTS[4]
+  const isUnproven = findings.some(({ topic, status }) => topic === PROOF_TOPIC && status === 'unknown')
+  const conclusion = isUnproven && verdict.exitCode === 0 ? UNPROVEN : verdict[subject]
   process.stdout.write(
     json
       ? `${JSON.stringify({ status: verdict.status, findings, ...fields }, null, 2)}\n`
-      : `${title}\n\n${renderFindings(findings)}\n\n${verdict[subject]}\n`,
+      : `${title}\n\n${renderFindings(findings)}\n\n${conclusion}\n`,
   )
   process.exitCode = verdict.exitCode
 }

@@ -49,6 +49,7 @@ interface Connection {
   hasWorked: boolean
 }
 
+/** Sends snap requests to the node, and dials it when there is no connection. */
 export class ClientPeer {
   readonly #client: ExecutionClient
   readonly #deps: ClientPeerDeps

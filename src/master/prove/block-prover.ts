@@ -66,6 +66,8 @@ const UNKNOWN_FORMAT = {
   computed: 'nothing',
 }
 
+type Chain = Omit<ChainSource, 'chainId' | 'peer' | 'readReplicaTrie' | 'newFeed' | 'accept' | 'open'>
+
 export interface BlockProverDeps {
   readonly client: ExecutionClient
   readonly executor: ExecutorClient
@@ -108,8 +110,9 @@ interface Suspect {
   readonly execution?: Failure | undefined
 }
 
+/** Proves the blocks of one chain in order, and remembers which provers have worked. */
 export class BlockProver {
-  readonly #chain: ChainSource
+  readonly #chain: Chain
   readonly #deps: BlockProverDeps
   readonly #isDev: boolean
   readonly #wrongJson: ProblemLog
@@ -123,7 +126,7 @@ export class BlockProver {
   #rejected: BlockHash | undefined
   #suspect: Suspect | undefined
 
-  constructor(chain: ChainSource, deps: BlockProverDeps) {
+  constructor(chain: Chain, deps: BlockProverDeps) {
     this.#chain = chain
     this.#deps = deps
     this.#isDev = chain.profile.now().isDev

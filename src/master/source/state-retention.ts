@@ -31,6 +31,7 @@ interface Oldest {
   readonly withProofs: number
 }
 
+/** Tracks which states a node still has, and which blocks it keeps refusing. */
 export class StateRetention {
   readonly #client: ExecutionClient
   readonly #profile: ProfileTracker

@@ -1,4 +1,4 @@
-/** Checks which change sources a node offers, without changing its list of peers. */
+/** A connection to a node's P2P port that leaves its list of trusted peers unchanged. */
 import { randomBytes } from 'node:crypto'
 import { clientHostOf } from '#runtime/client-address.ts'
 import { createPeerDialer } from '#devp2p/rlpx/dialer.ts'
@@ -7,26 +7,25 @@ import type { Clock } from '#io/clock.ts'
 import { silent } from '#io/logger.ts'
 import { CODE } from '#rpc/errors.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import type { ClientProfile } from '#master/profile/profile.ts'
-import { probeChangeSources } from '#master/source/change-sources.ts'
+import { ClientPeer } from '#master/client/client-peer.ts'
 
 const NOT_SENT = { error: { code: CODE.server, message: 'only a master makes this call' } }
 
-/** Works like `probeChangeSources`. */
-export function checkChangeSources(
+/** @param signal closes the connection */
+export function createReadOnlyPeer(
   client: ExecutionClient,
-  {
-    url,
-    profile,
-    ...deps
-  }: { url: string; profile: ClientProfile; heavy: ExecutionClient | undefined; clock: Clock },
-): ReturnType<typeof probeChangeSources> {
+  { url, clock }: { url: string; clock: Clock },
+  signal: AbortSignal,
+): ClientPeer {
   const readOnly: ExecutionClient = {
     ...client,
     request: async (method, params) =>
       method === 'admin_addTrustedPeer' ? NOT_SENT : client.request(method, params),
   }
   const dialer = createPeerDialer(randomBytes(32), () => new KeccakStream())
-  const peer = { dialer, clientHost: clientHostOf(url) }
-  return probeChangeSources(readOnly, { ...deps, peer, profile: { now: () => profile }, log: silent })
+  return new ClientPeer(
+    readOnly,
+    { clock, log: silent, peer: { dialer, clientHost: clientHostOf(url) } },
+    signal,
+  )
 }
