@@ -180,7 +180,7 @@ groups:
           severity: warning
         annotations:
           summary: Following without rules
-          description: The node serves calls, estimates, traces and fees. See drover status or a master's log for the reason, and whether to upgrade drover or set --trust-rules-at.
+          description: The node serves estimates, traces, fees, and the calls that it has not confirmed for replicas. See drover status or a master's log for the reason, and whether to upgrade drover or set --trust-rules-at.
           runbook: docs/operations/runbooks.md#droverfollowingwithoutrules
       - alert: DroverStateSyncNoSource
         expr: drover_replica_condition{code="state-sync/no-source"} == 1
@@ -524,6 +524,15 @@ groups:
           summary: "{{ $labels.instance }}: the node is behind the cluster's head"
           description: Check its consensus client and its peers; --engine and --peer-clients help it catch up.
           runbook: docs/operations/runbooks.md#drovermasterclientbehind
+      - alert: DroverMasterCallDiffers
+        expr: drover_master_condition{code="master/call-differs"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: a replica has served a portable call with another result than the node: similar calls now go to the node"
+          description: Drover status and the log name the call; please report it. To send all calls to the node, set --portable-calls off.
+          runbook: docs/operations/runbooks.md#drovermastercalldiffers
       - alert: DroverMasterReorgTooDeep
         expr: drover_master_condition{code="master/reorg-too-deep"} == 1
         for: 5m

@@ -11,7 +11,7 @@ export interface CallProfile {
   readonly fork: 'osaka' | 'amsterdam' | 'prague' | 'cancun'
   /** What the node charges beyond that fork's prices. */
   readonly surcharges: readonly number[]
-  /** The mnemonics of the opcodes that differ, and `defaultGas` or `givenGas` if the gas at the start of a call does. */
+  /** The opcodes and precompiles that differ, as in `CLZ` and `0x5`, and `defaultGas` or `givenGas` if the gas at a call's start does. */
   readonly unconfirmed: readonly string[]
   /** The values of the opcodes that read the environment. `BLOCKHASH` is that of the previous block. */
   readonly environment: Readonly<Record<(typeof ENVIRONMENT)[number], Hex>>

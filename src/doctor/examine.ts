@@ -33,6 +33,7 @@ import { checkHeadAge } from './head-age.ts'
 import { describeLocalProving } from './local-proving.ts'
 import { describeMissingRules } from './missing-rules.ts'
 import { checkPeerPort } from './peer-port.ts'
+import { checkPortableCalls } from './portable-calls.ts'
 import { checkBlockProof } from './prove-block.ts'
 import { createReadOnlyPeer } from './read-only-peer.ts'
 import { requireClient } from './require-client.ts'
@@ -92,7 +93,12 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
     const tracker = profile.isDev ? undefined : new SettingsTracker(client, { clock, log: silent })
     await tracker?.probe()
     const needsPeer = options.isThorough && genesis === undefined && !profile.isDev
-    const { hasRules = true, subject, ...rules } = await checkRules(client, profile, options)
+    const {
+      hasRules = true,
+      hasUntrustedForks,
+      subject,
+      ...rules
+    } = await checkRules(client, profile, options)
     const isUsable = rules.status === 'ok' || rules.status === 'limited'
     const isReady = isUsable && !profile.isDev && profile.notReadyReason === undefined
     const isDecisive = genesis === undefined && lacksOnlyExecutionState(profile)
@@ -115,6 +121,9 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
         finding.status === 'failed' ? { ...finding, code: 'master/no-state' } : finding,
       ),
       ...proof,
+      ...(isReady && options.isThorough
+        ? await checkPortableCalls(client, hasRules && !hasUntrustedForks)
+        : []),
       ...(isReady ? [await checkOutage(client, profile, { hasRules })] : []),
       ...(sources ? [changeSourcesFinding(sources, profile)] : []),
       ...(tracker ? settingsFindings(tracker.now()) : []),
@@ -141,7 +150,13 @@ async function checkRules(
   client: ExecutionClient,
   { isDev, notReadyReason }: ClientProfile,
   { genesis: file, expected }: ExamineOptions,
-): Promise<Examination['findings'][number] & { readonly hasRules?: boolean; readonly subject?: Subject }> {
+): Promise<
+  Examination['findings'][number] & {
+    readonly hasRules?: boolean
+    readonly hasUntrustedForks?: true
+    readonly subject?: Subject
+  }
+> {
   const topic = 'rules'
   try {
     const chainId = await fetchChainId(client)
@@ -169,7 +184,7 @@ async function checkRules(
       const { text: why, remedy } = await describeMissingRules(client, verdict)
       return { ...limited(why, remedy), hasRules: false }
     }
-    if (forks) return limited(forks.text, forks.remedy)
+    if (forks) return { ...limited(forks.text, forks.remedy), hasUntrustedForks: true }
     if (missing)
       return limited(
         `the node does not schedule ${describeFork(missing)}`,

@@ -24,9 +24,13 @@ export function describeUntrustedForks(
   if (reason === undefined)
     return upcoming.length === 0
       ? undefined
-      : { text: ahead, remedy: 'upgrade drover before that fork, or the node will serve all calls' }
+      : {
+          text: ahead,
+          remedy:
+            'upgrade drover before that fork, or the node will serve estimates, traces, fees and some calls',
+        }
   return {
-    text: `${reason}, so the node may have to serve all calls${upcoming.length > 0 ? `; ${ahead}` : ''}`,
+    text: `${reason}, so the node may have to serve estimates, traces, fees and some calls${upcoming.length > 0 ? `; ${ahead}` : ''}`,
     remedy: unknown.some((fork) => lacksRules(fork, json))
       ? LACKING_RULES_REMEDY
       : 'upgrade drover, or start the cluster and run drover compare --untrusted-rules (docs/operations/hard-fork.md)',

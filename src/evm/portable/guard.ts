@@ -16,8 +16,17 @@ import { assemble, OPCODES } from './assemble.ts'
 import { blockProbe, driverFor, PROBED_GAS, type Program, programOf, rowsOf } from './probe.ts'
 import { environmentOf, originOf, type ProgramContext, runProgram } from './profile.ts'
 
-const REFUSALS = ['request', 'opcode', 'halt', 'value', 'size', 'no_code', 'gas'] as const
-export type Refusal = (typeof REFUSALS)[number]
+/** The forward reason for each condition, by the EVM's name for it. */
+const REFUSALS = {
+  opcode: { reason: 'call_opcode' },
+  halt: { reason: 'call_halt' },
+  value: { reason: 'call_value' },
+  size: { reason: 'call_size' },
+  no_code: { reason: 'call_no_code' },
+  gas: { reason: 'call_gas' },
+  request: { reason: 'call_request' },
+} as const
+type Refusal = (typeof REFUSALS)[keyof typeof REFUSALS]
 
 /** The fields that libraries add, and the values with which they may change nothing. A fact confirms that. */
 const NEUTRAL_FIELDS: ReadonlyMap<string, RegExp> = new Map([
@@ -90,27 +99,27 @@ export function* runGuarded(
   const { profile, guarded, gasCap, origin } = block
   const { from = origin, to, input, data } = call
   const fields = neutralFields(json)
-  if (fields === undefined || (data && input && !equalBytes(data, input))) return 'request'
+  if (fields === undefined || (data && input && !equalBytes(data, input))) return REFUSALS.request
   const cap = context.gasMax !== undefined && context.gasMax < gasCap ? context.gasMax : gasCap
   const gas = call.gas !== undefined && call.gas < cap ? call.gas : cap
   const hasExactGas =
     to !== undefined && !profile.unconfirmed.includes(gas < gasCap ? 'givenGas' : 'defaultGas')
   if ((gas < cap && !hasExactGas) || gas < FLOOR_GAS.base + FLOOR_GAS.perByte * BigInt(input?.length ?? 0))
-    return 'gas'
+    return REFUSALS.gas
   // A node may reject a high limit where geth lowers it.
   if (call.gas !== undefined && call.gas > PROBED_GAS)
     fields['gas'] = call.gas > gasCap ? '0xffffffffffffffff' : 'cap'
   const message = messageFrom(call.from ? call : { ...call, from }, guarded, gas)
-  if ('kind' in message || preCheck(message, guarded, context.view) !== undefined) return 'request'
+  if ('kind' in message || preCheck(message, guarded, context.view) !== undefined) return REFUSALS.request
   const outcome = yield* runMessage(callEvm(), message, guarded, context)
   if (outcome.kind === 'missing') return outcome
-  if (outcome.kind === 'rejected') return REFUSALS.find((name) => name === outcome.reason) ?? 'request'
-  if (outcome.kind === 'halted' || outcome.usage === undefined) return 'halt'
+  if (outcome.kind === 'rejected') return REFUSALS[outcome.reason as keyof typeof REFUSALS] ?? REFUSALS.request
+  if (outcome.kind === 'halted' || outcome.usage === undefined) return REFUSALS.halt
   const { creates, readsGas, callees } = outcome.usage
   const hasSender = !equalBytes(from, origin)
-  if (creates && hasSender) return 'value'
+  if (creates && hasSender) return REFUSALS.value
   // On Arbitrum, the price of the input on L1 is taken from the gas.
-  if (!hasExactGas && (readsGas || 4n * outcome.gasSpent > gas)) return 'gas'
+  if (!hasExactGas && (readsGas || 4n * outcome.gasSpent > gas)) return REFUSALS.gas
   const recipient =
     to === undefined
       ? 'to none'

@@ -96,9 +96,10 @@ function compare(fit: Fit & Pick<CallProfile, 'block'>, outputs: readonly string
   const isEqual = items.map((_, i) => textOf(theirs[i], i) === textOf(rows[i], i))
   const unconfirmed = [
     // A failure that uses all its gas looks the same, whatever has caused it.
-    ...items.flatMap(({ name, gas }, i) =>
-      isEqual[i] && Number(rows[i]?.gasUsed) < gas ? [] : (name?.split(' ') ?? []),
-    ),
+    ...items.flatMap(({ name, to, gas }, i) => {
+      if (name === undefined) return isEqual[i] ? [] : `0x${BigInt(to).toString(16)}`
+      return isEqual[i] && Number(rows[i]?.gasUsed) < gas ? [] : name.split(' ')
+    }),
     ...(startGas(output) === startGas(outputs[0]) ? [] : ['defaultGas']),
     ...(startGas(run(programs[2], gasCap)) === startGas(outputs[2]) ? [] : ['givenGas']),
   ]

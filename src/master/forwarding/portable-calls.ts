@@ -290,7 +290,7 @@ export class PortableCalls {
     const { profile: node, forks } = status() ?? {}
     const identityAt = (timestamp: number): string => {
       const active = forks?.().filter((fork) => hasReached({ number: block.number, timestamp }, fork)) ?? []
-      return `${node?.version} ${[...new Set(active.map(({ at }) => at))].sort().join()}`
+      return `${node?.version} ${[...new Set(active.map(({ at }) => at))].sort((a, b) => a - b).join()}`
     }
     const profile = await probeBlock(call, block, { identityAt, last: this.#head })
     if (!isEnabled()) return undefined

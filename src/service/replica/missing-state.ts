@@ -77,7 +77,7 @@ export function startMissingStateFetcher(
   }
 }
 
-/** Creates a client that sends each call through one of the current masters. */
+/** Creates a function that sends each call through one of the current masters. */
 export function connectToMasters(
   replica: Pick<ReplicaOptions, 'id' | 'memoryMaxBytes'>,
   { clock, log, random, scope, secret, transport, peers }: Runtime,

@@ -25,11 +25,15 @@ type Call = Record<string, unknown>
 const HOUR_MS = 3_600_000
 const at = (n: number) => toHex(address(n))
 const word = (n: number) => `0x${hexOf(n)}` as const
-const calling = (to: string, { gas = 'GAS', value = 0, bytes = 0 } = {}) => `32 0 ${bytes} 0 ${value} ${to} ${gas} CALL`
+const calling = (to: string, { gas = 'GAS', value = 0, bytes = 0 } = {}) =>
+  `32 0 ${bytes} 0 ${value} ${to} ${gas} CALL`
 
 /** Tokens return the word after their selector. */
 const [TOKENS, LARGE, PROGRAMS] = [100, 200, 1_000]
-const balanceOf = (holder: number, token = 0): Call => ({ to: at(TOKENS + token), data: `0x70a08231${hexOf(holder)}` })
+const balanceOf = (holder: number, token = 0): Call => ({
+  to: at(TOKENS + token),
+  data: `0x70a08231${hexOf(holder)}`,
+})
 
 /** The code of a contract, the fields of a call to it, and why that is forwarded. Otherwise it is served. */
 const CONDITIONS: readonly (readonly [text: string, fields: Call, reason?: Served])[] = [
@@ -37,7 +41,10 @@ const CONDITIONS: readonly (readonly [text: string, fields: Call, reason?: Serve
   ['1 SLOAD GAS ADD', { from: at(7), gas: '0x30000' }],
   ['5 1 SSTORE 5 2 SSTORE GAS', { gas: '0xffffffffff' }],
   ['GASPRICE BASEFEE ADD', { value: '0x0', gasPrice: '0x0', accessList: [], nonce: null }],
-  ['COINBASE PREVRANDAO XOR', { maxFeePerGas: '0x0', maxPriorityFeePerGas: '0x0', type: '0x2', chainId: '0x1' }],
+  [
+    'COINBASE PREVRANDAO XOR',
+    { maxFeePerGas: '0x0', maxPriorityFeePerGas: '0x0', type: '0x2', chainId: '0x1' },
+  ],
   ['1', { value: '0x1' }, 'call_request'],
   ['1', { gasPrice: '0x1' }, 'call_request'],
   ['1', { chainId: '0x2' }, 'call_request'],
@@ -64,12 +71,22 @@ const CONDITIONS: readonly (readonly [text: string, fields: Call, reason?: Serve
   [`${at(TOKENS)} EXTCODESIZE ${calling(at(TOKENS))} GAS`, {}],
 ]
 
-async function start(t: TestContext, { fork = 'osaka', own = {} }: { fork?: Fork; own?: Partial<EvmEnvironment> } = {}) {
+async function start(
+  t: TestContext,
+  { fork = 'osaka', own = {} }: { fork?: Fork; own?: Partial<EvmEnvironment> } = {},
+) {
   const world = createWorld(
     {
-      ...Object.fromEntries(Array.from({ length: 10 }, (_, i) => [TOKENS + i, { code: returning('4 CALLDATALOAD') }])),
+      ...Object.fromEntries(
+        Array.from({ length: 10 }, (_, i) => [TOKENS + i, { code: returning('4 CALLDATALOAD') }]),
+      ),
       [LARGE]: { code: code('4 CALLDATALOAD 0 RETURN') },
-      ...Object.fromEntries(CONDITIONS.map(([text], i) => [PROGRAMS + i, { code: returning(text), balance: 5n, storage: { 1: 7n } }])),
+      ...Object.fromEntries(
+        CONDITIONS.map(([text], i) => [
+          PROGRAMS + i,
+          { code: returning(text), balance: 5n, storage: { 1: 7n } },
+        ]),
+      ),
     },
     fork,
   )
@@ -108,40 +125,61 @@ async function start(t: TestContext, { fork = 'osaka', own = {} }: { fork?: Fork
     truth: (call: Call) => (execute([call]) as { result?: string }).result,
     /** Repeats a call until its facts have been checked. */
     async settled(call: Call, on = serve): Promise<Served> {
-      for (let tries = 0; tries < 3 && /no_profile|unconfirmed/.test(on(call)); tries++) await clock.advance(500)
+      for (let tries = 0; tries < 3 && /no_profile|unconfirmed/.test(on(call)); tries++)
+        await clock.advance(500)
       return on(call)
     },
     async mine(): Promise<void> {
       const { hash: parentHash, number, timestamp } = chain.header
       world.view.hashes.set(number, parentHash)
-      chain.header = { ...chain.header, parentHash, number: number + 1, timestamp: timestamp + 2, hash: word(number + 1) } as Header
+      chain.header = {
+        ...chain.header,
+        parentHash,
+        number: number + 1,
+        timestamp: timestamp + 2,
+        hash: word(number + 1),
+      } as Header
       for (const master of members.masters) master.probeHead()
       await clock.advance(1_000)
     },
   }
 }
 
-const POLYGON = { ruleSet: RULE_SET.bor, baseFeeRecipient: undefined, storageGas: 'pip88', precompiles: [] } as const
+const POLYGON = {
+  ruleSet: RULE_SET.bor,
+  baseFeeRecipient: undefined,
+  storageGas: 'pip88',
+  precompiles: [],
+} as const
 const NODES = {
   Osaka: {},
   Cancun: { fork: 'cancun' },
   Amsterdam: { fork: 'amsterdam' },
-  'other prices and another environment': { own: { chain: POLYGON, surcharges: [900, 0, 0, -5_000, 70], beneficiary: address(9), number: 77 } },
+  'other prices and another environment': {
+    own: { chain: POLYGON, surcharges: [900, 0, 0, -5_000, 70], beneficiary: address(9), number: 77 },
+  },
 } as const
 
-for (const [build, native] of [['WebAssembly', undefined], ['native', addon]] as const)
+for (const [build, native] of [
+  ['WebAssembly', undefined],
+  ['native', addon],
+] as const)
   for (const [name, node] of Object.entries(NODES))
-    test(`each condition of the guard forwards its calls, and the others equal a node with ${name} (${build})`, build === 'native' ? NEEDS_ADDON : {}, async (t) => {
-      const before = nativeCode()
-      const use = (code: typeof before) => (dropInstances(), installNativeCode(code))
-      use(native)
-      t.after(() => use(before))
-      const { settled, truth } = await start(t, node)
-      for (const [i, [text, fields, reason]] of CONDITIONS.entries()) {
-        const call = { to: at(PROGRAMS + i), ...fields }
-        assert.equal(await settled(call), reason ?? truth(call), `${text} ${JSON.stringify(fields)}`)
-      }
-    })
+    test(
+      `each condition of the guard forwards its calls, and the others equal a node with ${name} (${build})`,
+      build === 'native' ? NEEDS_ADDON : {},
+      async (t) => {
+        const before = nativeCode()
+        const use = (code: typeof before) => (dropInstances(), installNativeCode(code))
+        use(native)
+        t.after(() => use(before))
+        const { settled, truth } = await start(t, node)
+        for (const [i, [text, fields, reason]] of CONDITIONS.entries()) {
+          const call = { to: at(PROGRAMS + i), ...fields }
+          assert.equal(await settled(call), reason ?? truth(call), `${text} ${JSON.stringify(fields)}`)
+        }
+      },
+    )
 
 test('a first use is forwarded, and a thread that starts later has its facts', async (t) => {
   const { serve, clock, replicas } = await start(t)
@@ -199,7 +237,10 @@ for (const [name, theirs] of Object.entries(UNSEEN))
     await clock.advance(1_000)
     assert.deepEqual([serve(balanceOf(1)), other(balanceOf(1))], ['call_refuted', 'call_refuted'])
     assert.deepEqual([serve(balanceOf(1, 1)), other(balanceOf(1, 1))], [word(1), word(1)])
-    assert.match(JSON.stringify([...conditions]), new RegExp(`master/call-differs.*${at(TOKENS)}.*${hexOf(FROZEN)}`))
+    assert.match(
+      JSON.stringify([...conditions]),
+      new RegExp(`master/call-differs.*${at(TOKENS)}.*${hexOf(FROZEN)}`),
+    )
     assert.ok(masters.some((master) => master.summary().difference?.includes(at(TOKENS))))
     clock.pause(HOUR_MS)
     await clock.advance(2_000)
@@ -226,18 +267,26 @@ test('several unrelated differences suspend portable calls until the fingerprint
 const lengthOf = (outcome: RpcOutcome): number => ('result' in outcome ? String(outcome.result).length : 0)
 const refusal = (message: string): RpcOutcome => ({ error: { code: -32000, message } })
 /** What a node may do to the large call, and to no small one, without a difference in execution. */
-const HARMLESS: Record<string, (call: Call, outcome: RpcOutcome, sleep: () => Promise<void>) => Promise<RpcOutcome> | RpcOutcome> = {
+const HARMLESS: Record<
+  string,
+  (call: Call, outcome: RpcOutcome, sleep: () => Promise<void>) => Promise<RpcOutcome> | RpcOutcome
+> = {
   'a limit on results': (_, outcome) => (lengthOf(outcome) > 50_000 ? refusal('zu lang') : outcome),
   'a limit on inputs': ({ data }, outcome) => (String(data).length > 50_000 ? refusal('nope') : outcome),
-  'a timeout in unknown words': ({ to }, outcome, sleep) => (to === at(LARGE) ? sleep().then(() => refusal('enough')) : outcome),
+  'a timeout in unknown words': ({ to }, outcome, sleep) =>
+    to === at(LARGE) ? sleep().then(() => refusal('enough')) : outcome,
   'a rate limit': ({ to }, outcome) => (to === at(LARGE) ? refusal('too many requests') : outcome),
-  'pruned state': ({ to }, outcome) => (to === at(LARGE) ? refusal('historical state is not available') : outcome),
+  'pruned state': ({ to }, outcome) =>
+    to === at(LARGE) ? refusal('historical state is not available') : outcome,
 }
 
 for (const [name, change] of Object.entries(HARMLESS))
   test(`${name} refutes nothing`, async (t) => {
     const { serve, other, settled, chain, clock, conditions } = await start(t)
-    const call = (bytes: number) => ({ to: at(LARGE), data: `0x70a08231${hexOf(bytes)}${'00'.repeat(bytes)}` })
+    const call = (bytes: number) => ({
+      to: at(LARGE),
+      data: `0x70a08231${hexOf(bytes)}${'00'.repeat(bytes)}`,
+    })
     await settled(call(1))
     const before = chain.change
     chain.change = (one, outcome) => change(one, outcome, () => clock.sleep(2_000))
@@ -259,11 +308,14 @@ test('a callee that differs is refuted, but not the contract through which a cal
       : outcome
   assert.equal(await settled({ to: at(PROGRAMS + index) }), 'call_refuted')
   const reports = await Promise.all(masters.map((master) => master.report({})))
-  assert.deepEqual(reports.flatMap(({ refuted }) => refuted), [at(TOKENS)])
+  assert.deepEqual(
+    reports.flatMap(({ refuted }) => refuted),
+    [at(TOKENS)],
+  )
 })
 
 test('callers that name a new address in every call get a fixed budget, and starve neither probes, samples nor others', async (t) => {
-  const { serve, settled, chain, clock, mine, masters } = await start(t)
+  const { serve, settled, chain, mine, masters } = await start(t)
   await settled(balanceOf(1))
   const [seconds, before] = [20, [...chain.calls]]
   for (let second = 0, sender = 5_000; second < seconds; second++) {
@@ -275,12 +327,16 @@ test('callers that name a new address in every call get a fixed budget, and star
   assert.equal(serve(balanceOf(1, 1)), word(1))
   assert.ok(masters[0].summary().samples + masters[1].summary().samples >= seconds - 1)
   // Each second has three calls of a probe, a sample, and 20 confirmations. The burst is that of two seconds.
-  for (const [i, calls] of chain.calls.entries()) assert.ok(calls - Number(before[i]) <= 24 * seconds + 41, `${calls} calls`)
+  for (const [i, calls] of chain.calls.entries())
+    assert.ok(calls - Number(before[i]) <= 24 * seconds + 41, `${calls} calls`)
 })
 
 test('a busy node gets no call, nor does any while the setting is off, which also ends local calls', async (t) => {
   const { serve, settled, chain, clock, mine, node } = await start(t)
-  for (const [change, reason] of [[{ isBusy: true }, 'call_no_profile'], [{ isEnabled: false }, 'no_rules']] as const) {
+  for (const [change, reason] of [
+    [{ isBusy: true }, 'call_no_profile'],
+    [{ isEnabled: false }, 'no_rules'],
+  ] as const) {
     assert.equal(await settled(balanceOf(1)), word(1))
     await clock.advance(0)
     Object.assign(node, change)
@@ -295,7 +351,10 @@ test('a busy node gets no call, nor does any while the setting is off, which als
 })
 
 test('a node that refuses the probe, or ignores its overrides, gets all calls, and the status says why', async (t) => {
-  for (const [outcome, problem] of [[refusal('too many arguments'), /refused the probe: too many/], [{ result: '0x' }, /ignores state overrides/]] as const) {
+  for (const [outcome, problem] of [
+    [refusal('too many arguments'), /refused the probe: too many/],
+    [{ result: '0x' }, /ignores state overrides/],
+  ] as const) {
     const { settled, chain, masters } = await start(t)
     chain.change = () => outcome
     assert.equal(await settled(balanceOf(1)), 'call_no_profile')

@@ -36,7 +36,12 @@ export function startMembers(chain: Chain, clock: Clock) {
   const scope = openScope('members')
   const prng = createPrng('samples')
   /** What a test may change. */
-  const node = { version: 'node/1', forks: [] as { key: string; at: number }[], isEnabled: true, isBusy: false }
+  const node = {
+    version: 'node/1',
+    forks: [] as { key: string; at: number }[],
+    isEnabled: true,
+    isBusy: false,
+  }
   const conditions = new Map<string, Fields | undefined>()
   const masters = [0, 1].map((index) => {
     const status = {
@@ -70,7 +75,9 @@ export function startMembers(chain: Chain, clock: Clock) {
       masters: () => ['0', '1'],
       connect: (address) => async (method, params) => {
         const [master, request] = [masters[Number(address)] as PortableCalls, overLink(params[0]) as never]
-        return overLink(await (method === PORTABLE_METHODS.check ? master.check(request) : master.report(request)))
+        return overLink(
+          await (method === PORTABLE_METHODS.check ? master.check(request) : master.report(request)),
+        )
       },
       clock,
       scope,
@@ -82,7 +89,13 @@ export function startMembers(chain: Chain, clock: Clock) {
       confirmer.addThread(main)
       const snapshot = { pageCache: { endIfMissed() {} } }
       return (json: object, { client = 1, header = chain.header } = {}): Served => {
-        const context = { evidence, client, snapshot, settings: DEFAULT_SETTINGS, pace() {} } as unknown as RpcContext
+        const context = {
+          evidence,
+          client,
+          snapshot,
+          settings: DEFAULT_SETTINGS,
+          pace() {},
+        } as unknown as RpcContext
         const request = { json, call: callObject(json, 0), hasOverrides: false }
         try {
           const { outcome } = complete(portableCall(request, { view: chain.view, header }, context))

@@ -31,14 +31,30 @@ const prng = createPrng(seed)
 const between = (low: number, high: number): number => low + Math.floor(prng.unit() * (high - low))
 const at = (number: number): Hex => `0x${hexOf(number, 20)}`
 const returning = (text: string): Hex => assemble(`${text} 0 MSTORE 32 0 RETURN`)
-const calling = (to: Hex, { value = '0', bytes = 0 } = {}) => `32 0 ${bytes} 0 ${value} ${to} 900000 CALL 0 MLOAD ADD`
+const calling = (to: Hex, { value = '0', bytes = 0 } = {}) =>
+  `32 0 ${bytes} 0 ${value} ${to} 900000 CALL 0 MLOAD ADD`
 
-const [TOKEN, MARKED, DISGUISED, BLOCKED, SENDER] = [0x7001, 0x7002, 0x7003, 0x7004, 0x7005].map(at) as [Hex, Hex, Hex, Hex, Hex]
+const [TOKEN, MARKED, DISGUISED, BLOCKED, SENDER] = [0x7001, 0x7002, 0x7003, 0x7004, 0x7005].map(at) as [
+  Hex,
+  Hex,
+  Hex,
+  Hex,
+  Hex,
+]
 const [NATIVE, WARM] = [at(between(0x64, 0x80)), at(between(0x80, 0xff))]
-const [OPCODE, ITS_EFFECT] = prng.pick([['SAR', 'SHR'], ['SDIV', 'DIV'], ['SMOD', 'MOD'], ['SLT', 'LT']]) as [string, string]
+const [OPCODE, ITS_EFFECT] = prng.pick([
+  ['SAR', 'SHR'],
+  ['SDIV', 'DIV'],
+  ['SMOD', 'MOD'],
+  ['SLT', 'LT'],
+]) as [string, string]
 const FEES = prng.pick([{ value: '0x0' }, { gasPrice: '0x0' }, { maxFeePerGas: '0x0' }])
 const MINUS_7 = `0x${'ff'.repeat(31)}f9`
-const ENVIRONMENT = { feeRecipient: at(between(1e6, 1e9)), prevRandao: `0x${hexOf(between(1, 1e9))}`, gasLimit: toHex(between(1e8, 1e9)) }
+const ENVIRONMENT = {
+  feeRecipient: at(between(1e6, 1e9)),
+  prevRandao: `0x${hexOf(between(1, 1e9))}`,
+  gasLimit: toHex(between(1e8, 1e9)),
+}
 
 /**
  * Each contract runs its code only if its argument is 1, so a call with 0 confirms its facts first. `override` is how the
@@ -49,8 +65,16 @@ const CASES: readonly { text: string; fields?: Call; override?: Overrides[string
   { text: calling(MARKED), reason: 'halt' },
   { text: calling(TOKEN, { value: '1' }), override: { balance: '0x0' }, reason: 'value' },
   { text: '0 0 0 CREATE', fields: { from: SENDER }, override: { nonce: '0x9' }, reason: 'value' },
-  { text: `2 ${MINUS_7} SWAP1 ${OPCODE} 2 ${MINUS_7} ${OPCODE} XOR`, override: { code: returning('77') }, reason: 'opcode' },
-  { text: calling(at(5), { bytes: between(4_097, 9_000) }), override: { code: returning('0') }, reason: 'size' },
+  {
+    text: `2 ${MINUS_7} SWAP1 ${OPCODE} 2 ${MINUS_7} ${OPCODE} XOR`,
+    override: { code: returning('77') },
+    reason: 'opcode',
+  },
+  {
+    text: calling(at(5), { bytes: between(4_097, 9_000) }),
+    override: { code: returning('0') },
+    reason: 'size',
+  },
   { text: calling(NATIVE), reason: 'no_code' },
   { text: calling(DISGUISED), reason: 'refuted' },
   { text: calling(at(2), { bytes: between(1, 99) }), reason: 'refuted' },
@@ -61,7 +85,9 @@ const contractOf = (index: number): Hex => at(0x8000 + index)
 const callTo = (to: Hex, argument: number): Call => ({ to, data: `0x70a08231${hexOf(argument)}` })
 const [METER, CONTEXT] = [contractOf(100), contractOf(101)]
 const CODES: Record<Hex, Hex> = {
-  ...Object.fromEntries(CASES.map(({ text }, i) => [contractOf(i), returning(`4 CALLDATALOAD @run JUMPI STOP :run ${text}`)])),
+  ...Object.fromEntries(
+    CASES.map(({ text }, i) => [contractOf(i), returning(`4 CALLDATALOAD @run JUMPI STOP :run ${text}`)]),
+  ),
   [TOKEN]: returning('4 CALLDATALOAD'),
   [MARKED]: '0xfe',
   [DISGUISED]: returning('1'),
@@ -83,10 +109,14 @@ function withOtherOpcode(code: string): string {
 /** What the proxy does besides that. */
 const chain = { gasPerInputByte: 0, frozenHolder: -1, withholdsProbes: false, calls: 0 }
 
-async function playCall(geth: string, [call, block, given = {}]: [Call, unknown, Overrides?]): Promise<JsonRpcResponse> {
+async function playCall(
+  geth: string,
+  [call, block, given = {}]: [Call, unknown, Overrides?],
+): Promise<JsonRpcResponse> {
   chain.calls++
   if (chain.withholdsProbes && Object.keys(given).length > 0) await new Promise(() => {})
-  if (call['from'] === BLOCKED) return { error: { code: -32000, message: 'this address is not allowed' } } as JsonRpcResponse
+  if (call['from'] === BLOCKED)
+    return { error: { code: -32000, message: 'this address is not allowed' } } as JsonRpcResponse
   const data = String(call['data'] ?? call['input'] ?? '0x')
   const isTriggered = data.startsWith(String(callTo(TOKEN, 1)['data']))
   const own = isTriggered ? CASES.find((_, i) => contractOf(i) === call['to'])?.override : undefined
@@ -99,8 +129,12 @@ async function playCall(geth: string, [call, block, given = {}]: [Call, unknown,
     ...(data === callTo(TOKEN, chain.frozenHolder)['data'] && { [TOKEN]: { code: returning('0') } }),
   }
   for (const [address, account] of Object.entries(given))
-    overrides[address] = { ...account, ...(typeof account['code'] === 'string' && { code: withOtherOpcode(account['code']) }) }
-  const charged = (Object.keys(FEES).some((name) => name in call) ? 100 : 0) + (chain.gasPerInputByte * data.length) / 2
+    overrides[address] = {
+      ...account,
+      ...(typeof account['code'] === 'string' && { code: withOtherOpcode(account['code']) }),
+    }
+  const charged =
+    (Object.keys(FEES).some((name) => name in call) ? 100 : 0) + (chain.gasPerInputByte * data.length) / 2
   // The access list makes the account warm, and its price is given back.
   const gas = toHex(Math.min(Number(call['gas'] ?? GAS_CAP), GAS_CAP) + 2_400 - charged)
   const accessList = [{ address: WARM, storageKeys: [] }]
@@ -112,7 +146,9 @@ test(`no wrong result is served beside another chain, and an unseen difference e
   timeout: scaled(300_000),
 }, async () => {
   await using stack = new AsyncDisposableStack()
-  const alloc = Object.fromEntries(Object.entries(CODES).map(([address, code]) => [address, { balance: '0x9', code }]))
+  const alloc = Object.fromEntries(
+    Object.entries(CODES).map(([address, code]) => [address, { balance: '0x9', code }]),
+  )
   const net = stack.adopt(await Devnet.start({ alloc }), (one) => one.stop())
   const [geth = assert.fail()] = net.nodes
   const proxy = await startRpcServer('http', async (call) => {
@@ -134,12 +170,23 @@ test(`no wrong result is served beside another chain, and an unseen difference e
   const mine = async (): Promise<void> => {
     await net.produce({})
     const head = await geth.rpc('eth_blockNumber')
-    await waitFor('the block', WAIT_MS, async () => (await result(url, 'eth_blockNumber')) === head || undefined)
+    await waitFor(
+      'the block',
+      WAIT_MS,
+      async () => (await result(url, 'eth_blockNumber')) === head || undefined,
+    )
   }
   /** Sends calls as one batch, and returns whether all of them stayed local, and whether all results are the chain's. */
   const send = async (...calls: Call[]) => {
-    const body = calls.map((call, id) => ({ jsonrpc: '2.0', id, method: 'eth_call', params: [call, 'latest'] }))
-    const response = await postRaw(url, JSON.stringify(calls.length > 1 ? body : body[0]), { headers: { 'x-drover-explain': '1' } })
+    const body = calls.map((call, id) => ({
+      jsonrpc: '2.0',
+      id,
+      method: 'eth_call',
+      params: [call, 'latest'],
+    }))
+    const response = await postRaw(url, JSON.stringify(calls.length > 1 ? body : body[0]), {
+      headers: { 'x-drover-explain': '1' },
+    })
     const isLocal = !('x-drover-forwarded' in response.headers)
     if (isLocal) assert.match(String(response.headers['x-drover-explain']), /portable call/)
     const counted = chain.calls
@@ -162,7 +209,11 @@ test(`no wrong result is served beside another chain, and an unseen difference e
   }
   const forwardedFor = async (reason: string): Promise<number> => {
     const metrics = await (await fetch(`${url}/metrics`)).text()
-    return Number(new RegExp(`forwarded_calls_total\\{method="eth_call",reason="${reason}"\\} (\\d+)`).exec(metrics)?.[1] ?? 0)
+    return Number(
+      new RegExp(`forwarded_calls_total\\{method="eth_call",reason="${reason}"\\} (\\d+)`).exec(
+        metrics,
+      )?.[1] ?? 0,
+    )
   }
   /** Repeats a call until it is forwarded for this reason. It must never stay local. */
   const untilForwarded = async (call: Call, reason: string): Promise<void> => {
@@ -176,12 +227,19 @@ test(`no wrong result is served beside another chain, and an unseen difference e
   }
 
   await mine()
-  await untilLocal(callTo(TOKEN, 5), callTo(METER, 0), callTo(CONTEXT, 0), { ...callTo(METER, 0), gas: '0x30000' })
+  await untilLocal(callTo(TOKEN, 5), callTo(METER, 0), callTo(CONTEXT, 0), {
+    ...callTo(METER, 0),
+    gas: '0x30000',
+  })
   await untilLocal(...CASES.map((_, i) => callTo(contractOf(i), 0)), { ...callTo(TOKEN, 5), from: SENDER })
   for (const [i, { fields, reason }] of CASES.entries()) {
     const call = { ...callTo(contractOf(i), 1), ...fields }
     const plain = await rpcCall(geth.http, 'eth_call', [{ ...call, gas: toHex(GAS_CAP) }, 'latest'])
-    assert.notEqual(plain.result, (await playCall(geth.http, [call, 'latest'])).result, `case ${i} does not differ`)
+    assert.notEqual(
+      plain.result,
+      (await playCall(geth.http, [call, 'latest'])).result,
+      `case ${i} does not differ`,
+    )
     await untilForwarded(call, `call_${reason}`)
   }
 
@@ -194,7 +252,10 @@ test(`no wrong result is served beside another chain, and an unseen difference e
   const [startMs, callsBefore] = [performance.now(), chain.calls]
   for (let i = 0; i < 300; i++) await send({ ...callTo(TOKEN, 5), from: at(0x10000 + i) })
   const budget = 20 * (2 + (performance.now() - startMs) / 1_000)
-  assert.ok(chain.calls - callsBefore <= 300 + budget + 10, `${chain.calls - callsBefore} calls, with a budget of ${budget}`)
+  assert.ok(
+    chain.calls - callsBefore <= 300 + budget + 10,
+    `${chain.calls - callsBefore} calls, with a budget of ${budget}`,
+  )
 
   chain.withholdsProbes = true
   for (let i = 0; i < 6; i++) await mine()
@@ -209,7 +270,9 @@ test(`no wrong result is served beside another chain, and an unseen difference e
   assert.ok(wrong > 0 || (await status()).portable?.difference, 'the difference was visible to the guard')
   const { difference = '' } = await waitFor('the condition', WAIT_MS, async () => {
     const { masters, portable } = await status()
-    return masters[0]?.conditions.includes('master/call-differs') && portable?.difference ? portable : undefined
+    return masters[0]?.conditions.includes('master/call-differs') && portable?.difference
+      ? portable
+      : undefined
   })
   assert.ok(difference.includes(String(frozen['data'])), difference)
   await waitFor('both replicas to forward the call', WAIT_MS, async () => {
@@ -219,7 +282,10 @@ test(`no wrong result is served beside another chain, and an unseen difference e
   await untilLocal(callTo(CONTEXT, 0))
   const file = join(cluster.dir, 'drover.yaml')
   const { output } = await DroverProcess.run('status', '--gateway', url)
-  assert.match(output, /calls +[\d.]+ % of [\d,]+ calls stayed off the node.* Samples checked at the node: \d+\. Last difference: eth_call/)
+  assert.match(
+    output,
+    /calls +[\d.]+ % of [\d,]+ calls stayed off the node.* Samples checked at the node: \d+\. Last difference: eth_call/,
+  )
 
   const setPortableCalls = (portableCalls: string): void => {
     const settings = parse(readFileSync(file, 'utf8'))
@@ -227,7 +293,14 @@ test(`no wrong result is served beside another chain, and an unseen difference e
   }
   setPortableCalls('off')
   await waitFor('the setting', WAIT_MS, async () => (await status()).portable?.state === 'off' || undefined)
-  await waitFor('the replicas', WAIT_MS, async () => (await send(callTo(CONTEXT, prng.unit() * 1e9 >>> 0)), (await forwardedFor('no_rules')) > 10 || undefined))
+  await waitFor(
+    'the replicas',
+    WAIT_MS,
+    async () => (
+      await send(callTo(CONTEXT, (prng.unit() * 1e9) >>> 0)),
+      (await forwardedFor('no_rules')) > 10 || undefined
+    ),
+  )
   const before = chain.calls
   for (let i = 0; i < 3; i++) await mine()
   assert.equal(chain.calls, before, 'the node was probed')

@@ -26,23 +26,23 @@ export function* portableCall(
   context: RpcContext,
 ): Steps<PortableResult> {
   const { evidence, settings, snapshot, isSliceOver, client } = context
-  const forward = (reason: ForwardReason): ForwardRequired => {
+  const withReason = (reason: ForwardReason): ForwardRequired => {
     const message =
       noRulesMessage(header.number) + (reason === 'no_rules' ? '' : ` (${FORWARD_REASONS[reason]})`)
     return new ForwardRequired({ reason, error: { code: CODE.server, message } })
   }
-  if (evidence === undefined || evidence.isOff) throw forward('no_rules')
-  if (request.hasOverrides) throw forward('call_request')
+  if (evidence === undefined || evidence.isOff) throw withReason('no_rules')
+  if (request.hasOverrides) throw withReason('call_request')
   const block = evidence.blockAt(header)
-  if (block === undefined) throw forward('call_no_profile')
+  if (block === undefined) throw withReason('call_no_profile')
   const gasMax = settings.isGasCapLowered ? context.gasMax : undefined
   const limits = { view, gasMax, pace: evmPace(context), isSliceOver }
   const run = yield* runGuarded(request, block, limits)
   snapshot.pageCache.endIfMissed() // a run on guessed values is no evidence
-  if (typeof run === 'string') throw forward(`call_${run}`)
+  if ('reason' in run) throw withReason(run.reason)
   if (run.kind === 'missing') throw missingState(context)
   const unknown = evidence.unknown(block.profile, factsOf(run))
-  if (unknown.some((fact) => evidence.isRefuted(fact))) throw forward('call_refuted')
+  if (unknown.some((fact) => evidence.isRefuted(fact))) throw withReason('call_refuted')
   if (unknown.length > 0) {
     // One caller's calls that confirm nothing must not delay the same facts for others.
     if (
@@ -54,7 +54,7 @@ export function* portableCall(
       snapshot.pageCache.endIfMissed()
       evidence.check(block, checks, client)
     }
-    throw forward('call_unconfirmed')
+    throw withReason('call_unconfirmed')
   }
   if (evidence.takesSample()) evidence.check(block, [sampleOf(run, block)], client)
   const { kind, output } = run.outcome

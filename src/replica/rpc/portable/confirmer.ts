@@ -33,6 +33,12 @@ const IN_FLIGHT_MAX = { confirmations: 2, samples: 4 }
 /** While a master is `busy`, a confirmation is retried so often. A sample is not. */
 const RETRY = { delayMs: 100, timesMax: 50 }
 
+interface Fact {
+  readonly fingerprint: string
+  readonly key: string
+  readonly untilMs: number
+}
+
 interface Master {
   readonly request: ExecutionClientRpc
   /** The hashes of the blocks that are being requested, and an empty text for a plain report. */
@@ -45,7 +51,7 @@ interface Master {
 
 export interface ConfirmerDeps {
   readonly masters: () => readonly string[]
-  /** Creates a client for one master. */
+  /** Returns a function that sends requests to one master. */
   readonly connect: (address: string) => ExecutionClientRpc
   readonly clock: Clock
   readonly scope: Scope
@@ -53,6 +59,7 @@ export interface ConfirmerDeps {
 
 type Thread = Mailbox<EvidenceUpdate, EvidenceRequest>
 
+/** The owner of a replica's facts and profiles. It serves the requests of all RPC and compute threads. */
 export class Confirmer {
   readonly #deps: ConfirmerDeps
   readonly #threads = new Set<Thread>()
@@ -60,7 +67,7 @@ export class Confirmer {
   readonly #profiles = new LRUCache<string, SourcedProfile>({ max: PROFILES_MAX })
   readonly #facts = new LRUCache<
     string,
-    { readonly fingerprint: string; readonly key: string; readonly untilMs: number }
+    Fact
   >({
     max: FACTS_MAX,
     dispose: (_fact, name, reason) => reason !== 'set' && this.#dropped.push(name),
@@ -72,7 +79,7 @@ export class Confirmer {
   #dropped: string[] = []
   #refuted: ReadonlySet<string> = new Set()
   #fingerprints: readonly string[] | undefined = []
-  #isStarted = false
+  #readUntilMs: number | undefined
 
   constructor(deps: ConfirmerDeps) {
     this.#deps = deps
@@ -86,24 +93,28 @@ export class Confirmer {
       [...this.#refuted],
     ]
     thread.post({ fingerprints: this.#fingerprints, profiles, confirmed, refuted })
-    thread.onMessage(
-      (request) => void (request.kind === 'checks' ? this.#enqueue(request) : this.#want(request.block)),
-    )
+    thread.onMessage((request) => {
+      this.#keepReading()
+      if (request.kind === 'checks') void this.#enqueue(request)
+      else this.#readReports(request.block)
+    })
     this.#threads.add(thread)
     return () => this.#threads.delete(thread)
   }
 
-  #want(block: BlockRef): void {
+  /** Reads reports until the threads have long been silent. While portable calls are off, only a report can end that. */
+  #keepReading(): void {
     const { scope, clock } = this.#deps
-    this.#readReports(block)
-    if (this.#isStarted || scope.signal.aborted) return
-    this.#isStarted = true
+    const isReading = this.#readUntilMs !== undefined
+    this.#readUntilMs = clock.nowMs() + FACT_MS
+    if (isReading || scope.signal.aborted) return
     scope.spawn('read reports on portable calls', async (signal) => {
-      for (;;) {
+      while (clock.nowMs() < Number(this.#readUntilMs) || this.#facts.size > 0 || this.#fingerprints === undefined) {
         await clock.sleep(REPORT_INTERVAL_MS, signal)
         this.#readReports()
         if (this.#dropFacts(({ untilMs }) => untilMs < clock.nowMs())) this.#send({})
       }
+      this.#readUntilMs = undefined
     })
   }
 
@@ -199,16 +210,12 @@ export class Confirmer {
     return (result ?? []) as readonly string[] | 'busy'
   }
 
-  #isValid({ fingerprint, key }: { readonly fingerprint: string; readonly key: string }): boolean {
+  #isValid({ fingerprint, key }: Fact): boolean {
     return this.#fingerprints?.includes(fingerprint) === true && !this.#refuted.has(key)
   }
 
   #dropFacts(
-    isDropped: (fact: {
-      readonly fingerprint: string
-      readonly key: string
-      readonly untilMs: number
-    }) => boolean,
+    isDropped: (fact: Fact) => boolean,
   ): boolean {
     for (const [name, fact] of this.#facts) if (isDropped(fact)) this.#facts.delete(name)
     return this.#dropped.length > 0

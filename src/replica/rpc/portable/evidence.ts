@@ -44,6 +44,7 @@ export type EvidenceRequest =
       readonly caller: CallerKey
     }
 
+/** One thread's copy of the profiles and facts, and its way to request more of them. */
 export class Evidence {
   readonly #mailbox: Mailbox<EvidenceRequest, EvidenceUpdate>
   readonly #deps: { readonly clock: Clock; readonly random: Random }
@@ -68,8 +69,8 @@ export class Evidence {
     mailbox.onMessage(({ fingerprints, profiles = [], confirmed = [], dropped = [], refuted }) => {
       this.#fingerprints = fingerprints
       for (const profile of profiles) this.#profiles.set(profile.block.hash, { profile })
-      for (const fact of confirmed) this.#facts.add(fact)
       for (const fact of dropped) this.#facts.delete(fact)
+      for (const fact of confirmed) this.#facts.add(fact)
       if (refuted !== undefined) this.#refuted = new Set(refuted)
       if (this.#profiles.has(this.#awaited?.hash ?? '')) this.#awaited?.done?.resolve()
     })
