@@ -127,7 +127,11 @@ test('judgeOutcomes ignores the wording and the code of an error, but no differe
   const cases: [string, Reply, Reply, string][] = [
     ['equal halts', undefinedOpcode, undefinedOpcode, 'same'],
     ['a name for an undefined opcode', halt('invalid opcode: DUPN'), undefinedOpcode, 'known'],
-    ['another code', error(-32015, 'VM execution error'), undefinedOpcode, 'known'],
+    ['another code', error(-32015, 'Bad instruction e6'), undefinedOpcode, 'known'],
+    ["revm's halt reason", error(-32003, 'EVM error: OpcodeNotFound'), undefinedOpcode, 'known'],
+    ['an opcode of the node', halt('self-delegate without delegation'), undefinedOpcode, 'different'],
+    ['an opcode of the replica', undefinedOpcode, halt('write protection'), 'different'],
+    ['an invalid operand', halt('invalid opcode: DUPN (operand: 0x5b)'), undefinedOpcode, 'different'],
     ['another cause of a halt', halt('out of gas'), halt('stack underflow (0 <=> 1)'), 'known'],
     ['a rejection', error(-32003, 'not enough funds'), halt('insufficient funds for transfer'), 'known'],
     ['revert data in the message', revert('0x1234', '0x1234'), revert('', '0x1234'), 'known'],
@@ -145,7 +149,7 @@ test('judgeOutcomes ignores the wording and the code of an error, but no differe
     ['another result', { result: '0x01' }, { result: '0x02' }, 'different'],
     ['a block that the node lacks', halt('header not found'), undefinedOpcode, 'different'],
     ['a block that the replica lacks', undefinedOpcode, halt('header not found'), 'different'],
-    ['a bug of the replica', undefinedOpcode, error(-32603, 'internal error'), 'different'],
+    ['a bug of the replica', halt('out of gas'), error(-32603, 'internal error'), 'different'],
     ['an overloaded replica', undefinedOpcode, error(-32005, 'too many requests'), 'refused'],
     ['an overloaded node', error(-32005, 'too many requests'), undefinedOpcode, 'skipped'],
   ]

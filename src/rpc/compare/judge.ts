@@ -33,6 +33,8 @@ const PRUNED: readonly ErrorKind[] = ['prunedState', 'prunedHistory']
 const REFUSALS: readonly ErrorKind[] = [...TRANSIENT, ...PRUNED, 'unsupported', 'tooLarge']
 /** A node takes a built-in tracer that it lacks for JavaScript. */
 const UNKNOWN_TRACER = /Tracer is not (defined|enabled)|unsupported tracer/
+/** geth also says `invalid opcode` if an opcode exists, but its immediate operand is invalid (EIP-8024). */
+const UNDEFINED_OPCODE = /(invalid|undefined|unknown|bad)[ _](opcode|operation|instruction)(?!.*operand)/i
 
 /** Returns the verdict on a node's and a gateway's replies to one call at the same block. */
 export function judge(call: Call, client: Reply, gateway: Reply): Verdict {
@@ -83,8 +85,8 @@ export function judgeResults(call: Call, client: Reply, gateway: Reply): Verdict
 }
 
 /**
- * Judges like {@link judge}, but only by what the rules of an EVM decide: the result, the revert data, or that the call
- * has failed in another way. Nodes word their errors differently, and notice different causes of one failure first.
+ * Judges like {@link judge}, but only by what the rules of an EVM decide: the result, the revert data, whether an
+ * opcode exists, or that the call has failed otherwise. Each node has its own words and codes for these failures.
  */
 export function judgeOutcomes(call: Call, client: Reply, gateway: Reply): Verdict {
   const verdict = judge(call, client, gateway)
@@ -94,7 +96,8 @@ export function judgeOutcomes(call: Call, client: Reply, gateway: Reply): Verdic
   const hasReverted = theirs.code === CODE.reverted || ours.code === CODE.reverted
   // The translated message of a revert follows from its data, which a node may omit.
   const isSameRevert = theirs.message === ours.message && (theirs.data ?? ours.data) === ours.data
-  const isSame = hasReverted ? isSameRevert : ours.code !== CODE.internal
+  const isSameHalt = UNDEFINED_OPCODE.test(theirs.message) === UNDEFINED_OPCODE.test(ours.message)
+  const isSame = hasReverted ? isSameRevert : isSameHalt && ours.code !== CODE.internal
   return isSame ? { kind: 'known', reason: 'dialect', isEmpty: true } : verdict
 }
 
