@@ -113,7 +113,8 @@ export function* runGuarded(
   if ('kind' in message || preCheck(message, guarded, context.view) !== undefined) return REFUSALS.request
   const outcome = yield* runMessage(callEvm(), message, guarded, context)
   if (outcome.kind === 'missing') return outcome
-  if (outcome.kind === 'rejected') return REFUSALS[outcome.reason as keyof typeof REFUSALS] ?? REFUSALS.request
+  if (outcome.kind === 'rejected')
+    return REFUSALS[outcome.reason as keyof typeof REFUSALS] ?? REFUSALS.request
   if (outcome.kind === 'halted' || outcome.usage === undefined) return REFUSALS.halt
   const { creates, readsGas, callees } = outcome.usage
   const hasSender = !equalBytes(from, origin)

@@ -65,10 +65,7 @@ export class Confirmer {
   readonly #threads = new Set<Thread>()
   readonly #masters = new Map<string, Master>()
   readonly #profiles = new LRUCache<string, SourcedProfile>({ max: PROFILES_MAX })
-  readonly #facts = new LRUCache<
-    string,
-    Fact
-  >({
+  readonly #facts = new LRUCache<string, Fact>({
     max: FACTS_MAX,
     dispose: (_fact, name, reason) => reason !== 'set' && this.#dropped.push(name),
   })
@@ -109,7 +106,11 @@ export class Confirmer {
     this.#readUntilMs = clock.nowMs() + FACT_MS
     if (isReading || scope.signal.aborted) return
     scope.spawn('read reports on portable calls', async (signal) => {
-      while (clock.nowMs() < Number(this.#readUntilMs) || this.#facts.size > 0 || this.#fingerprints === undefined) {
+      while (
+        clock.nowMs() < Number(this.#readUntilMs) ||
+        this.#facts.size > 0 ||
+        this.#fingerprints === undefined
+      ) {
         await clock.sleep(REPORT_INTERVAL_MS, signal)
         this.#readReports()
         if (this.#dropFacts(({ untilMs }) => untilMs < clock.nowMs())) this.#send({})
@@ -214,9 +215,7 @@ export class Confirmer {
     return this.#fingerprints?.includes(fingerprint) === true && !this.#refuted.has(key)
   }
 
-  #dropFacts(
-    isDropped: (fact: Fact) => boolean,
-  ): boolean {
+  #dropFacts(isDropped: (fact: Fact) => boolean): boolean {
     for (const [name, fact] of this.#facts) if (isDropped(fact)) this.#facts.delete(name)
     return this.#dropped.length > 0
   }
