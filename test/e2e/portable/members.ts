@@ -4,6 +4,7 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import { PORTABLE_METHODS } from '#chain/call-profile.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { StateView } from '#chain/state-view.ts'
+import type { ChannelMessage } from '#io/channel.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Fields } from '#io/logger.ts'
 import { createRandom } from '#io/node/random/random.ts'
@@ -14,7 +15,7 @@ import { complete } from '#lib/steps.ts'
 import { type NodeCall, PortableCalls, type PortableDeps } from '#master/forwarding/portable-calls.ts'
 import { portableCall } from '#replica/rpc/methods/portable-call.ts'
 import { Confirmer } from '#replica/rpc/portable/confirmer.ts'
-import { Evidence, type EvidenceRequest, type EvidenceUpdate } from '#replica/rpc/portable/evidence.ts'
+import { Evidence } from '#replica/rpc/portable/evidence.ts'
 import { ForwardRequired, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import { callObject } from '#rpc/decode/call-object.ts'
 import type { ForwardReason } from '#rpc/forward-reasons.ts'
@@ -84,7 +85,7 @@ export function startMembers(chain: Chain, clock: Clock) {
     })
     /** Starts a thread, and returns its handler of `eth_call`. */
     const addThread = () => {
-      const [own, main] = mailboxPair<EvidenceRequest, EvidenceUpdate>()
+      const [own, main] = mailboxPair<ChannelMessage>()
       const evidence = new Evidence(own, { clock, random: { ...createRandom(), unit: () => prng.unit() } })
       confirmer.addThread(main)
       const snapshot = { pageCache: { endIfMissed() {} } }

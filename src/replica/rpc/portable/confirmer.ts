@@ -12,11 +12,18 @@ import {
   type ReportCursor,
 } from '#chain/call-profile.ts'
 import type { Clock } from '#io/clock.ts'
-import type { Mailbox } from '#io/mailbox.ts'
+import { Channel, type ChannelMailbox } from '#io/channel.ts'
 import type { Scope } from '#lib/scope.ts'
 import { Semaphore } from '#lib/semaphore.ts'
 import type { ExecutionClientRpc } from '#replica/rpc/state-fetch/state-fetcher.ts'
-import { type EvidenceRequest, type EvidenceUpdate, PROFILES_MAX, type SourcedProfile } from './evidence.ts'
+import {
+  type CheckList,
+  type ConfirmerMethods,
+  type EvidenceMethods,
+  type EvidenceUpdate,
+  PROFILES_MAX,
+  type SourcedProfile,
+} from './evidence.ts'
 
 const REPORT_INTERVAL_MS = 1_000
 /** Requests for reports in flight to one master. */
@@ -57,7 +64,7 @@ export interface ConfirmerDeps {
   readonly scope: Scope
 }
 
-type Thread = Mailbox<EvidenceUpdate, EvidenceRequest>
+type Thread = Channel<ConfirmerMethods, EvidenceMethods>
 
 /** The owner of a replica's facts and profiles. It serves the requests of all RPC and compute threads. */
 export class Confirmer {
@@ -83,17 +90,17 @@ export class Confirmer {
   }
 
   /** Sends all that is known to a new thread, and serves its requests. Returns the function that removes it. */
-  addThread(thread: Thread): () => void {
+  addThread(mailbox: ChannelMailbox): () => void {
+    const thread: Thread = new Channel(mailbox)
     const [profiles, confirmed, refuted] = [
       [...this.#profiles.rvalues()] as SourcedProfile[],
       [...this.#facts.keys()],
       [...this.#refuted],
     ]
-    thread.post({ fingerprints: this.#fingerprints, profiles, confirmed, refuted })
-    thread.onMessage((request) => {
-      this.#keepReading()
-      if (request.kind === 'checks') void this.#enqueue(request)
-      else this.#readReports(request.block)
+    thread.notify('update', { fingerprints: this.#fingerprints, profiles, confirmed, refuted })
+    thread.serve({
+      check: (list) => void this.#enqueue(list),
+      fetchProfile: (block) => this.#readReports(block),
     })
     this.#threads.add(thread)
     return () => this.#threads.delete(thread)
@@ -120,6 +127,7 @@ export class Confirmer {
   }
 
   #readReports(block?: BlockRef): void {
+    if (block !== undefined) this.#keepReading()
     const addresses = this.#deps.masters()
     for (const address of this.#masters.keys())
       if (!addresses.includes(address)) this.#masters.delete(address)
@@ -158,8 +166,9 @@ export class Confirmer {
     this.#send({ profiles, refuted: [...this.#refuted] })
   }
 
-  async #enqueue(request: Extract<EvidenceRequest, { kind: 'checks' }>): Promise<void> {
+  async #enqueue(request: CheckList): Promise<void> {
     const { checks, caller, profile } = request
+    this.#keepReading()
     const length = checks.reduce(
       (sum, { call, output }) => sum + String(call['data']).length + output.length,
       0,
@@ -180,7 +189,7 @@ export class Confirmer {
     this.#room.release(caller, weight)
   }
 
-  async #confirm({ checks, profile }: Extract<EvidenceRequest, { kind: 'checks' }>): Promise<void> {
+  async #confirm({ checks, profile }: CheckList): Promise<void> {
     const { clock, scope } = this.#deps
     const { fingerprint, master } = profile
     for (const check of checks) {
@@ -223,6 +232,6 @@ export class Confirmer {
   #send(change: Omit<EvidenceUpdate, 'fingerprints' | 'dropped'>): void {
     const update = { ...change, fingerprints: this.#fingerprints, dropped: this.#dropped }
     this.#dropped = []
-    for (const thread of this.#threads) thread.post(update)
+    for (const thread of this.#threads) thread.notify('update', update)
   }
 }

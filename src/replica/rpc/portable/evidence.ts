@@ -8,7 +8,7 @@ import type { CallCheck, CallProfile } from '#chain/call-profile.ts'
 import type { Header } from '#chain/header/header.ts'
 import { type GuardedBlock, guardBlock } from '#evm/portable/guard.ts'
 import type { Clock } from '#io/clock.ts'
-import type { Mailbox } from '#io/mailbox.ts'
+import { Channel, type ChannelMailbox } from '#io/channel.ts'
 import type { Random } from '#io/random.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
 
@@ -35,18 +35,25 @@ export interface EvidenceUpdate {
   readonly refuted?: readonly string[]
 }
 
-export type EvidenceRequest =
-  | { readonly kind: 'profile'; readonly block: BlockRef }
-  | {
-      readonly kind: 'checks'
-      readonly profile: SourcedProfile
-      readonly checks: readonly CallCheck[]
-      readonly caller: CallerKey
-    }
+export interface CheckList {
+  readonly profile: SourcedProfile
+  readonly checks: readonly CallCheck[]
+  readonly caller: CallerKey
+}
+
+/** The methods of the main thread. Their results arrive as updates. */
+export interface ConfirmerMethods {
+  fetchProfile(block: BlockRef): void
+  check(list: CheckList): void
+}
+
+export interface EvidenceMethods {
+  update(change: EvidenceUpdate): void
+}
 
 /** One thread's copy of the profiles and facts, and its way to request more of them. */
 export class Evidence {
-  readonly #mailbox: Mailbox<EvidenceRequest, EvidenceUpdate>
+  readonly #channel: Channel<EvidenceMethods, ConfirmerMethods>
   readonly #deps: { readonly clock: Clock; readonly random: Random }
   readonly #profiles = new LRUCache<string, { readonly profile: SourcedProfile; block?: GuardedBlock }>({
     max: PROFILES_MAX,
@@ -60,20 +67,19 @@ export class Evidence {
   #awaited: { readonly hash: string; done: PromiseWithResolvers<void> | undefined } | undefined
   #sample = { afterCalls: 0, atMs: 0 }
 
-  constructor(
-    mailbox: Mailbox<EvidenceRequest, EvidenceUpdate>,
-    deps: { readonly clock: Clock; readonly random: Random },
-  ) {
-    this.#mailbox = mailbox
+  constructor(mailbox: ChannelMailbox, deps: { readonly clock: Clock; readonly random: Random }) {
+    this.#channel = new Channel(mailbox)
     this.#deps = deps
-    mailbox.onMessage(({ fingerprints, profiles = [], confirmed = [], dropped = [], refuted }) => {
-      this.#fingerprints = fingerprints
-      for (const profile of profiles) this.#profiles.set(profile.block.hash, { profile })
-      for (const fact of dropped) this.#facts.delete(fact)
-      for (const fact of confirmed) this.#facts.add(fact)
-      if (refuted !== undefined) this.#refuted = new Set(refuted)
-      if (this.#profiles.has(this.#awaited?.hash ?? '')) this.#awaited?.done?.resolve()
-    })
+    this.#channel.serve({ update: (change) => this.#update(change) })
+  }
+
+  #update({ fingerprints, profiles = [], confirmed = [], dropped = [], refuted }: EvidenceUpdate): void {
+    this.#fingerprints = fingerprints
+    for (const profile of profiles) this.#profiles.set(profile.block.hash, { profile })
+    for (const fact of dropped) this.#facts.delete(fact)
+    for (const fact of confirmed) this.#facts.add(fact)
+    if (refuted !== undefined) this.#refuted = new Set(refuted)
+    if (this.#profiles.has(this.#awaited?.hash ?? '')) this.#awaited?.done?.resolve()
   }
 
   get isOff(): boolean {
@@ -147,10 +153,10 @@ export class Evidence {
   /** Has the checks made in the background, in order, as far as the node's budget allows. */
   check({ profile }: GuardedBlock, checks: readonly CallCheck[], caller: CallerKey): void {
     if (checks.length > 0)
-      this.#mailbox.post({ kind: 'checks', profile: profile as SourcedProfile, checks, caller })
+      this.#channel.notify('check', { profile: profile as SourcedProfile, checks, caller })
   }
 
   #requestProfile({ number, hash }: BlockRef): void {
-    if (this.mayRequest(hash)) this.#mailbox.post({ kind: 'profile', block: { number, hash } })
+    if (this.mayRequest(hash)) this.#channel.notify('fetchProfile', { number, hash })
   }
 }
