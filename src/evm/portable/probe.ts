@@ -123,8 +123,8 @@ const SNIPPETS: Readonly<Record<string, string>> = {
   MCOPY: `${OPERANDS[5]} 0 MSTORE 70 0 5 MCOPY`,
   'TLOAD TSTORE': `5 1 TSTORE 1 TLOAD ${KEEP} 2 TLOAD ${KEEP}`,
   'LOG0 LOG1 LOG2 LOG3 LOG4': times(5, (topics) => `${price(`${'1 '.repeat(topics)} 40 0 LOG${topics}`)} ${KEEP}`),
-  // The loop finds keys that share a slot with the last one.
-  SLOAD: `${[1, 1, 2].map((slot) => `${price(`${slot} SLOAD POP`)} ${KEEP}`).join(' ')} 1 SLOAD ${KEEP}
+  // The loop finds keys that share a slot with the last one. That would also change what a write costs.
+  'SLOAD SSTORE': `${[1, 1, 2].map((slot) => `${price(`${slot} SLOAD POP`)} ${KEEP}`).join(' ')} 1 SLOAD ${KEEP}
     0 1 :bit DUP1 DUP1 NOT SLOAD MUL DUP3 OR SWAP2 POP 1 SHL DUP1 @bit JUMPI POP ${KEEP}`,
   SSTORE: `${['5 1', '6 1', '1 1', '0 3', '1 3', '5 2', '0 2', '0 4'].map((write) => `${price(`${write} SSTORE`)} ${KEEP}`).join(' ')}
     7 5 SSTORE 5 SLOAD ${KEEP}`,
