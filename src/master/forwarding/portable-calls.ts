@@ -109,7 +109,6 @@ interface Probe {
 
 export class PortableCalls {
   readonly #deps: PortableDeps
-  readonly #epoch: string
   readonly #shares = new Map<keyof typeof BUDGET, { units: number; filledMs: number; inFlight: number }>()
   readonly #probes = new LRUCache<string, Probe>({ max: PROFILES_MAX })
   /** Oldest first. */
@@ -123,6 +122,7 @@ export class PortableCalls {
     readonly counts: boolean
     readonly text: string
   }[] = []
+  #epoch: string | undefined
   #isSuspended = false
   #sequence = 0
   #refutedSequence = 0
@@ -133,7 +133,6 @@ export class PortableCalls {
 
   constructor(deps: PortableDeps) {
     this.#deps = deps
-    this.#epoch = toHex(deps.random.bytes(8))
   }
 
   /** Probes the node's head, unless that has been done or nobody needs it. */
@@ -147,17 +146,18 @@ export class PortableCalls {
   async report({ after, block }: ReportRequest): Promise<PortableReport> {
     const { clock, isEnabled } = this.#deps
     this.#askedMs = clock.nowMs()
+    const epoch = (this.#epoch ??= toHex(this.#deps.random.bytes(8)))
     if (!isEnabled() && this.#head !== undefined) this.#restart(undefined)
     for (const [fact, untilMs] of this.#refuted)
       if (untilMs < clock.nowMs() && this.#refuted.delete(fact)) this.#refutedSequence = ++this.#sequence
     this.#updateCondition()
     this.probeHead()
     const wanted = block && (await this.#profileAt(block))
-    const since = after?.epoch === this.#epoch ? after.sequence : -1
+    const since = after?.epoch === epoch ? after.sequence : -1
     const newer = this.#profiles.slice(this.#profiles.findLastIndex(({ sequence }) => sequence <= since) + 1)
     const refuted = () => [...this.#refuted.keys(), ...this.#differences.flatMap(({ facts }) => facts)]
     return {
-      cursor: { epoch: this.#epoch, sequence: this.#sequence },
+      cursor: { epoch, sequence: this.#sequence },
       isOff: !isEnabled() || this.#isSuspended,
       fingerprint: this.#head?.fingerprint,
       profiles: [...new Set([...newer.map(({ profile }) => profile), ...(wanted ? [wanted] : [])])],
