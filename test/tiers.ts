@@ -64,6 +64,7 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/kafka/hosts.e2e.test.ts',
   'test/e2e/lodestar/lodestar.e2e.test.ts',
   'test/e2e/kafka/trimmed.e2e.test.ts',
+  'test/e2e/portable/other-clients.e2e.test.ts',
   'test/e2e/programs/programs.e2e.test.ts',
   'test/e2e/snapshot/layered-store-walk.test.ts',
   'test/e2e/store/large-genesis.e2e.test.ts',
