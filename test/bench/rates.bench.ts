@@ -8,9 +8,7 @@
  */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { createPrng } from '#lib/prng.ts'
-import { postRaw } from '#test/support/post-text.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { exitWithError, integerFlag } from '#tools/flags.ts'
 import type { Bench } from './bench.ts'
@@ -18,7 +16,7 @@ import { breakEven, drawLines } from './line-chart.ts'
 import { median } from './load.ts'
 import { openBed, startNode } from './workload/bed.ts'
 import { compareResponses, type ServerResponse } from './workload/compare.ts'
-import { sendAll, type Server } from './workload/cpu.ts'
+import { sendAll, sendEvenly, type Server } from './workload/cpu.ts'
 import { Deployment, pidOf } from './workload/deployment.ts'
 import { startCpuMeter, untilIdle } from './workload/meter.ts'
 import { drawRequests } from './workload/requests.ts'
@@ -30,7 +28,6 @@ const RATES = [0, 20, 50, 100, 200, 400]
 /** A round has one block, as a slot of mainnet does. */
 const ROUND_MS = 12_000
 const RECENT_BLOCKS = 16
-const IN_FLIGHT_MAX = 64
 
 export const bench: Bench = {
   name: 'rates',
@@ -126,26 +123,4 @@ async function setUp(runDir: string, stack: AsyncDisposableStack, log: (line: st
     return cores
   }
   return { servers: metered.map(({ server }) => server), measure }
-}
-
-/** Sends each request to all servers, at even intervals until `endMs`. */
-async function sendEvenly(
-  servers: readonly Server[],
-  bodies: readonly string[],
-  endMs: number,
-): Promise<ServerResponse[][]> {
-  const responses: ServerResponse[][] = []
-  const [queue, startMs] = [bodies.entries(), performance.now()]
-  const untilShare = (share: number) =>
-    sleep(Math.max(0, startMs + share * (endMs - startMs) - performance.now()))
-  const caller = async (): Promise<void> => {
-    for (const [i, body] of queue) {
-      await untilShare(i / bodies.length)
-      responses[i] = await Promise.all(
-        servers.map(async ({ server, url }) => ({ server, ...(await postRaw(url, body)) })),
-      )
-    }
-  }
-  await Promise.all([untilShare(1), ...Array.from({ length: IN_FLIGHT_MAX }, caller)])
-  return responses
 }

@@ -2,12 +2,15 @@
  * Measures the CPU time per request of whole processes. In each round, all servers get the same new requests
  * in turn, and every response is compared with geth's.
  */
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { BenchRow } from '#test/bench/bench.ts'
 import { median } from '#test/bench/load.ts'
 import { postRaw } from '#test/support/post-text.ts'
 import { compareResponses, type ServerResponse } from './compare.ts'
 import { startCpuMeter, untilIdle, watchMemory } from './meter.ts'
 import { ratioOf, takeTurns } from './rounds.ts'
+
+const IN_FLIGHT_MAX = 64
 
 export interface Server extends Pick<ServerResponse, 'server' | 'mayDiffer'> {
   readonly url: string
@@ -102,5 +105,27 @@ export async function sendAll(
     for (const [i, body] of queue) responses[i] = { server, mayDiffer, ...(await postRaw(url, body)) }
   }
   await Promise.all(Array.from({ length: connections }, connection))
+  return responses
+}
+
+/** Sends each request to all servers, at even intervals until `endMs`. */
+export async function sendEvenly(
+  servers: readonly Server[],
+  bodies: readonly string[],
+  endMs: number,
+): Promise<ServerResponse[][]> {
+  const responses: ServerResponse[][] = []
+  const [queue, startMs] = [bodies.entries(), performance.now()]
+  const untilShare = (share: number) =>
+    sleep(Math.max(0, startMs + share * (endMs - startMs) - performance.now()))
+  const caller = async (): Promise<void> => {
+    for (const [i, body] of queue) {
+      await untilShare(i / bodies.length)
+      responses[i] = await Promise.all(
+        servers.map(async ({ server, url }) => ({ server, ...(await postRaw(url, body)) })),
+      )
+    }
+  }
+  await Promise.all([untilShare(1), ...Array.from({ length: IN_FLIGHT_MAX }, caller)])
   return responses
 }

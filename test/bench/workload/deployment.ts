@@ -89,7 +89,7 @@ export class Deployment {
   }
 
   /** Adds a master. To prove locally, it fills its store from the replica `r1`. */
-  async addMaster(): Promise<Member> {
+  async addMaster(...flags: readonly string[]): Promise<Member> {
     const id = `m${this.masters.length + 1}`
     const proving =
       this.path === 'local' ? ['--state-from', this.#link('r1'), ...FULL_SPEED] : ['--local-proving', 'off']
@@ -100,6 +100,7 @@ export class Deployment {
       `ipc:${this.node.ipc}`,
       ...proving,
       ...(this.path === 'walk' ? ['--chain', this.#writeConfigWithoutRules()] : []),
+      ...flags,
       '--port',
     ])
     this.masters.push(master)
