@@ -10,13 +10,13 @@ import { type Hex, toHex } from '#test/e2e/geth/devnet.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { scaled } from '#test/support/wait.ts'
-import { adversarialCalls, applicationCalls, mixCalls, openBed } from './bed.ts'
+import { adversarialCalls, applicationCalls, type Call, mixCalls, openBed } from './bed.ts'
 import { attach, type Endpoints, isLocal, localShare, untilServed } from './cluster.ts'
 import { USER } from './programs.ts'
 
 const timeout = scaled(1_200_000)
 const WAIT_MS = 60_000
-const CONFIRMATION_MS = 500
+const CONFIRMATION_MS = 3_000
 const LOCAL_SHARE_MIN = 0.95
 
 /** Includes a transaction in a block. */
@@ -78,10 +78,8 @@ async function checkCalls(
   const applications = applicationCalls(world)
   for (const [kind, calls] of Object.entries({ ...applications, ...adversarialCalls(world) })) {
     await advance()
-    await localShare(endpoints, calls)
-    await sleep(scaled(CONFIRMATION_MS))
-    const share = await localShare(endpoints, calls)
-    report(`${kind}, sent again`, share)
+    const share = await confirmedShare(endpoints, calls)
+    report(`${kind}, once confirmed`, share)
     assert.ok(share > 0, `${kind}: every call was forwarded, so nothing was compared`)
   }
   for (const kind of ['zeroValue', 'zeroGasPrice', 'zeroFeeCaps'])
@@ -92,6 +90,20 @@ async function checkCalls(
   await advance()
   await untilLocal('a call at an older block', () => isLocal(endpoints, changing, older))
   report('the mix at an older block', await localShare(endpoints, mixCalls(world, 'older'), older))
+}
+
+/**
+ * Repeats the calls that are forwarded for as long as more of them become local, and returns the share of those. The
+ * node's budget allows only about ten new contracts a second.
+ */
+async function confirmedShare(endpoints: Endpoints, calls: readonly Call[]): Promise<number> {
+  for (let pending = calls; ; await sleep(scaled(CONFIRMATION_MS))) {
+    const forwarded: Call[] = []
+    for (const call of pending) if (!(await isLocal(endpoints, call))) forwarded.push(call)
+    const isSettled = pending !== calls && forwarded.length === pending.length
+    if (isSettled || forwarded.length === 0) return 1 - forwarded.length / calls.length
+    pending = forwarded
+  }
 }
 
 /** Repeats a request until it stays local. Unlike `waitFor`, it does not retry after a wrong result. */
