@@ -5,7 +5,7 @@ import type { Hex } from '#lib/bytes.ts'
 /** What a node's responses to the probe have shown about calls at one block. */
 export interface CallProfile {
   readonly block: BlockRef
-  /** Covers all but the environment and the gas cap. Facts hold for one fingerprint. */
+  /** Covers all but the environment, and a gas cap that varies by block. Facts hold for one fingerprint. */
   readonly fingerprint: string
   /** The Ethereum fork that fits best. */
   readonly fork: 'osaka' | 'amsterdam' | 'prague' | 'cancun'
@@ -26,13 +26,14 @@ export interface CallCheck {
   readonly kind: 'sample' | 'call' | 'callees'
   readonly call: Readonly<Record<string, unknown>>
   readonly overrides?: object | undefined
-  readonly gasSpent: number
+  /** The most that it is expected to use at the node. */
+  readonly gas: number
   readonly output: Hex
   readonly isRevert: boolean
-  /** What an equal response confirms. An empty text stands for a row that confirms nothing. */
+  /** What an equal response confirms, or a sample's difference refutes. An empty text stands for a row that confirms nothing. */
   readonly facts: readonly string[]
-  /** What a different response refutes. */
-  readonly suspects: readonly string[]
+  /** The facts about a sample's callees, which only another result refutes. */
+  readonly callees?: readonly string[]
 }
 
 /** A replica's requests to a master. They are not valid method names, so no caller can have them forwarded. */
@@ -62,6 +63,6 @@ export interface PortableReport {
 }
 
 /** The result lists the facts that are confirmed, or is `busy` while the node's budget is used up. */
-export interface CheckRequest extends Pick<CallProfile, 'block' | 'fingerprint' | 'gasCap'> {
+export interface CheckRequest extends Pick<CallProfile, 'block' | 'fingerprint'> {
   readonly check: CallCheck
 }

@@ -245,12 +245,7 @@ function decodeLogs(r: FlatReader): EvmLog[] {
 function decodeUsage(r: FlatReader): { readonly usage: Usage } | undefined {
   if (r.isAtEnd()) return undefined
   const [readsGas, creates] = [r.u8() === 1, r.u8() === 1]
-  const callee = () => ({
-    key: toHex(r.sized()),
-    gasUsed: Number(r.u64()),
-    hasSubcalls: r.u8() === 1,
-    input: r.sized(),
-  })
+  const callee = () => ({ key: toHex(r.sized()), gasUsed: Number(r.u64()), input: r.sized() })
   return { usage: { readsGas, creates, callees: r.list(r.u32(), callee) } }
 }
 

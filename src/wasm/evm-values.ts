@@ -79,7 +79,6 @@ export interface Usage {
     /** The address, followed by the selector or by the size of a precompile's input. */
     readonly key: Hex
     readonly gasUsed: number
-    readonly hasSubcalls: boolean
     /** At most its first 4 KiB. */
     readonly input: Uint8Array
   }[]

@@ -142,6 +142,7 @@ fn suspend(id: u32, call: SuspendedCall) -> usize {
     let Evm { ctx, frame_stack, .. } = &call.evm;
     let bytes = ctx.local.shared_memory_buffer.borrow().capacity()
         + ctx.tx.data.len()
+        + ctx.chain.usage.bytes()
         + frame_stack.index().map_or(1, |top| top + 1) * FRAME_BYTES
         + ctx.journaled_state.inner.journal.len() * JOURNAL_ENTRY_BYTES;
     instance().suspended.get().insert(id, Box::new(call));

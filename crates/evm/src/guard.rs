@@ -60,7 +60,6 @@ pub fn add_to_prices(prices: &mut GasParams, differences: [i32; 5]) {
 struct Callee {
     input: Vec<u8>,
     gas_used: u64,
-    has_subcalls: bool,
 }
 
 /// What a guarded run has depended on so far.
@@ -83,9 +82,6 @@ pub struct Usage {
 pub fn enter<DB: Database>(evm: &mut Evm<DB>, frame: &FrameInput) -> Result<(), &'static str> {
     let Ctx { chain, local, journaled_state, .. } = &mut evm.ctx;
     let usage = &mut chain.usage;
-    if let Some(Some(parent)) = usage.open.last() {
-        usage.callees[*parent].has_subcalls = true;
-    }
     usage.open.push(None);
     let call = match frame {
         _ if usage.open.len() > DEPTH_MAX => return Err("size"),
@@ -120,7 +116,7 @@ pub fn enter<DB: Database>(evm: &mut Evm<DB>, frame: &FrameInput) -> Result<(), 
     }
     let next = usage.callees.len();
     if *usage.keys.entry(key).or_insert(next) == next {
-        usage.callees.push(Callee { input: prefix(INPUT_BYTES_MAX).to_vec(), gas_used: 0, has_subcalls: false });
+        usage.callees.push(Callee { input: prefix(INPUT_BYTES_MAX).to_vec(), gas_used: 0 });
         usage.open.last_mut().map(|open| open.insert(next));
     }
     if usage.callees.len() > CALLEES_MAX {
@@ -151,15 +147,19 @@ impl Usage {
         Ok(())
     }
 
-    /// Layout: reads gas u8, creates u8, n u32 × (n u32 key, gas used u64, has subcalls u8, n u32 input).
+    /// Estimates its memory.
+    pub fn bytes(&self) -> usize {
+        self.callees.iter().map(|callee| callee.input.len() + 256).sum()
+    }
+
+    /// Layout: reads gas u8, creates u8, n u32 × (n u32 key, gas used u64, n u32 input).
     pub fn write(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&[self.reads_gas.into(), self.creates.into()]);
         out.extend_from_slice(&(self.keys.len() as u32).to_le_bytes());
         for (key, index) in &self.keys {
-            let Callee { input, gas_used, has_subcalls } = &self.callees[*index];
+            let Callee { input, gas_used } = &self.callees[*index];
             put_bytes(out, key);
             out.extend_from_slice(&gas_used.to_le_bytes());
-            out.push((*has_subcalls).into());
             put_bytes(out, input);
         }
     }

@@ -37,6 +37,8 @@ const NEUTRAL_FIELDS: ReadonlyMap<string, RegExp> = new Map([
 ])
 /** No fork asks for more gas than this for a transaction and its input, whether or not the code uses it (EIP-7976). */
 const FLOOR_GAS = { base: 21_000n, perByte: 64n }
+/** A larger call could never be sampled within the node's budget. `bytes` covers its input and output. */
+const SERVED_MAX = { gas: 100_000_000n, bytes: 2 * 1024 * 1024 }
 /** Bounds of one check of callees. Later calls confirm the rest. */
 const CALLEES_MAX = { count: 200, gas: 20_000_000, inputBytes: 128 * 1024 }
 
@@ -116,6 +118,8 @@ export function* runGuarded(
   if (outcome.kind === 'rejected')
     return REFUSALS[outcome.reason as keyof typeof REFUSALS] ?? REFUSALS.request
   if (outcome.kind === 'halted' || outcome.usage === undefined) return REFUSALS.halt
+  if (outcome.gasSpent > SERVED_MAX.gas || message.data.length + outcome.output.length > SERVED_MAX.bytes)
+    return REFUSALS.size
   const { creates, readsGas, callees } = outcome.usage
   const hasSender = !equalBytes(from, origin)
   if (creates && hasSender) return REFUSALS.value
@@ -127,7 +131,7 @@ export function* runGuarded(
       : `to ${toHex(to)} ${toHex(message.data, 0, Math.min(4, message.data.length))}`
   const entry = hasSender ? [recipient, `from ${toHex(from)}`] : [recipient]
   const names = Object.keys(fields).sort()
-  const fieldsFact = names.length > 0 ? `fields ${JSON.stringify(fields, names)}` : undefined
+  const fieldsFact = names.length > 0 ? `fields ${hasExactGas} ${JSON.stringify(fields, names)}` : undefined
   return { kind: 'ran', outcome, callees, entry, fieldsFact, fields, call, gas, hasExactGas }
 }
 
@@ -160,14 +164,14 @@ export function factsOf({ entry, callees, fieldsFact }: GuardedRun): string[] {
 
 /** Builds the check that repeats a served call at the node. */
 export function sampleOf(run: GuardedRun, block: GuardedBlock): CallCheck {
-  // The fields are not among the suspects, because nearly all calls of a library depend on them.
-  const suspects = factsOf({ ...run, fieldsFact: undefined })
-  return { kind: 'sample', call: requestOf(run, block), ...expectationOf(run.outcome), facts: [], suspects }
+  // It does not refute the fields, because nearly all calls of a library depend on them.
+  const [facts, callees] = [run.entry, run.callees.map(({ key }) => key)]
+  return { kind: 'sample', call: requestOf(run, block), ...expectationOf(run.outcome), facts, callees }
 }
 
 /**
  * Builds the checks that confirm the facts that a run lacks. A check may be made only if all before it were confirmed,
- * so that a difference has one explanation.
+ * so that an equal response is no coincidence.
  */
 export function* checksFor(
   run: GuardedRun,
@@ -191,7 +195,6 @@ export function* checksFor(
       ...program,
       ...expectationOf(outcome),
       facts: [run.fieldsFact],
-      suspects: [run.fieldsFact],
     })
   }
   const callees = run.callees.filter(({ key }) => unknown.has(key))
@@ -205,14 +208,13 @@ export function* checksFor(
     const facts = rowsOf(expected.output).map(({ gasUsed }, i) =>
       gasUsed < Number(items[i]?.gas) ? String(callees[i]?.key) : '',
     )
-    // A caller must not be able to refute Multicall by having it call something that differs.
-    const suspects = facts.filter((_, i) => callees[i]?.hasSubcalls === false)
-    checks.push({ kind: 'callees', ...program, ...expected, facts, suspects })
+    const gas = items.reduce((sum, item) => sum + item.gas, 0)
+    checks.push({ kind: 'callees', ...program, ...expected, gas, facts })
     if (items.length < callees.length) return checks
   }
   const facts = run.entry.filter((fact) => unknown.has(fact))
   if (facts.length > 0)
-    checks.push({ ...sampleOf(run, block), kind: 'call', facts, suspects: facts.length === 1 ? facts : [] })
+    checks.push({ kind: 'call', call: requestOf(run, block), ...expectationOf(run.outcome), facts })
   return checks
 }
 
@@ -244,5 +246,5 @@ function requestOf(
 }
 
 function expectationOf({ kind, output, gasSpent }: GuardedRun['outcome']) {
-  return { output: toHex(output), isRevert: kind === 'reverted', gasSpent: Number(gasSpent) }
+  return { output: toHex(output), isRevert: kind === 'reverted', gas: Number(gasSpent) }
 }

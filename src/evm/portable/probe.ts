@@ -93,9 +93,9 @@ const price = (code: string): string => `GAS ${code} GAS SWAP1 SUB`
 const surcharge = (code: string): string => `${price(code)} ${price(code)} SWAP1 SUB ${KEEP}`
 const calling = (name: string, value = ''): string =>
   `128 0 0 0 ${value} ${ECHO} GAS ${name} ${KEEP} 128 0 0 0 ${value} ${ECHO} 5000 ${name} ${KEEP}`
-/** The probe has no state but its overrides, so of the last two accounts only the price counts. */
+/** The probe has no state but its overrides, so of the coinbase only the price counts. */
 const inspecting = (name: string): string =>
-  `${[FUNDED, FUNDED, ECHO, EMPTY].map((at) => `${at} ${name} ${KEEP}`).join(' ')} COINBASE ${name} ORIGIN ${name}`
+  `${[FUNDED, FUNDED, ECHO, EMPTY, 'ORIGIN'].map((at) => `${at} ${name} ${KEEP}`).join(' ')} COINBASE ${name}`
 
 /** Each returns one price, in the order of `add_to_prices` (crates/evm/src/guard.rs). */
 export const PRICES = {
@@ -174,6 +174,8 @@ function buildProbe(): BlockProbe {
     },
     [FUNDED]: { code: '0x', balance: '0x123456789abcdef01' },
     [EMPTY]: { code: '0x', balance: '0x0' },
+    // This is the default sender, which a node might give ether for the call.
+    [`0x${hexOf(0, 20)}`]: { code: '0x', balance: '0x77' },
   }
   const snippets = Object.entries(SNIPPETS).map(([name, text], i) => {
     const hasStorage = /SLOAD|SSTORE/.test(text)

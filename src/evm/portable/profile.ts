@@ -104,11 +104,9 @@ function compare(fit: Fit & Pick<CallProfile, 'block'>, outputs: readonly string
     ...(startGas(run(programs[2], gasCap)) === startGas(outputs[2]) ? [] : ['givenGas']),
   ]
   const precompiles = theirs.map(textOf).filter((_, i) => items[i]?.name === undefined)
-  const fingerprint = toHex(
-    keccak256(utf8(JSON.stringify([identity, fit.fork, fit.surcharges, unconfirmed, precompiles]))),
-    0,
-    8,
-  )
+  const isCapFixed = !unconfirmed.includes('defaultGas') && gasCap !== environment.gasLimit
+  const parts = [identity, fit.fork, fit.surcharges, unconfirmed, precompiles, isCapFixed && `${gasCap}`]
+  const fingerprint = toHex(keccak256(utf8(JSON.stringify(parts))), 0, 8)
   const profile: CallProfile = { ...fit, fingerprint, unconfirmed, gasCap: `0x${gasCap.toString(16)}` }
   return { profile, rows, equalRows: isEqual.filter(Boolean).length }
 }

@@ -30,15 +30,15 @@ import type { MasterStatusSnapshot } from './status-tracker.ts'
 
 /**
  * The budget, in units per second. A call costs one, and one more for each million gas. Each use has its own share, so
- * that callers can starve neither the probes nor the samples with new addresses.
+ * that callers can starve neither the probes nor the samples with new addresses. `costly` is for probes of older blocks
+ * and for checks above `COSTLY_GAS`, whose debt would otherwise keep the cheap ones waiting.
  */
-const BUDGET = { probes: 50, samples: 20, confirmations: 20 }
+const BUDGET = { probes: 50, samples: 20, confirmations: 20, costly: 20 }
+const COSTLY_GAS = 5_000_000
 const PROBE_UNITS = 10
 const BURST_SECONDS = 2
 /** Calls in flight for each share. They slow down with the node. */
 const IN_FLIGHT_MAX = 3
-/** A check that would use its share for more than a few seconds is not made. */
-const CHECKED_GAS_MAX = 100_000_000
 /** An error after this time may be a timeout in unknown words. */
 const SLOW_MS = 1_000
 /** How long a probe that the node has refused is not repeated, and how long probing outlasts the last report. */
@@ -46,8 +46,9 @@ const PAUSE_MS = 5_000
 /** Replicas may be this many blocks behind the node, and still count as at its head. */
 const HEAD_BLOCKS = 4
 const PROFILES_MAX = 4_096
-/** Bounds of the facts that first uses have refuted, and of the samples that have differed. */
-const REFUTED_MAX = { facts: 1_024, samples: 64 }
+const DIFFERENCES_KEPT = 256
+/** A caller can add any contract to a call that differs. So more callees than this are refuted for an hour only. */
+const LASTING_CALLEES_MAX = 4
 /** So many unrelated samples with another result within an hour end portable calls, until the fingerprint changes. */
 const DIFFERENCES_MAX = 5
 const HOUR_MS = 3_600_000
@@ -113,12 +114,11 @@ export class PortableCalls {
   readonly #probes = new LRUCache<string, Probe>({ max: PROFILES_MAX })
   /** Oldest first. */
   #profiles: { readonly sequence: number; readonly profile: CallProfile }[] = []
-  /** By fact, until when it is refuted. */
-  readonly #refuted = new LRUCache<string, number>({ max: REFUTED_MAX.facts })
   /** The samples that have differed since the fingerprint changed. Their facts stay refuted. */
   #differences: {
     readonly atMs: number
     readonly facts: readonly string[]
+    callees: readonly string[]
     readonly counts: boolean
     readonly text: string
   }[] = []
@@ -148,33 +148,39 @@ export class PortableCalls {
     this.#askedMs = clock.nowMs()
     const epoch = (this.#epoch ??= toHex(this.#deps.random.bytes(8)))
     if (!isEnabled() && this.#head !== undefined) this.#restart(undefined)
-    for (const [fact, untilMs] of this.#refuted)
-      if (untilMs < clock.nowMs() && this.#refuted.delete(fact)) this.#refutedSequence = ++this.#sequence
+    for (const difference of this.#differences) {
+      if (difference.callees.length <= LASTING_CALLEES_MAX || clock.nowMs() < difference.atMs + HOUR_MS)
+        continue
+      difference.callees = []
+      this.#refutedSequence = ++this.#sequence
+    }
     this.#updateCondition()
     this.probeHead()
     const wanted = block && (await this.#profileAt(block))
     const since = after?.epoch === epoch ? after.sequence : -1
     const newer = this.#profiles.slice(this.#profiles.findLastIndex(({ sequence }) => sequence <= since) + 1)
-    const refuted = () => [...this.#refuted.keys(), ...this.#differences.flatMap(({ facts }) => facts)]
     return {
       cursor: { epoch, sequence: this.#sequence },
       isOff: !isEnabled() || this.#isSuspended,
       fingerprint: this.#head?.fingerprint,
       profiles: [...new Set([...newer.map(({ profile }) => profile), ...(wanted ? [wanted] : [])])],
-      refuted: this.#refutedSequence > since ? refuted() : undefined,
+      refuted: this.#refutedSequence > since ? this.#refuted() : undefined,
     }
   }
 
+  #refuted(): string[] {
+    return [...new Set(this.#differences.flatMap(({ facts, callees }) => [...facts, ...callees]))]
+  }
+
   /** Makes a check at the node, and returns the facts that it has confirmed. */
-  async check({ block, fingerprint, gasCap, check }: CheckRequest): Promise<readonly string[] | 'busy'> {
+  async check({ block, fingerprint, check }: CheckRequest): Promise<readonly string[] | 'busy'> {
     const profile = await this.#profileAt(block)
     // The replica may have its profile from before the node was replaced.
     const isCurrent = () => fingerprint === this.#head?.fingerprint && !this.#isSuspended
-    if (profile?.fingerprint !== fingerprint || profile.gasCap !== gasCap || !isCurrent()) return []
-    if (check.gasSpent > CHECKED_GAS_MAX) return []
+    if (profile?.fingerprint !== fingerprint || !isCurrent()) return []
     const share = check.kind === 'sample' ? 'samples' : 'confirmations'
-    const units = 1 + check.gasSpent / 1e6
-    const release = this.#spend(share, units)
+    const units = 1 + check.gas / 1e6
+    const release = this.#spend(check.gas > COSTLY_GAS ? 'costly' : share, units)
     if (release === undefined) return 'busy'
     let calls = 0
     const ask = ({ call, overrides }: Pick<CallCheck, 'call' | 'overrides'>) => (
@@ -202,8 +208,8 @@ export class PortableCalls {
   }
 
   #judge(check: CallCheck, theirs: Response, block: BlockRef): readonly string[] {
-    const { clock, metrics } = this.#deps
-    const { kind, facts, suspects, output, isRevert } = check
+    const { metrics } = this.#deps
+    const { kind, facts, output, isRevert } = check
     const isEqual = theirs.kind === (isRevert ? 'revert' : 'result') && theirs.text === output
     metrics.portableChecks.add(1, {
       kind: kind === 'sample' ? kind : 'confirmation',
@@ -214,31 +220,28 @@ export class PortableCalls {
     if (kind === 'sample' || (kind === 'callees' && theirs.kind !== 'result')) return []
     // The driver's first word is the gas at its start, which need not be equal.
     const [ours, rows] = [output, theirs.text].map((text) => (kind === 'callees' ? rowsOf(text) : []))
-    const confirmed = facts.filter((_, i) =>
-      kind === 'callees' ? ours?.[i]?.text === rows?.[i]?.text : isEqual,
+    return facts.filter(
+      (fact, i) => fact !== '' && (kind === 'callees' ? ours?.[i]?.text === rows?.[i]?.text : isEqual),
     )
-    for (const fact of suspects.filter((one) => one !== '' && !confirmed.includes(one))) {
-      this.#refuted.set(fact, clock.nowMs() + HOUR_MS)
-      this.#refutedSequence = ++this.#sequence
-    }
-    return confirmed.filter((fact) => fact !== '')
   }
 
-  #onDifference(
-    { call, suspects: facts, output, isRevert }: CallCheck,
-    theirs: Response,
-    block: BlockRef,
-  ): void {
+  #onDifference(check: CallCheck, theirs: Response, block: BlockRef): void {
+    const { call, facts, output, isRevert } = check
     const atMs = this.#deps.clock.nowMs()
-    const isRelated = this.#differences.some((earlier) => earlier.facts.some((fact) => facts.includes(fact)))
+    // An error may be the node's policy for a sender, and any caller can be that sender.
+    const isError = theirs.kind === 'error'
+    const callees = isError ? [] : (check.callees ?? [])
+    const addressOf = (fact: string) => /0x[\da-f]{40}/.exec(fact)?.[0]
+    const earlier = new Set(this.#refuted().map(addressOf))
+    const counts = !isError && ![...facts, ...callees].some((fact) => earlier.has(addressOf(fact)))
     const [request, ours] = [
       shorten(JSON.stringify(call)),
       `${isRevert ? 'revert' : 'result'} ${shorten(output)}`,
     ]
     const text = `eth_call ${request} at block ${block.number}: the node has ${theirs.kind} ${shorten(theirs.text)}, and a replica served ${ours}`
-    // An error may be the node's policy for a sender, and any caller can be that sender.
-    const counts = !isRelated && theirs.kind !== 'error'
-    this.#differences = [...this.#differences, { atMs, facts, counts, text }].slice(-REFUTED_MAX.samples)
+    this.#differences = [...this.#differences, { atMs, facts, callees, counts, text }].slice(
+      -DIFFERENCES_KEPT,
+    )
     this.#isSuspended =
       this.#differences.filter((one) => one.counts && one.atMs > atMs - HOUR_MS).length >= DIFFERENCES_MAX
     this.#refutedSequence = ++this.#sequence
@@ -257,7 +260,6 @@ export class PortableCalls {
   /** Forgets all that the node has shown under another fingerprint. */
   #restart(head: CallProfile | undefined): void {
     if (head === undefined) this.#probes.clear()
-    this.#refuted.clear()
     ;[this.#head, this.#profiles, this.#differences, this.#isSuspended] = [head, [], [], false]
     this.#refutedSequence = ++this.#sequence
   }
@@ -271,15 +273,20 @@ export class PortableCalls {
     if (known?.node === node && clock.nowMs() < known.retryMs) return known.done
     // A caller chooses an older block.
     const isAtHead = block.number >= clientChain.blocks[0].number - HEAD_BLOCKS
-    const release = this.#spend(isAtHead ? 'probes' : 'confirmations', PROBE_UNITS)
+    const release = this.#spend(isAtHead ? 'probes' : 'costly', PROBE_UNITS)
     if (release === undefined) return undefined
+    let refund = 0
     const onFailure = (error: unknown): undefined => {
       if (!(error instanceof Fault)) throw error
       const isMissing = error.detail['isMissing'] === true
+      // The node has refused the first call at once, which costs it next to nothing.
+      if (isMissing) refund = PROBE_UNITS - 1
       probe.retryMs = isMissing && isAtHead ? 0 : clock.nowMs() + PAUSE_MS
       if (isAtHead && !isMissing) this.#problem = messageOf(error)
     }
-    const done = this.#probe(block, isAtHead).catch(onFailure).finally(release)
+    const done = this.#probe(block, isAtHead)
+      .catch(onFailure)
+      .finally(() => release(-refund))
     const probe: Probe = { node, done, retryMs: Number.POSITIVE_INFINITY }
     this.#probes.set(block.hash, probe)
     return done
@@ -339,10 +346,10 @@ async function responseTo(
   const outcome = await ask(check)
   if ('result' in outcome) return hexResponse('result', outcome.result)
   const kind = classifyError(outcome.error)
-  const { data, message } = toGethError('eth_call', outcome.error)
+  const { data = '0x', message } = toGethError('eth_call', outcome.error)
   // A node or a proxy may leave out the data.
-  if (kind === 'reverted')
-    return hexResponse('revert', data ?? (check.isRevert && check.output !== '0x' ? undefined : '0x'))
+  const lacksData = data === '0x' && outcome.error.data !== '0x' && check.isRevert && check.output !== '0x'
+  if (kind === 'reverted') return lacksData ? undefined : hexResponse('revert', data)
   if (check.isRevert)
     return outcome.error.data === check.output ? hexResponse('revert', check.output) : undefined
   if (isAboutTheServer(kind) || isMissingData(kind) || clock.nowMs() > startMs + SLOW_MS) return undefined

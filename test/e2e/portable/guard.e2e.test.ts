@@ -28,7 +28,7 @@ import { SPECIAL } from './programs.ts'
 
 const CLIENTS = {
   coreth: {
-    needed: ['call_opcode', 'call_refuted'],
+    needed: ['call_opcode', 'call_unconfirmed'],
     async start(alloc: Alloc, stack: AsyncDisposableStack) {
       return { alloc, url: stack.adopt(await startCoreth({ alloc }), (node) => node.stop()).url }
     },

@@ -29,7 +29,7 @@ const calling = (to: string, { gas = 'GAS', value = 0, bytes = 0 } = {}) =>
   `32 0 ${bytes} 0 ${value} ${to} ${gas} CALL`
 
 /** Tokens return the word after their selector. */
-const [TOKENS, LARGE, PROGRAMS] = [100, 200, 1_000]
+const [TOKENS, LARGE, REVERTING, MULTICALL, PROGRAMS] = [100, 200, 201, 202, 1_000]
 const balanceOf = (holder: number, token = 0): Call => ({
   to: at(TOKENS + token),
   data: `0x70a08231${hexOf(holder)}`,
@@ -62,6 +62,7 @@ const CONDITIONS: readonly (readonly [text: string, fields: Call, reason?: Serve
   ['.ef', {}, 'call_opcode'],
   ['CALLDATASIZE 70 EQ @end JUMPI 0 0 CALLDATASIZE 1 ADD 0 0 ADDRESS GAS CALL :end 1', {}, 'call_size'],
   [calling('5', { bytes: 4_097 }), {}, 'call_size'],
+  ['0x200001 0 RETURN', {}, 'call_size'],
   [`${calling('4', { bytes: 5_000 })} ${calling('5', { bytes: 96 })} GAS`, {}],
   [calling('0x64'), {}, 'call_no_code'],
   ['0x64 BALANCE', {}],
@@ -81,6 +82,12 @@ async function start(
         Array.from({ length: 10 }, (_, i) => [TOKENS + i, { code: returning('4 CALLDATALOAD') }]),
       ),
       [LARGE]: { code: code('4 CALLDATALOAD 0 RETURN') },
+      [REVERTING]: { code: code('32 0 REVERT') },
+      [MULTICALL]: {
+        code: returning(
+          `0x70a08231 224 SHL 32 MSTORE ${[0, 1, 2, 3, 4].map((i) => `0 0 4 32 0 ${at(TOKENS + i)} GAS CALL`).join(' ')}`,
+        ),
+      },
       ...Object.fromEntries(
         CONDITIONS.map(([text], i) => [
           PROGRAMS + i,
@@ -299,19 +306,72 @@ for (const [name, change] of Object.entries(HARMLESS))
     assert.deepEqual([conditions.size, await settled(call(1), other)], [0, '0x00'])
   })
 
-test('a callee that differs is refuted, but not the contract through which a caller reaches it', async (t) => {
-  const { settled, chain, masters } = await start(t)
-  const index = CONDITIONS.length - 1
+test('a first use that differs stays at the node, and keeps no other caller from confirming the same function', async (t) => {
+  const { settled, chain, clock } = await start(t)
   chain.change = ({ data }, outcome) =>
-    'result' in outcome && String(data).includes(at(TOKENS).slice(2))
+    'result' in outcome && String(data).endsWith(hexOf(FROZEN))
       ? { result: String(outcome.result).replace(/(?<=^.{66}).*/, (rows) => 'f'.repeat(rows.length)) }
       : outcome
-  assert.equal(await settled({ to: at(PROGRAMS + index) }), 'call_refuted')
-  const reports = await Promise.all(masters.map((master) => master.report({})))
-  assert.deepEqual(
-    reports.flatMap(({ refuted }) => refuted),
-    [at(TOKENS)],
-  )
+  assert.equal(await settled(balanceOf(FROZEN)), 'call_unconfirmed')
+  await clock.advance(1_000)
+  assert.equal(await settled(balanceOf(1)), word(1))
+})
+
+test('a node that leaves out the data of a revert refutes nothing', async (t) => {
+  const { serve, settled, chain, clock, conditions } = await start(t)
+  const call = { to: at(REVERTING), data: `0x70a08231${hexOf(1)}` }
+  const served = await settled(call)
+  assert.doesNotMatch(served, /^call_/)
+  chain.change = (_, outcome) => ('error' in outcome ? refusal('execution reverted') : outcome)
+  for (let i = 0; i < 10; i++, await clock.advance(1_000)) assert.equal(serve(call), served)
+  assert.equal(conditions.size, 0)
+})
+
+test('the contracts that a caller adds to a call that differs are refuted for an hour, and not at all by an error', async (t) => {
+  for (const [theirs, during] of [
+    [{ result: word(9) }, 'call_refuted'],
+    [refusal('blocked address'), word(1)],
+  ] as const) {
+    const { serve, settled, chain, clock } = await start(t)
+    const call = { to: at(MULTICALL) }
+    for (const one of [call, balanceOf(1)]) assert.match(await settled(one), /^0x/)
+    chain.change = ({ to }, outcome) => (to === call.to ? theirs : outcome)
+    await clock.advance(1_000)
+    serve(call)
+    await clock.advance(2_000)
+    assert.deepEqual([serve(call), serve(balanceOf(1))], ['call_refuted', during])
+    clock.pause(HOUR_MS)
+    await clock.advance(2_000)
+    assert.deepEqual([await settled(call), await settled(balanceOf(1))], ['call_refuted', word(1)])
+  }
+})
+
+test('callers that name costly calls and old blocks starve neither samples nor confirmations', async (t) => {
+  const { serve, settled, chain, mine, masters } = await start(t)
+  const costly = { to: at(LARGE), data: `0x70a08231${hexOf(1)}` }
+  await settled(balanceOf(1))
+  const check = {
+    kind: 'sample',
+    call: costly,
+    gas: 90e6,
+    output: '0x00',
+    isRevert: false,
+    facts: [],
+  } as const
+  for (let second = 1; second < 10; second++) {
+    await mine()
+    for (const master of masters) {
+      const { fingerprint = '' } = await master.report({
+        block: { number: chain.header.number - 100, hash: word(1e6 + second) },
+      })
+      await master.check({ block: chain.header, fingerprint, check })
+    }
+    const before = masters[0].summary().samples + masters[1].summary().samples
+    assert.deepEqual([serve(balanceOf(1)), serve(balanceOf(1, second))], [word(1), 'call_unconfirmed'])
+    await mine()
+    assert.ok(masters[0].summary().samples + masters[1].summary().samples > before)
+    assert.equal(serve(balanceOf(1, second)), word(1))
+  }
 })
 
 test('callers that name a new address in every call get a fixed budget, and starve neither probes, samples nor others', async (t) => {
@@ -347,6 +407,16 @@ test('a busy node gets no call, nor does any while the setting is off, which als
     await mine()
     await clock.advance(1_000)
   }
+  assert.equal(await settled(balanceOf(1)), word(1))
+})
+
+test('a master that goes silent while the setting is off does not keep it off', async (t) => {
+  const { settled, clock, node, mine } = await start(t)
+  node.isEnabled = false
+  assert.equal(await settled(balanceOf(1)), 'no_rules')
+  Object.assign(node, { isEnabled: true, silent: '0' })
+  await clock.advance(12_000)
+  await mine()
   assert.equal(await settled(balanceOf(1)), word(1))
 })
 

@@ -42,6 +42,8 @@ export function startMembers(chain: Chain, clock: Clock) {
     forks: [] as { key: string; at: number }[],
     isEnabled: true,
     isBusy: false,
+    /** The address of a master that does not respond. */
+    silent: '',
   }
   const conditions = new Map<string, Fields | undefined>()
   const masters = [0, 1].map((index) => {
@@ -75,6 +77,7 @@ export function startMembers(chain: Chain, clock: Clock) {
     const confirmer = new Confirmer({
       masters: () => ['0', '1'],
       connect: (address) => async (method, params) => {
+        if (address === node.silent) return undefined
         const [master, request] = [masters[Number(address)] as PortableCalls, overLink(params[0]) as never]
         return overLink(
           await (method === PORTABLE_METHODS.check ? master.check(request) : master.report(request)),
@@ -94,6 +97,7 @@ export function startMembers(chain: Chain, clock: Clock) {
           evidence,
           client,
           snapshot,
+          head: { head: chain.header },
           settings: DEFAULT_SETTINGS,
           pace() {},
         } as unknown as RpcContext

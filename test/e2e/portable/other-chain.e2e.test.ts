@@ -61,7 +61,7 @@ const ENVIRONMENT = {
  * played chain differs for that code, if no override of the whole chain shows it.
  */
 const CASES: readonly { text: string; fields?: Call; override?: Overrides[string]; reason: string }[] = [
-  { text: 'GAS', fields: FEES, reason: 'refuted' },
+  { text: 'GAS', fields: FEES, reason: 'unconfirmed' },
   { text: calling(MARKED), reason: 'halt' },
   { text: calling(TOKEN, { value: '1' }), override: { balance: '0x0' }, reason: 'value' },
   { text: '0 0 0 CREATE', fields: { from: SENDER }, override: { nonce: '0x9' }, reason: 'value' },
@@ -76,9 +76,9 @@ const CASES: readonly { text: string; fields?: Call; override?: Overrides[string
     reason: 'size',
   },
   { text: calling(NATIVE), reason: 'no_code' },
-  { text: calling(DISGUISED), reason: 'refuted' },
-  { text: calling(at(2), { bytes: between(1, 99) }), reason: 'refuted' },
-  { text: '1', fields: { from: BLOCKED }, reason: 'refuted' },
+  { text: calling(DISGUISED), reason: 'unconfirmed' },
+  { text: calling(at(2), { bytes: between(1, 99) }), reason: 'unconfirmed' },
+  { text: '1', fields: { from: BLOCKED }, reason: 'unconfirmed' },
   { text: `${WARM} BALANCE GAS ADD`, reason: 'gas' },
 ]
 const contractOf = (index: number): Hex => at(0x8000 + index)

@@ -13,6 +13,9 @@ import { noRulesMessage } from '#replica/rpc/view/block-rules.ts'
 import { ForwardRequired, missingState, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import { evmPace } from './call-context.ts'
 
+/** Full nodes keep the state of at least so many blocks. */
+const RECENT_BLOCKS = 64
+
 /**
  * Runs a call under the guard (docs/internals/portable-calls.md). One that lacks a fact is forwarded, and the fact is
  * checked in the background.
@@ -56,7 +59,8 @@ export function* portableCall(
     }
     throw withReason('call_unconfirmed')
   }
-  if (evidence.takesSample()) evidence.check(block, [sampleOf(run, block)], client)
+  if (evidence.takesSample(header.number > context.head.head.number - RECENT_BLOCKS))
+    evidence.check(block, [sampleOf(run, block)], client)
   const { kind, output } = run.outcome
   const data = toHex(output)
   return new PortableResult(

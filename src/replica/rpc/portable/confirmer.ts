@@ -26,6 +26,8 @@ import {
 } from './evidence.ts'
 
 const REPORT_INTERVAL_MS = 1_000
+/** After this time without a report, a master's setting and fingerprint no longer count if another master responds. */
+const SILENCE_MS = 10_000
 /** Requests for reports in flight to one master. */
 const REPORTS_MAX = 8
 /** Callers choose the keys. A fact that samples have used is the last to go. */
@@ -34,7 +36,6 @@ const FACTS_MAX = 32_768
 const FACT_MS = 3_600_000
 /** The checks that wait, in characters of their JSON, and the least that one counts for. */
 const WAITING = { lengthMax: 32 * 1024 * 1024, lengthMin: 256 * 1024 }
-const CHECK_LENGTH_MAX = 4 * 1024 * 1024
 /** Further confirmations wait, and further samples are dropped. */
 const IN_FLIGHT_MAX = { confirmations: 2, samples: 4 }
 /** While a master is `busy`, a confirmation is retried so often. A sample is not. */
@@ -50,6 +51,7 @@ interface Master {
   readonly request: ExecutionClientRpc
   /** The hashes of the blocks that are being requested, and an empty text for a plain report. */
   readonly inFlight: Set<string>
+  heardMs?: number
   cursor?: ReportCursor
   isOff?: boolean
   fingerprint?: string | undefined
@@ -131,7 +133,14 @@ export class Confirmer {
     const addresses = this.#deps.masters()
     for (const address of this.#masters.keys())
       if (!addresses.includes(address)) this.#masters.delete(address)
-    for (const address of addresses) void this.#readReport(address, block)
+    // A master probes for as long as it is asked, which is of no use while another has ended portable calls.
+    const off = this.#responding().flatMap(([address, { isOff }]) => (isOff ? address : []))
+    for (const address of off.length > 0 ? off : addresses) void this.#readReport(address, block)
+  }
+
+  #responding(): [address: string, Master][] {
+    const sinceMs = this.#deps.clock.nowMs() - SILENCE_MS
+    return [...this.#masters].filter(([, { heardMs = sinceMs }]) => heardMs > sinceMs)
   }
 
   async #readReport(address: string, block: BlockRef | undefined): Promise<void> {
@@ -149,19 +158,20 @@ export class Confirmer {
       | undefined
     inFlight.delete(subject)
     if (report === undefined) return
+    master.heardMs = this.#deps.clock.nowMs()
     const { cursor, isOff, fingerprint = master.fingerprint, refuted = master.refuted } = report
     const isOvertaken = cursor.epoch === master.cursor?.epoch && cursor.sequence < master.cursor.sequence
     if (!isOvertaken) Object.assign(master, { cursor, isOff, fingerprint, refuted })
     const profiles = report.profiles.map((profile) => ({ ...profile, master: address }))
     for (const profile of profiles) this.#profiles.set(profile.block.hash, profile)
-    const all = [...this.#masters.values()]
+    const all = this.#responding().map(([, one]) => one)
     const before = this.#fingerprints?.join()
     this.#fingerprints = all.some((one) => one.isOff)
       ? undefined
       : all.flatMap((one) => one.fingerprint ?? [])
     if (report.refuted === undefined && this.#fingerprints?.join() === before)
       return profiles.length > 0 ? this.#send({ profiles }) : undefined
-    this.#refuted = new Set(all.flatMap((one) => one.refuted ?? []))
+    this.#refuted = new Set([...this.#masters.values()].flatMap((one) => one.refuted ?? []))
     this.#dropFacts((fact) => !this.#isValid(fact))
     this.#send({ profiles, refuted: [...this.#refuted] })
   }
@@ -174,10 +184,9 @@ export class Confirmer {
       0,
     )
     const weight = Math.max(length, WAITING.lengthMin)
-    if (length > CHECK_LENGTH_MAX) return
     const [first] = checks
     if (first?.kind === 'sample') {
-      for (const key of first.suspects) this.#facts.get(profile.fingerprint + key)
+      for (const key of [...first.facts, ...(first.callees ?? [])]) this.#facts.get(profile.fingerprint + key)
       if (!this.#samples.tryAcquire()) return
       await this.#check({ ...profile, check: first }, profile.master)
       return this.#samples.release()
@@ -212,10 +221,10 @@ export class Confirmer {
   }
 
   async #check(
-    { block, fingerprint, gasCap, check }: CheckRequest,
+    { block, fingerprint, check }: CheckRequest,
     address: string,
   ): Promise<readonly string[] | 'busy'> {
-    const request: CheckRequest = { block, fingerprint, gasCap, check }
+    const request: CheckRequest = { block, fingerprint, check }
     const result = await this.#masters.get(address)?.request(PORTABLE_METHODS.check, [request])
     return (result ?? []) as readonly string[] | 'busy'
   }

@@ -62,9 +62,10 @@ export class Evidence {
   readonly #backoffs = new LRUCache<string, { readonly untilMs: number; readonly delayMs: number }>({
     max: BACKOFF.keysMax,
   })
+  /** By the hash of a recent head. `done` is there while calls wait for its profile. */
+  readonly #awaited = new LRUCache<string, { done: PromiseWithResolvers<void> | undefined }>({ max: 16 })
   #refuted: ReadonlySet<string> = new Set()
   #fingerprints: readonly string[] | undefined = []
-  #awaited: { readonly hash: string; done: PromiseWithResolvers<void> | undefined } | undefined
   #sample = { afterCalls: 0, atMs: 0 }
 
   constructor(mailbox: ChannelMailbox, deps: { readonly clock: Clock; readonly random: Random }) {
@@ -79,7 +80,7 @@ export class Evidence {
     for (const fact of dropped) this.#facts.delete(fact)
     for (const fact of confirmed) this.#facts.add(fact)
     if (refuted !== undefined) this.#refuted = new Set(refuted)
-    if (this.#profiles.has(this.#awaited?.hash ?? '')) this.#awaited?.done?.resolve()
+    for (const { block } of profiles) this.#awaited.peek(block.hash)?.done?.resolve()
   }
 
   get isOff(): boolean {
@@ -106,9 +107,10 @@ export class Evidence {
    */
   awaitProfile(head: BlockRef, isWithoutRules: () => boolean): Promise<void> | undefined {
     if (this.#profiles.has(head.hash)) return undefined
-    if (this.#awaited?.hash === head.hash) return this.#awaited.done?.promise
-    const awaited = { hash: head.hash, done: isWithoutRules() ? Promise.withResolvers<void>() : undefined }
-    this.#awaited = awaited
+    const known = this.#awaited.get(head.hash)
+    if (known !== undefined) return known.done?.promise
+    const awaited = { done: isWithoutRules() ? Promise.withResolvers<void>() : undefined }
+    this.#awaited.set(head.hash, awaited)
     const { done } = awaited
     if (done === undefined) return undefined
     this.#requestProfile(head)
@@ -140,13 +142,16 @@ export class Evidence {
     return true
   }
 
-  /** Counts a served call, and returns true if it should be repeated at the node. */
-  takesSample(): boolean {
+  /**
+   * Counts a served call, and returns true if it should be repeated at the node. A node may have pruned an older block,
+   * so only a call at a recent one uses up the sample of each second.
+   */
+  takesSample(isRecent: boolean): boolean {
     const { clock, random } = this.#deps
-    if (--this.#sample.afterCalls > 0 && clock.nowMs() < this.#sample.atMs) return false
+    if (--this.#sample.afterCalls > 0 && (!isRecent || clock.nowMs() < this.#sample.atMs)) return false
     // The gaps are geometric, so that no pattern of calls can avoid them.
     const afterCalls = -Math.log(1 - random.unit()) * SAMPLING.calls
-    this.#sample = { afterCalls, atMs: clock.nowMs() + SAMPLING.intervalMs }
+    this.#sample = { afterCalls, atMs: isRecent ? clock.nowMs() + SAMPLING.intervalMs : this.#sample.atMs }
     return true
   }
 
