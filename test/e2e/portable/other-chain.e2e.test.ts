@@ -83,6 +83,8 @@ const CASES: readonly { text: string; fields?: Call; override?: Overrides[string
 ]
 const contractOf = (index: number): Hex => at(0x8000 + index)
 const callTo = (to: Hex, argument: number): Call => ({ to, data: `0x70a08231${hexOf(argument)}` })
+/** Keeps the gateway from repeating the node's response to a call that was forwarded once. */
+const unique = (call: Call): Call => ({ ...call, data: `${call['data'] as Hex}${hexOf(between(0, 1e9), 4)}` })
 const [METER, CONTEXT] = [contractOf(100), contractOf(101)]
 const CODES: Record<Hex, Hex> = {
   ...Object.fromEntries(
@@ -200,7 +202,7 @@ test(`no wrong result is served beside another chain, and an unseen difference e
     let inARow = 0
     await waitFor(`${JSON.stringify(calls)} to stay local`, WAIT_MS, async () => {
       for (const _ of Array(12).keys()) {
-        const { isLocal, isRight } = await send(...calls)
+        const { isLocal, isRight } = await send(...calls.map(unique))
         assert.ok(isRight, `wrong result of ${JSON.stringify(calls)}`)
         inARow = isLocal ? inARow + 1 : 0
       }
@@ -219,9 +221,7 @@ test(`no wrong result is served beside another chain, and an unseen difference e
   const untilForwarded = async (call: Call, reason: string): Promise<void> => {
     const before = await forwardedFor(reason)
     await waitFor(`${JSON.stringify(call)} to be forwarded for ${reason}`, WAIT_MS, async () => {
-      // A response from the gateway's cache would not count as forwarded.
-      const unique = { ...call, data: `${call['data'] as Hex}${hexOf(between(0, 1e9), 4)}` }
-      assert.deepEqual(await send(unique), { isLocal: false, isRight: true }, JSON.stringify(call))
+      assert.deepEqual(await send(unique(call)), { isLocal: false, isRight: true }, JSON.stringify(call))
       return (await forwardedFor(reason)) > before || undefined
     })
   }
