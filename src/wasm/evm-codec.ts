@@ -1,5 +1,4 @@
 /** Encodes EVM inputs and decodes EVM outputs in the layouts of `crates/evm/src/codec.rs` and `execute.rs`. */
-import { toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import {
   type BlockChanges,
@@ -217,18 +216,12 @@ export function decodeOutcome(bytes: Uint8Array, missing: readonly MissingKey[])
   const ran = { gasUsed, gasSpent, settlement, output }
   switch (kind) {
     case 'success':
-      return {
-        kind,
-        gasUsed,
-        gasSpent,
-        settlement,
-        output,
-        logs: decodeLogs(r),
-        ...(created && { created }),
-        ...decodeUsage(r),
-      }
-    case 'revert':
-      return { kind, ...ran, logs: decodeLogs(r), ...decodeUsage(r) }
+    case 'revert': {
+      const outcome = { kind, gasUsed, gasSpent, settlement, output, logs: decodeLogs(r) }
+      const usage = decodeUsage(r)
+      if (usage !== undefined) Object.assign(outcome, { usage })
+      return kind === 'success' && created ? { ...outcome, kind, created } : outcome
+    }
     case 'halt':
       return { kind, ...ran, logs: decodeLogs(r), reason, opcode, immediate, stackItems, operands }
     case 'invalid':
@@ -242,11 +235,14 @@ function decodeLogs(r: FlatReader): EvmLog[] {
   return r.list(r.u32(), () => readLog(r))
 }
 
-function decodeUsage(r: FlatReader): { readonly usage: Usage } | undefined {
+function decodeUsage(r: FlatReader): Usage | undefined {
   if (r.isAtEnd()) return undefined
-  const [readsGas, creates] = [r.u8() === 1, r.u8() === 1]
-  const callee = () => ({ key: toHex(r.sized()), gasUsed: Number(r.u64()), input: r.sized() })
-  return { usage: { readsGas, creates, callees: r.list(r.u32(), callee) } }
+  const readsGas = r.u8() === 1
+  const creates = r.u8() === 1
+  const callees: Usage['callees'][number][] = []
+  for (let left = r.u32(); left > 0; left--)
+    callees.push({ key: r.sizedHex(), gasUsed: r.u32() + r.u32() * 2 ** 32, input: r.sized() })
+  return { readsGas, creates, callees }
 }
 
 export function decodeChanges(bytes: Uint8Array): BlockChanges {

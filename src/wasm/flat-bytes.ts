@@ -3,7 +3,7 @@
  * words.
  */
 import { assert } from '#lib/assert.ts'
-import { bigintFrom, copyOf, fromUtf8 } from '#lib/bytes.ts'
+import { bigintFrom, copyOf, fromUtf8, type Hex, toHex } from '#lib/bytes.ts'
 
 const TWO_TO_32 = 4_294_967_296
 /** A 64-bit integer is exact as a number if its upper 32 bits are below this. */
@@ -116,6 +116,12 @@ export class FlatReader {
   /** Reads a u32 length, then that many bytes. */
   sized(): Uint8Array {
     return this.bytes(this.u32())
+  }
+  /** Like `sized`, without the copy. */
+  sizedHex(): Hex {
+    const length = this.u32()
+    const at = this.skip(length)
+    return toHex(this.#bytes, at, at + length)
   }
   /** Reads `count` items. Avoids `Array.from`, which costs more than reading a short item. */
   list<T>(count: number, read: () => T): T[] {

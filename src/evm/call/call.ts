@@ -115,11 +115,11 @@ export function toCallOutcome(outcome: EvmOutcome, message: Message, { spec }: E
   switch (outcome.kind) {
     case 'success': {
       const { output, gasUsed, gasSpent, settlement, logs, usage } = outcome
-      return { kind: 'returned', output, gasUsed, gasSpent, settlement, logs, ...(usage && { usage }) }
+      return { kind: 'returned', output, gasUsed, gasSpent, settlement, logs, usage }
     }
     case 'revert': {
       const { output, gasUsed, gasSpent, settlement, usage } = outcome
-      return { kind: 'reverted', output, gasUsed, gasSpent, settlement, ...(usage && { usage }) }
+      return { kind: 'reverted', output, gasUsed, gasSpent, settlement, usage }
     }
     case 'halt': {
       const reason = haltText(outcome, message.to === undefined, spec)

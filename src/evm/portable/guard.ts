@@ -138,7 +138,8 @@ export function* runGuarded(
 /** Returns the fields of a call beyond its sender, recipient, input and gas, or undefined if one may have an effect. */
 function neutralFields(json: object): Record<string, unknown> | undefined {
   const fields: Record<string, unknown> = {}
-  for (const [name, value] of Object.entries(json)) {
+  for (const name of Object.keys(json)) {
+    const value = (json as Record<string, unknown>)[name]
     if (
       name === 'to' ||
       name === 'data' ||

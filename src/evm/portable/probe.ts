@@ -175,7 +175,7 @@ function buildProbe(): BlockProbe {
     [FUNDED]: { code: '0x', balance: '0x123456789abcdef01' },
     [EMPTY]: { code: '0x', balance: '0x0' },
     // This is the default sender, which a node might give ether for the call.
-    [`0x${hexOf(0, 20)}`]: { code: '0x', balance: '0x77' },
+    '0x0000000000000000000000000000000000000000': { code: '0x', balance: '0x77' },
   }
   const snippets = Object.entries(SNIPPETS).map(([name, text], i) => {
     const hasStorage = /SLOAD|SSTORE/.test(text)

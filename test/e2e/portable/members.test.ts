@@ -362,7 +362,7 @@ test('callers that name costly calls and old blocks starve neither samples nor c
     await mine()
     for (const master of masters) {
       const { fingerprint = '' } = await master.report({
-        block: { number: chain.header.number - 100, hash: word(1e6 + second) },
+        block: { number: chain.header.number - 100, hash: word(1e6 + second) as Header['hash'] },
       })
       await master.check({ block: chain.header, fingerprint, check })
     }

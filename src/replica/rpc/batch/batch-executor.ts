@@ -30,6 +30,8 @@ export interface BatchExecutor {
    * @param mayWait stop at the first call whose block is not served yet
    */
   run(body: Calls, request: RequestContext, mayWait: boolean): BatchOutcome | Promise<BatchOutcome>
+  /** Returns a promise if a body with an `eth_call` should wait a moment for the profile of a new head. */
+  awaitProfile(body: Calls, request: RequestContext): Promise<void> | undefined
   /** Releases the idle store snapshot. */
   releaseIdleSnapshot(): void
 }
@@ -56,6 +58,21 @@ export function createBatchExecutor(options: CallOptions, deps: BatchDeps): Batc
   return {
     currentSettings: shared.currentSettings,
     releaseIdleSnapshot: snapshots.releaseIdle,
+    awaitProfile({ items }, request) {
+      const { evidence, served } = deps
+      if (
+        !evidence?.isInUse ||
+        !items.some((item) => item.kind === 'call' && item.call.method === 'eth_call')
+      )
+        return undefined
+      const snapshot = snapshots.acquire()
+      try {
+        const { head } = request.head ?? served(snapshot)
+        return evidence.awaitProfile(head, () => snapshot.isWithoutRules(head.number))
+      } finally {
+        snapshot.release()
+      }
+    },
     run(body, request, mayWait) {
       const snapshot = snapshots.acquire()
       let outcome: BatchOutcome | Promise<BatchOutcome> | undefined

@@ -80,26 +80,12 @@ export function createRpcHandler(options: RpcHandlerOptions, deps: RpcHandlerDep
       if (body.kind === 'rejected') return { batch: false, items: [{ kind: 'responded', json: body.json }] }
       if (isLate(request, deps)) return failAll(body, TIMED_OUT)
       if (!sharedStatus.isReady()) return handleDuringCatchUp(body, request, { runner, served, deps })
-      const probed = deps.evidence?.isInUse ? awaitProfile(body, request, { served, deps }) : undefined
       const run = () => runner.run(body, request, request.head === undefined)
-      const first = probed?.then(run) ?? run()
+      const first = runner.awaitProfile(body, request)?.then(run) ?? run()
       if (!(first instanceof Promise) && first.kind === 'responded') return first.response
       return handleAsync(body, request, { first, runner, deps })
     },
   }
-}
-
-/** Returns a promise if a body with an `eth_call` should wait a moment for the profile of a new head. */
-function awaitProfile(
-  { items }: Calls,
-  request: RequestContext,
-  { served, deps: { store, evidence } }: Pick<RpcHandler, 'served'> & { readonly deps: RpcHandlerDeps },
-): Promise<void> | undefined {
-  if (!items.some((item) => item.kind === 'call' && item.call.method === 'eth_call')) return undefined
-  const { head } = request.head ?? inSnapshot(store, served)
-  return evidence?.awaitProfile(head, () =>
-    inSnapshot(store, (snapshot) => snapshot.isWithoutRules(head.number)),
-  )
 }
 
 /**

@@ -296,7 +296,8 @@ function success({ idText, notification }: Call, result: Json | EncodedResult): 
 
 function portable(call: Call, { outcome }: PortableResult): CallResponse {
   const response = typeof outcome === 'string' ? success(call, outcome) : failure(call, outcome)
-  return { ...response, item: { ...response.item, isPortable: true } }
+  if (!call.notification) Object.assign(response.item, { isPortable: true })
+  return response
 }
 
 /** The response object opens with the first page and closes with the last. */

@@ -29,23 +29,18 @@ export function* portableCall(
   context: RpcContext,
 ): Steps<PortableResult> {
   const { evidence, settings, snapshot, isSliceOver, client } = context
-  const withReason = (reason: ForwardReason): ForwardRequired => {
-    const message =
-      noRulesMessage(header.number) + (reason === 'no_rules' ? '' : ` (${FORWARD_REASONS[reason]})`)
-    return new ForwardRequired({ reason, error: { code: CODE.server, message } })
-  }
-  if (evidence === undefined || evidence.isOff) throw withReason('no_rules')
-  if (request.hasOverrides) throw withReason('call_request')
+  if (evidence === undefined || evidence.isOff) throw withReason('no_rules', header)
+  if (request.hasOverrides) throw withReason('call_request', header)
   const block = evidence.blockAt(header)
-  if (block === undefined) throw withReason('call_no_profile')
+  if (block === undefined) throw withReason('call_no_profile', header)
   const gasMax = settings.isGasCapLowered ? context.gasMax : undefined
   const limits = { view, gasMax, pace: evmPace(context), isSliceOver }
   const run = yield* runGuarded(request, block, limits)
   snapshot.pageCache.endIfMissed() // a run on guessed values is no evidence
-  if ('reason' in run) throw withReason(run.reason)
+  if ('reason' in run) throw withReason(run.reason, header)
   if (run.kind === 'missing') throw missingState(context)
   const unknown = evidence.unknown(block.profile, factsOf(run))
-  if (unknown.some((fact) => evidence.isRefuted(fact))) throw withReason('call_refuted')
+  if (unknown.some((fact) => evidence.isRefuted(fact))) throw withReason('call_refuted', header)
   if (unknown.length > 0) {
     // One caller's calls that confirm nothing must not delay the same facts for others.
     if (
@@ -57,7 +52,7 @@ export function* portableCall(
       snapshot.pageCache.endIfMissed()
       evidence.check(block, checks, client)
     }
-    throw withReason('call_unconfirmed')
+    throw withReason('call_unconfirmed', header)
   }
   if (evidence.takesSample(header.number > context.head.head.number - RECENT_BLOCKS))
     evidence.check(block, [sampleOf(run, block)], client)
@@ -66,4 +61,9 @@ export function* portableCall(
   return new PortableResult(
     kind === 'returned' ? data : { code: CODE.reverted, message: revertMessage(output), data },
   )
+}
+
+function withReason(reason: ForwardReason, { number }: Header): ForwardRequired {
+  const message = noRulesMessage(number) + (reason === 'no_rules' ? '' : ` (${FORWARD_REASONS[reason]})`)
+  return new ForwardRequired({ reason, error: { code: CODE.server, message } })
 }

@@ -21,6 +21,7 @@ import {
   type ConfirmerMethods,
   type EvidenceMethods,
   type EvidenceUpdate,
+  type Fact,
   PROFILES_MAX,
   type SourcedProfile,
 } from './evidence.ts'
@@ -40,12 +41,6 @@ const WAITING = { lengthMax: 32 * 1024 * 1024, lengthMin: 256 * 1024 }
 const IN_FLIGHT_MAX = { confirmations: 2, samples: 4 }
 /** While a master is `busy`, a confirmation is retried so often. A sample is not. */
 const RETRY = { delayMs: 100, timesMax: 50 }
-
-interface Fact {
-  readonly fingerprint: string
-  readonly key: string
-  readonly untilMs: number
-}
 
 interface Master {
   readonly request: ExecutionClientRpc
@@ -76,13 +71,13 @@ export class Confirmer {
   readonly #profiles = new LRUCache<string, SourcedProfile>({ max: PROFILES_MAX })
   readonly #facts = new LRUCache<string, Fact>({
     max: FACTS_MAX,
-    dispose: (_fact, name, reason) => reason !== 'set' && this.#dropped.push(name),
+    dispose: (fact, _name, reason) => reason !== 'set' && this.#dropped.push(fact),
   })
   readonly #room = new Semaphore(WAITING.lengthMax, { fairShare: true })
   readonly #turns = new Semaphore(IN_FLIGHT_MAX.confirmations)
   readonly #samples = new Semaphore(IN_FLIGHT_MAX.samples)
   /** The facts that the threads still have. */
-  #dropped: string[] = []
+  #dropped: Fact[] = []
   #refuted: ReadonlySet<string> = new Set()
   #fingerprints: readonly string[] | undefined = []
   #readUntilMs: number | undefined
@@ -96,7 +91,7 @@ export class Confirmer {
     const thread: Thread = new Channel(mailbox)
     const [profiles, confirmed, refuted] = [
       [...this.#profiles.rvalues()] as SourcedProfile[],
-      [...this.#facts.keys()],
+      [...this.#facts.values()],
       [...this.#refuted],
     ]
     thread.notify('update', { fingerprints: this.#fingerprints, profiles, confirmed, refuted })
@@ -213,7 +208,7 @@ export class Confirmer {
           .map((key) => ({ fingerprint, key, untilMs: clock.nowMs() + FACT_MS }))
           .filter((fact) => this.#isValid(fact))
         for (const fact of facts) this.#facts.set(fingerprint + fact.key, fact)
-        if (facts.length > 0) this.#send({ confirmed: facts.map(({ key }) => fingerprint + key) })
+        if (facts.length > 0) this.#send({ confirmed: facts })
         break
       }
       if (!isConfirmed()) return

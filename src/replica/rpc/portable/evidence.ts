@@ -24,13 +24,18 @@ const PROFILE_WAIT_MS = 100
 /** A profile, with the link address of the master whose node it describes. */
 export type SourcedProfile = CallProfile & { readonly master: string }
 
-/** A change. A fact is named by its fingerprint, followed by its key. */
+export interface Fact {
+  readonly fingerprint: string
+  readonly key: string
+  readonly untilMs: number
+}
+
 export interface EvidenceUpdate {
   /** Undefined while portable calls are off. Otherwise the fingerprints that the nodes have now. */
   readonly fingerprints: readonly string[] | undefined
   readonly profiles?: readonly SourcedProfile[]
-  readonly confirmed?: readonly string[]
-  readonly dropped?: readonly string[]
+  readonly confirmed?: readonly Fact[]
+  readonly dropped?: readonly Fact[]
   /** The keys of all refuted facts. */
   readonly refuted?: readonly string[]
 }
@@ -58,7 +63,8 @@ export class Evidence {
   readonly #profiles = new LRUCache<string, { readonly profile: SourcedProfile; block?: GuardedBlock }>({
     max: PROFILES_MAX,
   })
-  readonly #facts = new Set<string>()
+  /** The keys of the facts, by fingerprint. */
+  readonly #facts = new Map<string, Set<string>>()
   readonly #backoffs = new LRUCache<string, { readonly untilMs: number; readonly delayMs: number }>({
     max: BACKOFF.keysMax,
   })
@@ -77,8 +83,12 @@ export class Evidence {
   #update({ fingerprints, profiles = [], confirmed = [], dropped = [], refuted }: EvidenceUpdate): void {
     this.#fingerprints = fingerprints
     for (const profile of profiles) this.#profiles.set(profile.block.hash, { profile })
-    for (const fact of dropped) this.#facts.delete(fact)
-    for (const fact of confirmed) this.#facts.add(fact)
+    for (const { fingerprint, key } of dropped) {
+      const keys = this.#facts.get(fingerprint)
+      if (keys?.delete(key) && keys.size === 0) this.#facts.delete(fingerprint)
+    }
+    for (const { fingerprint, key } of confirmed)
+      this.#facts.set(fingerprint, (this.#facts.get(fingerprint) ?? new Set<string>()).add(key))
     if (refuted !== undefined) this.#refuted = new Set(refuted)
     for (const { block } of profiles) this.#awaited.peek(block.hash)?.done?.resolve()
   }
@@ -124,7 +134,8 @@ export class Evidence {
 
   /** Returns those of the facts that are not confirmed. */
   unknown({ fingerprint }: CallProfile, facts: readonly string[]): string[] {
-    return facts.filter((fact) => !this.#facts.has(fingerprint + fact))
+    const keys = this.#facts.get(fingerprint)
+    return facts.filter((fact) => !keys?.has(fact))
   }
 
   isRefuted(fact: string): boolean {
