@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { ROOT } from '#tools/release/bundle.ts'
 
 /** It moves with each release, and until 0.3.0 with each change of format (docs/internals/releasing.md#the-baseline). */
-export const BASELINE = '65da0be77f4b4268fd481ce39636885fa2347a41'
+export const BASELINE = 'd31600818736172dde39a18298c5d757776e78a8'
 
 /** Returns the reason why a commit cannot be built here, or undefined if it can. */
 export function whyMissing(commit: string): string | undefined {
