@@ -122,7 +122,7 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
       ),
       ...proof,
       ...(isReady && options.isThorough
-        ? await checkPortableCalls(client, hasRules && !hasUntrustedForks)
+        ? await checkPortableCalls(client, hasRules && !hasUntrustedForks, file)
         : []),
       ...(isReady ? [await checkOutage(client, profile, { hasRules })] : []),
       ...(sources ? [changeSourcesFinding(sources, profile)] : []),

@@ -39,7 +39,7 @@ export function describePortable({
       calls === 0
         ? 'No calls in the last minute.'
         : `${share} % of ${calls.toLocaleString('en')} calls stayed off the node in the last minute.`,
-    off: 'Turned off by --portable-calls.',
+    off: 'Turned off by the setting portableCalls of a master.',
     suspended: 'Suspended, because several samples have differed. Restart the masters to resume.',
   }[state]
   const checked = `Samples checked at the node: ${samples.toLocaleString('en')}${difference ? '' : ', all equal'}.`

@@ -31,7 +31,7 @@ import type { MemoryGuard } from '#io/memory-guard.ts'
 import type { Link } from '#link/client.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
 import { PRUNED_HISTORY, TIMED_OUT } from '#rpc/errors.ts'
-import { type ForwardReason, isForLackOfRules } from '#rpc/forward-reasons.ts'
+import { FORWARD_REASONS, type ForwardReason, isForLackOfRules } from '#rpc/forward-reasons.ts'
 import { hasTrait, methodOf } from '#rpc/method-table.ts'
 import { needOf, partReadBy } from '#rpc/need.ts'
 import { type ForwardItem, type ResponseItem, textOf } from '#rpc/response.ts'
@@ -386,6 +386,8 @@ export class CallRoute {
 
   #noteLack(lack: Lack): void {
     this.#lacking.push(lack)
+    if (lack.reason !== undefined && isForLackOfRules(lack.reason))
+      this.#context.limits.caller.explain?.(`${lack.reason}: ${FORWARD_REASONS[lack.reason]}`)
     if (lack.reason === 'node_lost') this.#context.budget.hasLostNode = true
     // A replica that lacks only some keys of an old state can still fetch them.
     const isWorse = this.lack?.reason === 'missing_state' && lack.reason === 'old_state'

@@ -63,7 +63,7 @@ test('doctor proves a block of geth with the source that a master would use', ne
         report,
         RegExp(`^0 .* ok block proof proved block 2 \\(transactions: 1; source: ${source}\\)`),
       )
-      assert.match(report, / ok calls the probe succeeds\. /)
+      assert.match(report, / ok calls the probe of the node's EVM succeeds\. /)
       assert.match(report, WORKS)
     })
   for (const [name, hidden] of Object.entries({ with: NO_WITNESS, without: NO_RULES }))

@@ -62,6 +62,12 @@ const ENVIRONMENT = {
  */
 const CASES: readonly { text: string; fields?: Call; override?: Overrides[string]; reason: string }[] = [
   { text: 'GAS', fields: FEES, reason: 'unconfirmed' },
+  {
+    text: 'CALLVALUE',
+    fields: { from: TOKEN, value: '0x1' },
+    override: { code: returning('0') },
+    reason: 'request',
+  },
   { text: calling(MARKED), reason: 'halt' },
   { text: calling(TOKEN, { value: '1' }), override: { balance: '0x0' }, reason: 'value' },
   { text: '0 0 0 CREATE', fields: { from: SENDER }, override: { nonce: '0x9' }, reason: 'value' },
@@ -128,7 +134,9 @@ async function playCall(
     [DISGUISED]: { code: returning('1 SLOAD 7 ADD') },
     [at(3)]: { movePrecompileToAddress: at(2) },
     ...(own && { [String(call['to'])]: own }),
-    ...(data === callTo(TOKEN, chain.frozenHolder)['data'] && { [TOKEN]: { code: returning('0') } }),
+    ...(data.startsWith(String(callTo(TOKEN, chain.frozenHolder)['data'])) && {
+      [TOKEN]: { code: returning('0') },
+    }),
   }
   for (const [address, account] of Object.entries(given))
     overrides[address] = {
@@ -146,7 +154,7 @@ async function playCall(
 test(`no wrong result is served beside another chain, and an unseen difference ends by sampling (SEED=${seed})`, {
   ...needs('geth'),
   timeout: scaled(300_000),
-}, async () => {
+}, async (t) => {
   await using stack = new AsyncDisposableStack()
   const alloc = Object.fromEntries(
     Object.entries(CODES).map(([address, code]) => [address, { balance: '0x9', code }]),
@@ -178,6 +186,7 @@ test(`no wrong result is served beside another chain, and an unseen difference e
       async () => (await result(url, 'eth_blockNumber')) === head || undefined,
     )
   }
+  let explanation = ''
   /** Sends calls as one batch, and returns whether all of them stayed local, and whether all results are the chain's. */
   const send = async (...calls: Call[]) => {
     const body = calls.map((call, id) => ({
@@ -190,23 +199,27 @@ test(`no wrong result is served beside another chain, and an unseen difference e
       headers: { 'x-drover-explain': '1' },
     })
     const isLocal = !('x-drover-forwarded' in response.headers)
-    if (isLocal) assert.match(String(response.headers['x-drover-explain']), /portable call/)
+    explanation = String(response.headers['x-drover-explain'])
+    if (isLocal) assert.match(explanation, /portable call/)
     const counted = chain.calls
     const expected = await Promise.all(calls.map((call) => playCall(geth.http, [call, 'latest'])))
     chain.calls -= Math.min(calls.length, chain.calls - counted)
     const actual: JsonRpcResponse[] = [JSON.parse(response.body.toString())].flat()
     return { isLocal, isRight: actual.every((one, i) => one.result === expected[i]?.result) }
   }
+  /** Repeats `step` until it returns true. Unlike in `waitFor`, an assertion that fails in it fails the test. */
+  const repeat = async (what: string, step: () => Promise<boolean>): Promise<void> => {
+    const endMs = performance.now() + scaled(WAIT_MS)
+    while (!(await step())) assert.ok(performance.now() < endMs, `timeout, waiting for ${what}`)
+  }
   /** Waits until both replicas serve the calls, and checks every response meanwhile. */
-  const untilLocal = async (...calls: Call[]): Promise<void> => {
+  const untilLocal = (...calls: Call[]): Promise<void> => {
     let inARow = 0
-    await waitFor(`${JSON.stringify(calls)} to stay local`, WAIT_MS, async () => {
-      for (const _ of Array(12).keys()) {
-        const { isLocal, isRight } = await send(...calls.map(unique))
-        assert.ok(isRight, `wrong result of ${JSON.stringify(calls)}`)
-        inARow = isLocal ? inARow + 1 : 0
-      }
-      return inARow >= 12 || undefined
+    return repeat(`${JSON.stringify(calls)} to stay local`, async () => {
+      const { isLocal, isRight } = await send(...calls.map(unique))
+      assert.ok(isRight, `wrong result of ${JSON.stringify(calls)}`)
+      inARow = isLocal ? inARow + 1 : 0
+      return inARow >= 12
     })
   }
   const forwardedFor = async (reason: string): Promise<number> => {
@@ -220,9 +233,12 @@ test(`no wrong result is served beside another chain, and an unseen difference e
   /** Repeats a call until it is forwarded for this reason. It must never stay local. */
   const untilForwarded = async (call: Call, reason: string): Promise<void> => {
     const before = await forwardedFor(reason)
-    await waitFor(`${JSON.stringify(call)} to be forwarded for ${reason}`, WAIT_MS, async () => {
+    // Every first use is unconfirmed, so this must outlast its check at the node.
+    const untilMs = performance.now() + (reason === 'call_unconfirmed' ? scaled(1_500) : 0)
+    await repeat(`${JSON.stringify(call)} to be forwarded for ${reason}`, async () => {
       assert.deepEqual(await send(unique(call)), { isLocal: false, isRight: true }, JSON.stringify(call))
-      return (await forwardedFor(reason)) > before || undefined
+      const isOver = performance.now() > untilMs && explanation.includes(`${reason}: `)
+      return isOver && (await forwardedFor(reason)) > before
     })
   }
 
@@ -250,15 +266,19 @@ test(`no wrong result is served beside another chain, and an unseen difference e
   await untilForwarded({ ...callTo(TOKEN, 5), gas: '0x30000' }, 'call_gas')
 
   const [startMs, callsBefore] = [performance.now(), chain.calls]
-  for (let i = 0; i < 300; i++) await send({ ...callTo(TOKEN, 5), from: at(0x10000 + i) })
+  for (let i = 0; i < 1_000; i += 50)
+    await send(...Array.from({ length: 50 }, (_, k) => ({ ...callTo(TOKEN, 5), from: at(0x10000 + i + k) })))
   const budget = 20 * (2 + (performance.now() - startMs) / 1_000)
   assert.ok(
-    chain.calls - callsBefore <= 300 + budget + 10,
+    chain.calls - callsBefore <= 1_000 + budget + 10,
     `${chain.calls - callsBefore} calls, with a budget of ${budget}`,
   )
 
   chain.withholdsProbes = true
-  for (let i = 0; i < 6; i++) await mine()
+  const withheldMs = performance.now()
+  for (let i = 0; i < 10; i++) await mine()
+  // A head that waited for each probe to time out would need 40 s.
+  assert.ok(performance.now() - withheldMs < 30_000, 'the head waited for probes')
   assert.deepEqual(await send(callTo(TOKEN, 6)), { isLocal: false, isRight: true })
   chain.withholdsProbes = false
   await untilLocal(callTo(TOKEN, 5), callTo(CONTEXT, 0))
@@ -267,6 +287,7 @@ test(`no wrong result is served beside another chain, and an unseen difference e
   const frozen = callTo(TOKEN, chain.frozenHolder)
   let wrong = 0
   while (wrong < 1_000 && !(await send(frozen)).isRight) wrong++
+  t.diagnostic(`sampling ended the unseen difference after ${wrong} wrong results`)
   assert.ok(wrong > 0 || (await status()).portable?.difference, 'the difference was visible to the guard')
   const { difference = '' } = await waitFor('the condition', WAIT_MS, async () => {
     const { masters, portable } = await status()
@@ -276,7 +297,7 @@ test(`no wrong result is served beside another chain, and an unseen difference e
   })
   assert.ok(difference.includes(String(frozen['data'])), difference)
   await waitFor('both replicas to forward the call', WAIT_MS, async () => {
-    const answers = await Promise.all(Array.from({ length: 20 }, () => send(frozen)))
+    const answers = await Promise.all(Array.from({ length: 20 }, () => send(unique(frozen))))
     return answers.every(({ isRight }) => isRight) || undefined
   })
   await untilLocal(callTo(CONTEXT, 0))
