@@ -31,7 +31,7 @@ import { genesis, preloadedStores, removeStores } from './m1/preload.ts'
 import { startReplica } from './m1/replica.ts'
 import { rootAfter } from './m1/root-after.ts'
 import { createWorld } from './m1/world.ts'
-import { FEEDS } from './publish-feed.ts'
+import { FEEDS } from './feeds.ts'
 
 const DAY_BLOCKS = 7_200
 const HORIZON_BLOCKS = SHORTEST_WINDOW.blocks

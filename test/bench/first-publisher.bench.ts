@@ -16,7 +16,7 @@ import { integerFlag } from '#tools/flags.ts'
 import type { Bench, BenchOptions } from './bench.ts'
 import { median } from './load.ts'
 import { untilAt } from './proxies/chain.ts'
-import { type FeedKind, feedsOf, startKafka } from './publish-feed.ts'
+import { type FeedKind, feedsOf, startKafka } from './feeds.ts'
 import { arrivalMs, subscribe } from './workload/heads.ts'
 import { takeTurns } from './workload/rounds.ts'
 

@@ -17,7 +17,7 @@ import type { StartReader } from '#replica/sync/read-ahead/prepared-frame.ts'
 import { NO_SECURITY } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { type KafkaBroker, makeBrokers } from '#test/support/kafka-broker.ts'
-import type { FeedKind } from '#test/bench/publish-feed.ts'
+import type { FeedKind } from '#test/bench/feeds.ts'
 import { CHAIN_ID, identity } from './preload.ts'
 import { generation, recordsOf } from './replica.ts'
 

@@ -57,38 +57,6 @@ export async function openBed(size: keyof typeof SIZES, log: (line: string) => v
   return { ...JSON.parse(readFileSync(join(dir, 'bed.json'), 'utf8')), dir }
 }
 
-/**
- * Returns the small bed with a history of full blocks, and builds it first if necessary.
- *
- * @param counts the number of full blocks in the data directory, at least 64, and of those that follow its head
- */
-export async function openLongBed(
-  counts: { readonly history: number; readonly nextBlocks: number },
-  log: (line: string) => void,
-): Promise<Pick<Bed, 'dir' | 'nextBlocks'>> {
-  const base = await openBed('quick', log)
-  const dir = `${base.dir}-${counts.history}-${counts.nextBlocks}`
-  await keep(dir, async (result, scratch) => {
-    log(`producing ${counts.history + counts.nextBlocks} full blocks once, which are kept in ${dir}`)
-    const { net, node } = await startNode(base, scratch, ['--ipcdisable'])
-    try {
-      let head = base.nextBlocks.at(-1) as BuiltBlock
-      for (const block of base.nextBlocks) await net.importBlock(node, block)
-      await net.setHead(node, head.hash)
-      const chain = new ChainBuilder(base.holders)
-      await chain.resume(net)
-      for (let i = base.nextBlocks.length; i < counts.history; i++) head = await chain.produceFull(net)
-      await saveDatabase(net, head, result)
-      const nextBlocks: BuiltBlock[] = []
-      for (let i = 0; i < counts.nextBlocks; i++) nextBlocks.push(await chain.produceFull(net))
-      writeFileSync(join(result, 'bed.json'), JSON.stringify({ nextBlocks }))
-    } finally {
-      await node.stop('SIGKILL')
-    }
-  })
-  return { ...JSON.parse(readFileSync(join(dir, 'bed.json'), 'utf8')), dir }
-}
-
 /** Starts a geth with default settings on a copy of the bed, in the empty directory `dir`. */
 export async function startNode(
   bed: Pick<Bed, 'dir'>,

@@ -6,7 +6,7 @@
  * does not. A scheduled job may be running in any share of the samples, so its processes count with their minimum, which
  * is what they hold between two runs.
  */
-import { percentile } from '#test/bench/control-load.ts'
+import { percentile } from '#test/bench/load.ts'
 
 /** The last third may exceed the second by this factor. */
 const GROWTH_MAX = 1.1

@@ -116,24 +116,3 @@ export async function startGatewayGroup(
 export async function statusAt(url: string): Promise<GatewayStatus> {
   return (await (await fetch(`${url}/status`)).json()) as GatewayStatus
 }
-
-/**
- * Returns the cumulative histogram of how long requests were held during head switches, summed over these
- * gateways and keyed by the upper bound in milliseconds.
- */
-export async function holdsAt(urls: readonly string[]): Promise<Map<number, number>> {
-  const holds = new Map<number, number>()
-  for (const url of urls) {
-    const page = await (await fetch(`${url}/metrics`)).text()
-    for (const [, bound, count] of page.matchAll(/head_switch_duration_seconds_bucket\{le="(.+)"\} (\d+)/g)) {
-      const ms = 1_000 * Number(bound) || Infinity
-      holds.set(ms, (holds.get(ms) ?? 0) + Number(count))
-    }
-  }
-  return holds
-}
-
-/** Returns the upper bound of the histogram bucket that contains the quantile `share`. */
-export function holdMsAtMost(holds: ReadonlyMap<number, number>, share: number): number {
-  return [...holds].find(([, count]) => count >= share * (holds.get(Infinity) ?? 0))?.[0] ?? Infinity
-}

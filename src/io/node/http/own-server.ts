@@ -1,7 +1,6 @@
 /**
- * Drover's own HttpServer, on node:net with a custom parser. It is stricter and cheaper than node:http
- * (test/bench/http.bench.ts). One periodic sweep enforces the deadlines of all connections, so none needs a
- * timer.
+ * Drover's own HttpServer, on node:net with a custom parser. It is stricter and cheaper than node:http. One
+ * periodic sweep enforces the deadlines of all connections, so none needs a timer.
  */
 import { constants } from 'node:crypto'
 import { createServer, type Socket } from 'node:net'
