@@ -9,7 +9,7 @@ import { drover } from '#clients/viem.ts'
 
 const [urls, contract, deployedAt, ...wallets] = process.argv.slice(2) as [string, Hex, string, ...Hex[]]
 if (!/^\d+$/.test(deployedAt))
-  fail('usage: npm run example:mirror -- ws://GATEWAY[,…] CONTRACT DEPLOYMENT_BLOCK [WALLET…]')
+  fail('usage: npx node examples/mirror.ts ws://GATEWAY[,…] CONTRACT DEPLOYMENT_BLOCK [WALLET…]')
 const client = createPublicClient({ transport: drover(urls.split(',')) }).extend(stateChangeActions)
 const lower = (address: Hex) => address.toLowerCase() as Hex
 

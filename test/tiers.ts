@@ -40,11 +40,10 @@ export const SLOW_UNIT_FILES: readonly string[] = [
   'test/chaos/soak/soak.test.ts',
   'test/sim/fixed-seeds.test.ts',
   'tools/deploy.test.ts',
-  'tools/suites/run.test.ts',
   'tools/test.test.ts',
 ]
 
-/** The files that CI leaves to `npm run test:long` and `npm run suites`. */
+/** The files that CI leaves to `npm run test:nightly`. */
 export const LONG_FILES: readonly string[] = [
   // Mutants match source text, so a refactoring may break them.
   'test/sim/runner/mutants.test.ts',

@@ -1,5 +1,5 @@
 /**
- * `npm run adversarial -- --blocks 1000 [--seed N] [--fork FORK] [--out DIR]`: a randomised test
+ * `node tools/adversarial.ts --blocks 1000 [--seed N] [--fork FORK] [--out DIR]`: a randomised test
  * of block execution.
  *
  * It builds a random chain on its own geth, mixing all the difficult kinds of state change. Drover executes

@@ -1,14 +1,13 @@
 /**
  * Checks that the committed binaries match their sources, without a Rust toolchain. A crate's `manifest.json`
  * records the compilers, a hash of the sources and the SHA-256 of the binary, and `npm run check` recomputes both
- * hashes. `--write NAME` records them after a build. Only `rebuild-binaries.ts` proves that the sources produce the
+ * hashes. `npm run build` records them. Only `rebuild-binaries.ts` proves that the sources produce the
  * binary.
  */
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { globSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { exitWithError } from './flags.ts'
 import { BINARIES, type Binary } from './release/binaries.ts'
 
 const ROOT = join(import.meta.dirname, '..')
@@ -41,10 +40,10 @@ export function checkCrateHashes(): readonly string[] {
     const problems: string[] = []
     if (recorded.sourcesSha256 !== actual.sourcesSha256)
       problems.push(
-        `the sources of ${folder}/${file} have changed since it was built: run npm run build:${name}`,
+        `the sources of ${folder}/${file} have changed since it was built: run npm run build -- ${name}`,
       )
     if (recorded.moduleSha256 !== actual.moduleSha256)
-      problems.push(`${folder}/${file} does not match its manifest: run npm run build:${name}`)
+      problems.push(`${folder}/${file} does not match its manifest: run npm run build -- ${name}`)
     if (LOCAL_PATH.test(read(`${folder}/${file}`).toString('latin1')))
       problems.push(`${folder}/${file} contains a path of the build machine: remap it in its build.sh`)
     return problems
@@ -54,6 +53,13 @@ export function checkCrateHashes(): readonly string[] {
 /** Reads the manifest of a binary. */
 export function readManifest({ folder }: Binary): Compilers & Hashes {
   return JSON.parse(read(`${folder}/manifest.json`).toString()) as Compilers & Hashes
+}
+
+/** Records the compilers and hashes of a binary that has just been built. */
+export function writeManifest(binary: Binary): void {
+  if (!isBuildableHere(binary)) return
+  const manifest = JSON.stringify({ ...localCompilers(binary), ...hashesOf(binary) }, null, 2)
+  writeFileSync(join(ROOT, binary.folder, 'manifest.json'), `${manifest}\n`)
 }
 
 /** Lists the files that a binary is built from, relative to the repository root. */
@@ -101,15 +107,4 @@ function sha256(...chunks: readonly (string | Uint8Array)[]): string {
   const hash = createHash('sha256')
   for (const chunk of chunks) hash.update(chunk)
   return hash.digest('hex')
-}
-
-if (import.meta.main) {
-  const [flag, name] = process.argv.slice(2)
-  const binary = BINARIES.find((candidate) => candidate.name === name)
-  if (flag !== '--write' || binary === undefined)
-    exitWithError('crate-hashes', 'usage: --write wasm|native|lmdb|lmdb-arm64')
-  if (isBuildableHere(binary)) {
-    const manifest = JSON.stringify({ ...localCompilers(binary), ...hashesOf(binary) }, null, 2)
-    writeFileSync(join(ROOT, binary.folder, 'manifest.json'), `${manifest}\n`)
-  }
 }

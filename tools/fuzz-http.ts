@@ -1,5 +1,5 @@
 /**
- * `npm run fuzz:http -- [HEADS] [SEED]`: differential fuzzing of Drover's HTTP parser against llhttp, on
+ * `node tools/fuzz-http.ts [HEADS] [SEED]`: differential fuzzing of Drover's HTTP parser against llhttp, on
  * mutated request heads. Exits with code 1 if it finds a difference that is not allowed.
  */
 import { compareHeads } from '#io/node/http/testing/compare-heads.ts'
@@ -7,7 +7,7 @@ import { compareHeads } from '#io/node/http/testing/compare-heads.ts'
 const count = Number(process.argv[2] ?? 300_000)
 const seed = Number(process.argv[3] ?? Date.now() & 0xffff_ffff)
 if (!Number.isInteger(count) || count < 1 || !Number.isInteger(seed)) {
-  console.error('usage: npm run fuzz:http -- [HEADS] [SEED]')
+  console.error('usage: node tools/fuzz-http.ts [HEADS] [SEED]')
   process.exit(2)
 }
 const { differences, ...counts } = compareHeads(count, seed)

@@ -1,5 +1,5 @@
 /**
- * `npm run linearizability -- DIR`: runs the linearizability checker on each history listed in
+ * `node tools/linearizability.ts DIR`: runs the linearizability checker on each history listed in
  * `DIR/verdicts.json`, and compares the result with the expected verdict (docs/internals/control-store.md).
  */
 import { existsSync } from 'node:fs'
@@ -11,7 +11,7 @@ const [dir, ...rest] = process.argv.slice(2)
 if (dir === undefined || rest.length > 0 || !existsSync(join(dir, 'verdicts.json')))
   exitWithError(
     'linearizability',
-    'expected one directory that contains verdicts.json: npm run linearizability -- DIR',
+    'expected one directory that contains verdicts.json: node tools/linearizability.ts DIR',
   )
 
 const counts = { passed: 0, failed: 0, skipped: 0 }

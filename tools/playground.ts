@@ -1,5 +1,5 @@
 /**
- * `npm run playground`: an interactive view of the gossip network and its broadcast trees in a browser
+ * `node tools/playground.ts`: an interactive view of the gossip network and its broadcast trees in a browser
  * (docs/internals/gossip.md).
  */
 import { messageOf } from '#lib/fault.ts'

@@ -1,5 +1,5 @@
 /**
- * `npm run build:proto`: generates src/feed/codec/gen/ from proto/ with buf and protoc-gen-es, offline. With
+ * `node tools/proto.ts`: generates src/feed/codec/gen/ from proto/ with buf and protoc-gen-es, offline. With
  * --check it changes nothing, and fails if the committed files are stale, or if `buf breaking` finds a change that
  * breaks readers of the last release. --release saves the current schema as that of the last release.
  */
@@ -56,7 +56,7 @@ if (process.argv.includes('--check')) {
     const stale = [...new Set([...want.keys(), ...have.keys()])].filter(
       (file) => want.get(file) !== have.get(file),
     )
-    for (const file of stale) console.error(`${join(OUT, file)} is stale: run npm run build:proto`)
+    for (const file of stale) console.error(`${join(OUT, file)} is stale: run node tools/proto.ts`)
     process.exitCode = isCompatible() && stale.length === 0 ? 0 : 1
   } finally {
     rmSync(fresh, { recursive: true, force: true })

@@ -1,5 +1,5 @@
 /**
- * The `binaries` suite: rebuilds the committed binaries from a temporary copy of their sources, and compares the
+ * Rebuilds the committed binaries from a temporary copy of their sources, and compares the
  * bytes (docs/internals/releasing.md). Exits with 0 only if all are identical. All dependencies are compiled from scratch,
  * unless CARGO_TARGET_DIR names a build cache.
  */
@@ -8,7 +8,7 @@ import { cpSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { isBuildableHere, localCompilers, readManifest, sourcesOf } from './crate-hashes.ts'
-import { BINARIES, type Binary } from './release/binaries.ts'
+import { BINARIES, type Binary, buildScriptOf } from './release/binaries.ts'
 
 const ROOT = join(import.meta.dirname, '..')
 
@@ -28,14 +28,13 @@ try {
 function rebuild(binary: Binary): string | undefined {
   if (!isBuildableHere(binary)) return 'cannot be rebuilt on this platform: use Linux on x64'
   for (const source of sourcesOf(binary)) cpSync(join(ROOT, source), join(copy, source))
-  const script = binary.name.startsWith('lmdb') ? 'vendor/lmdb/build.sh' : 'crates/build.sh'
-  const { status } = spawnSync('bash', [join(copy, script), binary.name], { stdio: 'inherit' })
+  const { status } = spawnSync('bash', [join(copy, buildScriptOf(binary)), binary.name], { stdio: 'inherit' })
   if (status !== 0) return 'the build failed: see its output above'
 
   const path = join(binary.folder, binary.file)
   if (readFileSync(join(copy, path)).equals(readFileSync(join(ROOT, path)))) return undefined
   const [recorded, local] = [readManifest(binary).cCompiler, localCompilers(binary).cCompiler]
   return recorded === local
-    ? `differs from its sources: run npm run build:${binary.name}`
+    ? `differs from its sources: run npm run build -- ${binary.name}`
     : `differs, but was built with ${recorded} and rebuilt with ${local}: retry with the same C compiler`
 }

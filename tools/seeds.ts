@@ -1,5 +1,5 @@
 /**
- * `npm run seeds -- [--minutes N]`: runs new seeds of every simulation scenario, each for its share of the time.
+ * `node tools/seeds.ts [--minutes N]`: runs new seeds of every simulation scenario, each for its share of the time.
  * The exit code is 1 if a seed fails.
  */
 import { spawnSync } from 'node:child_process'

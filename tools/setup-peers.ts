@@ -6,7 +6,7 @@
  *   --system      also installs Chromium, Prometheus, HAProxy, shells and network tools with apt-get, which needs root
  *   --platforms   also installs buildah, debootstrap and an emulator of arm64 in the same way
  *   --libraries   also installs the client libraries and tools that `npm run test:chaos` runs
- *   --programs    installs only geth and the programs that `npm run test:programs` runs
+ *   --programs    installs only geth and the programs that test/e2e/programs runs
  *   --old-geth    also builds an older geth, which a test replaces under a running cluster
  *   --lodestar    also installs Lodestar, a consensus client, which needs a C++ compiler
  *   --op-stack    also builds op-geth, and installs the OP Stack's extension of ethers

@@ -1,6 +1,6 @@
 /**
  * The recorded cost of each test file, which the runner's `--record` writes. The runner starts the longest files
- * first, and `npm run suites` estimates from it what fits into its time.
+ * first.
  */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 

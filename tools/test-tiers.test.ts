@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { existsSync, globSync, readFileSync } from 'node:fs'
 import test from 'node:test'
 import { LONG_FILES, SLOW_UNIT_FILES } from '#test/tiers.ts'
-import { allSuites } from './suites/table.ts'
+import { NIGHTS, stagesOf } from './nightly/stages.ts'
 import { filesOf, processGroups, TIERS } from './test-tiers.ts'
 
 test('every test file in the repository runs exactly once across the tiers', () => {
@@ -18,12 +18,29 @@ test('every file that test/tiers.ts lists exists', () => {
   )
 })
 
-test('every test file that CI does not run is in a suite', () => {
-  const covered = new Set([...filesInCi(), ...allSuites().flatMap(({ args }) => args)])
-  assert.deepEqual(
-    TIERS.flatMap(filesOf).filter((file) => !covered.has(file)),
-    [],
-  )
+const WEEK = Array.from({ length: NIGHTS }, (_, day) =>
+  stagesOf({ day, seed: 1, isFull: false }).flatMap(({ commands }) => commands),
+)
+
+test('every test file belongs to CI or to the nightly job', () => {
+  for (const commands of WEEK) {
+    const tiers = TIERS.filter((tier) => commands.some((one) => one.startsWith(`test.ts --tier ${tier} `)))
+    assert.deepEqual([...filesInCi(), ...tiers.flatMap(filesOf)].sort(), TIERS.flatMap(filesOf).sort())
+  }
+})
+
+test('every chaos scenario, and every test that needs --full, runs within a week', () => {
+  const words = (prefix: string) =>
+    WEEK.flat().flatMap((one) => (one.startsWith(prefix) ? one.split(' ') : []))
+  const [scenarios, fullSize] = [words('chaos.ts '), words('test.ts --full ')]
+  for (const file of globSync('*.chaos.ts', { cwd: 'test/chaos' }))
+    assert.ok(scenarios.includes(file.replace('.chaos.ts', '')), file)
+  for (const file of TIERS.flatMap(filesOf).filter((one) => one !== 'tools/test-tiers.test.ts'))
+    assert.equal(fullSize.includes(file), readFileSync(file, 'utf8').includes('FULL_SIZE_ONLY'), file)
+})
+
+test('package.json has at most 20 scripts', () => {
+  assert.ok(Object.keys(JSON.parse(readFileSync('package.json', 'utf8')).scripts).length <= 20)
 })
 
 test('every promise has an end-to-end test in CI', () => {

@@ -1,5 +1,5 @@
 /**
- * The test runner behind `npm test`, `test:e2e`, `test:conformance` and `test:long` (docs/internals/testing.md).
+ * The test runner behind `npm test`, `test:e2e`, `test:conformance` and the nightly job (docs/internals/testing.md).
  *   FILE…        runs these files, directories or glob patterns from any tier, and prints every test
  *   --tier NAME  runs that tier, or those of its files that FILE… selects
  *   --record     writes the cost of each file that passes to test/costs.tsv

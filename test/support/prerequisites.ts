@@ -109,7 +109,7 @@ const remedy: Record<Program, string> = {
   kafka: 'Kafka is not installed: npm run setup:peers',
   kubernetes: 'Kubernetes, Helm and Compose are not installed: npm run setup:peers -- --kubernetes',
   libraries: 'web3.js, web3.py, cast and ponder are not installed: npm run setup:peers -- --libraries',
-  programs: 'forge, Hardhat and the other real programs are not installed: npm run test:programs',
+  programs: 'forge, Hardhat and the other real programs are not installed: npm run setup:peers -- --programs',
   chromium: 'Chromium is not installed: apt-get install chromium, or set CHROMIUM to its path',
   fuse: 'libfuse 3.12 or a C compiler is not installed: apt-get install fuse3 libfuse3-dev pkg-config gcc',
   haproxy: 'HAProxy is not installed: apt-get install haproxy',

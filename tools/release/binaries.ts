@@ -1,4 +1,4 @@
-/** The committed binaries in `crates/` and `vendor/`. `npm run build:NAME` builds one. */
+/** The committed binaries in `crates/` and `vendor/`. `npm run build -- NAME` builds one. */
 const TARGET = 'x86_64-unknown-linux-gnu'
 
 export const RUST_BINARIES = [
@@ -18,3 +18,8 @@ export const BINARIES = [
 ] as const
 
 export type Binary = (typeof BINARIES)[number]
+
+/** Returns the script that builds a binary, given its name. The path is relative to the repository root. */
+export function buildScriptOf({ name }: Binary): string {
+  return name.startsWith('lmdb') ? 'vendor/lmdb/build.sh' : 'crates/build.sh'
+}

@@ -1,5 +1,5 @@
 /**
- * `npm run test:programs`: real programs run unchanged at geth and at a gateway that is attached to it, and must
+ * Real programs run unchanged at geth and at a gateway that is attached to it, and must
  * produce the same output (P9 in docs/internals/promises.md). A proxy on the node's socket counts what they still cost the node.
  */
 import assert from 'node:assert/strict'

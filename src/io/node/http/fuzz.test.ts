@@ -5,7 +5,7 @@ import { createChunkedBody } from './message/request-body.ts'
 import { compareHeads } from './testing/compare-heads.ts'
 import { parseWithLlhttp } from './testing/llhttp.ts'
 
-/** `npm run fuzz:http -- 300000` is the full size. */
+/** `node tools/fuzz-http.ts 300000` is the full size. */
 const HEADS = 20_000
 
 test('the head parser accepts no mutated head that llhttp rejects or frames differently', () => {

@@ -1,4 +1,4 @@
-/** Runs `npm run adversarial`, briefly unless the size is full. */
+/** Runs `node tools/adversarial.ts`, briefly unless the size is full. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { needs } from '#test/support/prerequisites.ts'

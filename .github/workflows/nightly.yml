@@ -1,0 +1,43 @@
+# Runs what CI leaves out (docs/internals/testing.md#the-nightly-job).
+name: Nightly
+
+on:
+  schedule:
+    - cron: "23 1 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  nightly:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    # As in CI, and privileged, because fault tests make network namespaces and loop devices.
+    container:
+      image: golang:1-trixie
+      options: --init --privileged
+    env:
+      DROVER_TEST_TIMEOUT_SCALE: "2"
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The upgrade scenario builds an earlier commit.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 24
+      - uses: mamba-org/setup-micromamba@v2
+      - name: Install the tools that build the peers
+        run: |
+          apt-get update
+          apt-get install -y --no-install-recommends default-jdk-headless maven procps python3-venv rustup
+          rustup default stable
+          git config --global --add safe.directory "$PWD"
+      - uses: actions/cache@v4
+        with:
+          path: .peers
+          key: all-peers-${{ runner.arch }}-${{ hashFiles('tools/setup-peers.ts', 'test/support/geth-version.ts', 'src/rpc/dialect/geth-version.ts') }}
+      - run: npm ci
+      - run: npm run test:nightly

@@ -1,0 +1,52 @@
+/**
+ * `npm run test:nightly -- [STAGE…] [flags]`: runs what CI leaves out, and ends with a line for each stage
+ * (docs/internals/testing.md#the-nightly-job). The exit code is 1 if a stage has failed.
+ *   --day N   takes another day's share of the tests that rotate
+ *   --full    runs all of them, and at full size
+ *   --list    prints the commands instead of running them
+ */
+import { spawnSync } from 'node:child_process'
+import { exitWithError, integerFlag, readFlags } from './flags.ts'
+import { type Stage, stagesOf } from './nightly/stages.ts'
+
+const args = process.argv.slice(2)
+const names = args.filter((arg, i) => !arg.startsWith('-') && args[i - 1] !== '--day')
+const flags = readFlags(
+  'test:nightly',
+  { day: { type: 'string' }, full: { type: 'boolean' }, list: { type: 'boolean' } },
+  args.filter((arg) => !names.includes(arg)),
+)
+const day = integerFlag(flags, 'day', Math.floor(Date.now() / 86_400_000), 0)
+const all = stagesOf({ day, seed: Date.now(), isFull: flags.full === true })
+const known = all.map(({ name }) => name)
+for (const name of names)
+  if (!known.includes(name)) exitWithError('test:nightly', `expected one of ${known.join(', ')}, got ${name}`)
+const stages = all.filter(({ name }) => names.length === 0 || names.includes(name))
+
+// A test must fail, not skip, if it lacks a peer that its stage has set up.
+process.env['DROVER_TEST_REQUIRE'] ??=
+  'geth,tracer-vectors,anvil,kafka,etcd,chromium,prometheus,haproxy,old-geth,lodestar,op-geth,op-revm,bsc,coreth,s3,libraries,programs,kubernetes'
+
+if (flags.list) {
+  for (const { name, commands } of stages)
+    for (const command of commands) console.log(`${name}: node tools/${command}`)
+} else {
+  const lines = stages.map(runStage)
+  console.log(`\n=== day ${day}\n${lines.join('\n')}`)
+}
+
+/** Runs all commands of a stage, also after a failure, and returns its line. Its time excludes the set-up. */
+function runStage({ name, peers, commands }: Stage): string {
+  const failed = peers.map((each) => `setup-peers.ts ${each}`.trim()).filter(fails)
+  const startMs = performance.now()
+  failed.push(...commands.filter(fails))
+  const minutes = ((performance.now() - startMs) / 60_000).toFixed(1)
+  if (failed.length === 0) return `${name}: passed in ${minutes} min`
+  process.exitCode = 1
+  return [`${name}: FAILED in ${minutes} min`, ...failed.map((one) => `  node tools/${one}`)].join('\n')
+}
+
+function fails(command: string): boolean {
+  console.log(`\n=== node tools/${command}`)
+  return spawnSync(process.execPath, `tools/${command}`.split(' '), { stdio: 'inherit' }).status !== 0
+}

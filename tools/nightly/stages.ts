@@ -1,0 +1,76 @@
+/** The stages of the nightly job (docs/internals/testing.md#the-nightly-job): everything that CI leaves out. */
+import { readdirSync, readFileSync } from 'node:fs'
+import { NODES } from '#test/differential/matrix/setups.ts'
+import { filesOf, TIERS } from '#tools/test-tiers.ts'
+
+/** What does not fit into one night is spread over so many. */
+export const NIGHTS = 7
+
+export interface Stage {
+  readonly name: string
+  /** The flags for each run of `npm run setup:peers`. */
+  readonly peers: readonly string[]
+  /** Each is a script in tools/ with its arguments, which have no spaces. */
+  readonly commands: readonly string[]
+}
+
+export interface Night {
+  /** Days since 1970. It selects the night's share of whatever rotates. */
+  readonly day: number
+  readonly seed: number
+  /** Runs everything, and at full size, as before a release. */
+  readonly isFull: boolean
+}
+
+/** Returns the stages of one night, in order. */
+export function stagesOf({ day, seed, isFull }: Night): Stage[] {
+  const shareOf = <T>(all: readonly T[]): T[] => all.filter((_, i) => isFull || i % NIGHTS === day % NIGHTS)
+  const withFullSizeTests = TIERS.flatMap(filesOf).filter((file) =>
+    /^import .*\bFULL_SIZE_ONLY\b/m.test(readFileSync(file, 'utf8')),
+  )
+  const scenarios = readdirSync('test/chaos').flatMap((file) => /^(.*)\.chaos\.ts$/.exec(file)?.[1] ?? [])
+  const requests = `--seed ${seed} --requests ${isFull ? 50_000 : 3_000}`
+  const modes = [...Object.keys(NODES).map((node) => `--node ${node}`), '--from-genesis', '--attached']
+  return [
+    {
+      name: 'long',
+      peers: [
+        '--system --libraries --old-geth --lodestar --op-stack --op-revm --bsc --coreth --s3 --kubernetes',
+        '--programs',
+      ],
+      commands: isFull
+        ? TIERS.map((tier) => `test.ts --full --tier ${tier}`)
+        : ['test.ts --tier long --jobs 3', `test.ts --full ${shareOf(withFullSizeTests).join(' ')}`],
+    },
+    {
+      name: 'faults',
+      peers: ['--system --platforms --libraries'],
+      commands: shareOf(scenarios).map((name) => `chaos.ts ${name}${isFull ? '' : ' --quick'}`),
+    },
+    {
+      name: 'seeds',
+      peers: [],
+      commands: [
+        `seeds.ts --minutes ${isFull ? 240 : 9}`,
+        ...shareOf([
+          `sim.ts gossip --seeds ${isFull ? 20 : 2} --seed ${seed}`,
+          'sim.ts --scenario head-switch-search',
+        ]),
+      ],
+    },
+    {
+      name: 'differential',
+      peers: [''],
+      commands: [
+        `adversarial.ts --seed ${seed} --blocks ${isFull ? 1_000 : 100}`,
+        ...shareOf([
+          ...modes.map((mode) => `differential.ts ${mode} ${requests}`),
+          'differential.ts --second-node',
+          `consistency.ts --cycles ${isFull ? 10_000 : 1_000}`,
+          'fuzz-http.ts',
+        ]),
+      ],
+    },
+    ...(isFull ? [{ name: 'binaries', peers: [], commands: ['rebuild-binaries.ts'] }] : []),
+  ]
+}
