@@ -97,7 +97,7 @@ export async function runMany(many: ManyOptions, options: ScenarioOptions): Prom
     }),
   )
   console.log(
-    `${done} seeds from ${from}, ${failed.length} failed, ${responses} answers checked, ${maintenances > 0 ? `${maintenances} maintenances, ` : ''}${onDemandReads > 0 ? `${onDemandReads} cold reads, ` : ''}${localBlocks > 0 ? `${localBlocks} blocks proven locally, ` : ''}${framesWithoutRules > 0 ? `${framesWithoutRules} frames without rules, ` : ''}${healedGaps > 0 ? `${healedGaps} gaps healed, ` : ''}${((performance.now() - startedMs) / 1_000).toFixed(1)} s, ${(cpuMicros / 1_000 / Math.max(1, done)).toFixed(1)} ms of CPU a seed`,
+    `${done} seeds from ${from}, ${failed.length} failed, ${responses} answers checked, ${maintenances > 0 ? `${maintenances} maintenances, ` : ''}${onDemandReads > 0 ? `${onDemandReads} cold reads, ` : ''}${localBlocks > 0 ? `${localBlocks} blocks proven locally, ` : ''}${framesWithoutRules > 0 ? `${framesWithoutRules} frames without rules, ` : ''}${healedGaps > 0 ? `${healedGaps} gaps healed, ` : ''}${((performance.now() - startedMs) / 1_000).toFixed(1)} s, ${(cpuMicros / 1_000 / Math.max(1, done)).toFixed(1)} ms of CPU a seed, in ${many.isAll ? ALL.join(', ') : options.scenario}`,
   )
   if (failed.length > 0) console.log(`failed: ${failed.join(', ')}`)
   if (isStopped && !many.untilFailure) console.log(`stopped early; the rest: ${resumeCommand()}`)
