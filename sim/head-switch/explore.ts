@@ -7,7 +7,8 @@ import { type AuthorityBounds, authoritySpec } from './authority-model.ts'
 import { type Bounds, headSwitchSpec } from './model.ts'
 import type { Action, Spec } from './spec.ts'
 
-const SMALL: Bounds = {
+/** The bounds of the smallest head switch, which each search varies. */
+export const SMALL: Bounds = {
   gateways: 2,
   leased: 2,
   zeroLease: [],
@@ -24,7 +25,8 @@ const SMALL: Bounds = {
   isCoarse: true,
 }
 
-const SMALL_GROUP: AuthorityBounds = {
+/** The bounds of the smallest group, which each search varies. */
+export const SMALL_GROUP: AuthorityBounds = {
   gateways: 2,
   voters: 2,
   storeUsers: [0, 1],
