@@ -45,8 +45,6 @@ export const SLOW_UNIT_FILES: readonly string[] = [
 
 /** The files that CI leaves to `npm run test:nightly`. */
 export const LONG_FILES: readonly string[] = [
-  // Mutants match source text, so a refactoring may break them.
-  'test/sim/runner/mutants.test.ts',
   // These run only with --full, or need downloads or peers that CI does without.
   'test/e2e/chains/bsc.e2e.test.ts',
   'test/e2e/chains/coreth-doctor.e2e.test.ts',

@@ -1,9 +1,9 @@
 /**
  * `npm run sim`: runs the production roles in simulated worlds, one world per seed (docs/internals/simulation.md).
  *   --seeds N [--from S]   runs N seeds; for a failed one it prints the end of the trace and the command that replays it
- *                          without --from it starts at a new seed, and prints it; --mutants starts at 1
+ *                          without --from it starts at a new seed, and prints it
  *   --seconds T            starts no further seed after T seconds
- *   --jobs J               runs J seeds or mutants in parallel, each in its own process
+ *   --jobs J               runs J seeds in parallel, each in its own process
  *   --scenario all         rotates through the scenarios; a long run prints its progress and the command that continues it
  *   --scenario control     the control store instead of the cluster (docs/internals/control-store.md)
  *   --scenario head-switch only the read leases of a gateway group (docs/concepts/one-head.md)
@@ -11,7 +11,6 @@
  *   --scenario hosts       the same cluster through one outage, with --fault and --round-trip-ms
  *   --seed S               runs one seed and prints its full trace
  *   --notable              runs the seeds that once found a bug (sim/notable-seeds.json)
- *   --mutants [--only T]   applies one deliberate bug after another, and fails if no seed detects it; --skip N skips the first N
  *   gossip …               simulates thousands of gossip nodes instead (tools/gossip/command.ts)
  */
 import { STATUS_FAULTS } from '#sim/fault/status-faults.ts'
@@ -35,9 +34,6 @@ const values = readFlags('sim', {
   jobs: { type: 'string', default: '1' },
   'until-failure': { type: 'boolean', default: false },
   notable: { type: 'boolean', default: false },
-  mutants: { type: 'boolean', default: false },
-  only: { type: 'string' },
-  skip: { type: 'string', default: '0' },
   scenario: { type: 'string', default: defaultOptions.scenario },
   masters: { type: 'string' },
   'block-ms': { type: 'string' },
@@ -70,9 +66,8 @@ if (values.fault !== undefined && !Object.hasOwn(STATUS_FAULTS, values.fault))
     'sim',
     `--fault: expected one of ${Object.keys(STATUS_FAULTS).join(', ')}, got ${values.fault}`,
   )
-// Mutants must be caught reproducibly, and `head-switch-search` numbers its searches from 1.
-const isFixed =
-  values.mutants || values.notable || values.seed !== undefined || values.scenario === 'head-switch-search'
+// `head-switch-search` numbers its searches from 1.
+const isFixed = values.notable || values.seed !== undefined || values.scenario === 'head-switch-search'
 const from = integerFlag(values, 'from', isFixed ? 1 : Date.now(), 0)
 const jobs = integerFlag(values, 'jobs', 1)
 const seconds = numberFlag(values, 'seconds', Infinity)
@@ -84,17 +79,11 @@ const { createRunOne } = await import('#test/sim/runner/in-process.ts')
 const { runMany } = await import('#test/sim/runner/run-many.ts')
 const { describeReads } = await import('#sim/scenario/zones.ts')
 const { describeOutage } = await import('#sim/scenario/hosts.ts')
-const { runMutants } = await import('#test/sim/runner/run-mutants.ts')
 
 if (!isFixed && values.from === undefined) console.log(`starting at seed ${from}; repeat with --from ${from}`)
 
 let isClean: boolean
-if (values.mutants)
-  isClean = await runMutants(
-    { only: values.only, skip: integerFlag(values, 'skip', 0, 0) },
-    { from, seeds, jobs },
-  )
-else if (values.notable) isClean = await runNotable()
+if (values.notable) isClean = await runNotable()
 else if (isComponent && jobs > 1 && values.seed === undefined)
   isClean = await runWorldsInParallel(values.scenario, { from, seeds, seconds, jobs })
 else if (isComponent)

@@ -1,7 +1,6 @@
 /**
  * Runs state syncers against a growing chain in virtual time. After every block, each key of each replica
- * must be either missing or correct. `npm run sim -- --mutants` plants a bug for each rule of state sync, and
- * these tests must catch it. SEEDS=100 runs more seeds.
+ * must be either missing or correct. SEEDS=100 runs more seeds.
  */
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'

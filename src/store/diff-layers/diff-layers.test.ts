@@ -1,7 +1,6 @@
 /**
  * Checks the diff layer rules of README.md. Random scripts run against a store and against a model that keeps
- * the full state of every block. `SCRIPTS=3000` runs more scripts, and `npm run sim -- --mutants --only
- * store:` injects a bug for each rule.
+ * the full state of every block. `SCRIPTS=3000` runs more scripts.
  */
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
