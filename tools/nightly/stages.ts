@@ -71,6 +71,7 @@ export function stagesOf({ day, seed, isFull }: Night): Stage[] {
         ]),
       ],
     },
+    { name: 'mutation', peers: [], commands: [`mutate.ts --day ${day} --minutes ${isFull ? 60 : 4}`] },
     ...(isFull ? [{ name: 'binaries', peers: [], commands: ['rebuild-binaries.ts'] }] : []),
   ]
 }
