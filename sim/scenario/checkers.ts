@@ -89,13 +89,8 @@ export function createCheckers(
     nothingLost,
     createPublishedOnceChecker(deps),
     createBoundedChecker(deps),
-    ...subscribed.map((_, i) => createSubscriptionChecker(deps, i, !followsNode(scenario))),
-    ...stateFilters.map((filter) =>
-      createStateSubscriptionChecker(deps, {
-        filter,
-        mayLoseBranches: scenario !== 'calm' && scenario !== 'reorgs',
-      }),
-    ),
+    ...subscribed.map((_, i) => createSubscriptionChecker(deps, i)),
+    ...stateFilters.map((filter) => createStateSubscriptionChecker(deps, filter)),
     createExactFramesChecker(deps),
     ...(scenario === 'faulty-replicas' ? [createResponseLatencyChecker(deps)] : []),
     ...(scenario === 'dropped-blocks' ? [createLatestReadsChecker(deps)] : []),

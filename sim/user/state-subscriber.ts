@@ -24,7 +24,7 @@ const AWAY_SAMPLES = 3
 
 export function createStateSubscriptionChecker(
   { world, consensus, cluster }: CheckerDeps,
-  { filter, mayLoseBranches }: { readonly filter: StateFilter; readonly mayLoseBranches: boolean },
+  filter: StateFilter,
 ): Checker {
   const id = `state changes of ${JSON.stringify(filter)}`
   /** The consumer's copy and its place. Undefined before the first event. */
@@ -72,10 +72,9 @@ export function createStateSubscriptionChecker(
       served !== undefined &&
       !isOnChain(served, block) &&
       wasVoided(block, cluster.monitor.records(), consensus)
-    if (
-      oldestBlock === undefined ||
-      !(Number(oldestBlock) > join.number + 1 || (join !== block && mayLoseBranches) || isVoided)
-    )
+    // A power cut of all machines can take every copy of a block that a reorg has just removed.
+    const isLost = join !== block && cluster.losesPower
+    if (oldestBlock === undefined || !(Number(oldestBlock) > join.number + 1 || isVoided || isLost))
       world.violate('P5', `the state changes after ${describe(block)} failed: ${message}`)
     mirror = undefined
   }

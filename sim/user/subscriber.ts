@@ -27,7 +27,6 @@ interface Log {
 export function createSubscriptionChecker(
   { world, consensus, cluster }: CheckerDeps,
   index: number,
-  mayBeLost = true,
 ): Checker {
   let current: Subscriber | undefined
   let subscribers = 0
@@ -44,7 +43,7 @@ export function createSubscriptionChecker(
     const id = `subscriber ${++subscribers}`
     const lost = (reason: string): void => {
       const isUnavoidable = (reason === 'jumped' || reason === 'unreadable') && isGone(subscriber.lastHead())
-      if (!mayBeLost && !isUnavoidable) world.violate('live', `a subscription was closed as ${reason}`)
+      if (!isUnavoidable) world.violate('live', `a subscription was closed as ${reason}`)
       if (current === subscriber) current = undefined
       events.close(`${id}, logs`)
       events.close(`${id}, heads`)

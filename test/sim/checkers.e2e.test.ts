@@ -388,9 +388,7 @@ async function subscribe(
   const tampered = override(gateway, { sockets })
   const deps = withCluster(live, { runningGateway: () => tampered })
   const checker =
-    kind === 'state'
-      ? createStateSubscriptionChecker(deps, { filter: {}, mayLoseBranches: false })
-      : createSubscriptionChecker(deps, 0, false)
+    kind === 'state' ? createStateSubscriptionChecker(deps, {}) : createSubscriptionChecker(deps, 0)
   await live.run(1_500, checker)
   live.consensus.stop()
   await live.run(500, checker)
