@@ -17,6 +17,7 @@ import type { Checker, CheckerDeps } from '#sim/checker/checker.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { type Consensus, describe } from '#sim/client/consensus.ts'
 import { isOnChain, replayForkChoice } from '#sim/expected/decisions.ts'
+import { storesBlock } from './subscriber.ts'
 
 /** The subscriber disconnects after this many events, and returns after this many samples. */
 const EVENTS_PER_CONNECTION = 23
@@ -73,7 +74,8 @@ export function createStateSubscriptionChecker(
       !isOnChain(served, block) &&
       wasVoided(block, cluster.monitor.records(), consensus)
     // A power cut of all machines can take every copy of a block that a reorg has just removed.
-    const isLost = join !== block && cluster.losesPower
+    const isLost =
+      join !== block && cluster.losesPower && !cluster.replicas.some((replica) => storesBlock(replica, block))
     if (oldestBlock === undefined || !(Number(oldestBlock) > join.number + 1 || isVoided || isLost))
       world.violate('P5', `the state changes after ${describe(block)} failed: ${message}`)
     mirror = undefined

@@ -71,21 +71,11 @@ export function createSubscriptionChecker(
   }
   /** Returns true for a reorged block whose every copy was lost in a power cut, so that no path from it can be found. */
   function isGone(block: BuiltBlock): boolean {
-    const isStored = ({ disk }: Replica): boolean => {
-      const store = openStore(disk.kv, { compress: noCompression })
-      return (
-        store.identity() !== undefined &&
-        inSnapshot(
-          store,
-          (at) => at.numberOf(block.hash) ?? at.side(fromHex(block.hash)) ?? removedFrame(at, block.hash),
-        ) !== undefined
-      )
-    }
     return (
       cluster.losesPower &&
       !isOnChain(consensus.canonical().head, block) &&
       !cluster.clients.some(({ client }) => client.has(block)) &&
-      !cluster.replicas.some(isStored)
+      !cluster.replicas.some((replica) => storesBlock(replica, block))
     )
   }
   function headOf(gateway: Gateway | undefined): BuiltBlock | undefined {
@@ -100,6 +90,18 @@ export function createSubscriptionChecker(
       if (violation !== undefined) world.violate('P5', violation)
     },
   }
+}
+
+/** Returns true if a replica's disk has the block, on its chain or as one that a reorg has removed. */
+export function storesBlock({ disk }: Replica, block: BuiltBlock): boolean {
+  const store = openStore(disk.kv, { compress: noCompression })
+  return (
+    store.identity() !== undefined &&
+    inSnapshot(
+      store,
+      (at) => at.numberOf(block.hash) ?? at.side(fromHex(block.hash)) ?? removedFrame(at, block.hash),
+    ) !== undefined
+  )
 }
 
 /** A subscriber's view of the chain, reconstructed from its notifications. */
