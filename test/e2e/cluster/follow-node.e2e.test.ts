@@ -50,7 +50,10 @@ test(
 
     await feed.kill('SIGKILL')
     await pay()
-    assert.equal(await result(gateway.url, 'eth_getTransactionCount', [PAYER, 'pending']), '0x3')
+    const pendingNonce = (url: string) => result(url, 'eth_getTransactionCount', [PAYER, 'pending'])
+    // geth's pool learns of a block a moment after it has become the head.
+    await waitFor("the node's pool", WAIT_MS, async () => (await pendingNonce(client)) === '0x3' || undefined)
+    assert.equal(await pendingNonce(gateway.url), '0x3')
     assert.equal(await served(gateway.url, 2, 'node'), 1)
 
     const others = replicas.map(({ process }) => process)
