@@ -164,8 +164,6 @@ export class BrokerConnection {
 
   async #send(name: keyof Apis, argumentsFor: (version: number) => readonly unknown[]): Promise<unknown> {
     const offered = (await this.#versions).apiKeys.find((api) => api.name === name)
-    // A broker hangs up on a request in the middle of a SASL exchange.
-    if (this.#connection.status === 'reauthenticating') await this.#connection.ready()
     if (this.#failure !== undefined) throw this.#failure
     const modules = kafka as unknown as Record<string, { api: AnyApi } | undefined>
     for (let version = offered?.maxVersion ?? -1; version >= (offered?.minVersion ?? 0); version--) {

@@ -3,10 +3,12 @@
  * others get a clear error.
  */
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, suite, test } from 'node:test'
+import { BrokerConnection } from '#feed/kafka/connection.ts'
+import type { RoundTripView } from '#net/round-trip.ts'
 import { feedOpener, type FeedSettings } from '#runtime/feed.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
@@ -15,11 +17,13 @@ import { NO_SECURITY } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { makeBrokers } from '#test/support/kafka-broker.ts'
 import { needs } from '#test/support/prerequisites.ts'
+import { scaled } from '#test/support/wait.ts'
 import { type Authority, makeAuthority, STORE_PASSWORD } from './certificates.ts'
 import { textsOf } from './read-records.ts'
 
 const CHAIN = 1_337
 const PASSWORD = 'open-sesame'
+const SASL_SESSION_MS = scaled(5_000)
 const MODULES = {
   plain: 'org.apache.kafka.common.security.plain.PlainLoginModule',
   scram: 'org.apache.kafka.common.security.scram.ScramLoginModule',
@@ -53,6 +57,7 @@ suite('a broker with TLS and SASL', needs('kafka'), () => {
         'listener.security.protocol.map':
           'CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SECURED:SASL_SSL,ELSEWHERE:SASL_SSL',
         'sasl.enabled.mechanisms': 'PLAIN,SCRAM-SHA-256,SCRAM-SHA-512',
+        'connections.max.reauth.ms': String(SASL_SESSION_MS),
         ...store('secured', authority.storeFor('broker', 'ip:127.0.0.1,dns:localhost')),
         ...store('elsewhere', authority.storeFor('elsewhere', 'dns:elsewhere.example')),
       },
@@ -105,6 +110,20 @@ suite('a broker with TLS and SASL', needs('kafka'), () => {
       assert.deepEqual(await textsOf(log), ['a', 'b'])
       await log.close()
     })
+
+  test('a request that is sent while its connection reauthenticates succeeds', async (t) => {
+    const connection = new BrokerConnection(
+      `127.0.0.1:${ports.secured}`,
+      {
+        tlsAuthorities: readFileSync(authority.file, 'utf8'),
+        sasl: { mechanism: 'SCRAM-SHA-256', username: 'drover', password: PASSWORD },
+      },
+      { roundTrip: { timeoutMs: () => SASL_SESSION_MS } as RoundTripView, resolver: async () => [] },
+    )
+    t.after(() => connection.close())
+    for (const endMs = performance.now() + 2 * SASL_SESSION_MS; performance.now() < endMs; )
+      assert.equal((await connection.request('Metadata', () => [[]])).brokers.length, 1)
+  })
 
   test('each SASL mechanism rejects a wrong password', async () => {
     for (const kafkaSasl of ['plain', 'scram-sha-256', 'scram-sha-512'] as const) {
