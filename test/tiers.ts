@@ -37,10 +37,17 @@ export const SLOW_UNIT_FILES: readonly string[] = [
   'src/store/log-index/log-postings.test.ts',
   'src/store/trie/block-trie.test.ts',
   'src/telemetry/node/otlp-tracer.test.ts',
+  'test/chaos/scenarios.test.ts',
   'test/chaos/soak/soak.test.ts',
   'test/sim/fixed-seeds.test.ts',
   'tools/deploy.test.ts',
   'tools/test.test.ts',
+]
+
+/** CI runs these, but lacks a peer for one of their tests. The nightly job runs them again, once a week. */
+export const PARTLY_SKIPPED_FILES: readonly string[] = [
+  'test/e2e/clients/state-changes.e2e.test.ts',
+  'test/e2e/snapshot/storage.test.ts',
 ]
 
 /** The files that CI leaves to `npm run test:nightly`. */
@@ -49,6 +56,7 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/chains/bsc.e2e.test.ts',
   'test/e2e/chains/coreth-doctor.e2e.test.ts',
   'test/e2e/chains/geth-upgrade.e2e.test.ts',
+  'test/e2e/chains/op-revm.e2e.test.ts',
   'test/e2e/chains/op-stack.e2e.test.ts',
   'test/e2e/chains/op-trie-sources.e2e.test.ts',
   'test/e2e/portable/guard.e2e.test.ts',
@@ -62,6 +70,8 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/lodestar/lodestar.e2e.test.ts',
   'test/e2e/kafka/trimmed.e2e.test.ts',
   'test/e2e/portable/other-clients.e2e.test.ts',
+  'test/e2e/programs/indexer.e2e.test.ts',
+  'test/e2e/programs/libraries.e2e.test.ts',
   'test/e2e/programs/programs.e2e.test.ts',
   'test/e2e/snapshot/layered-store-walk.test.ts',
   'test/e2e/store/large-genesis.e2e.test.ts',

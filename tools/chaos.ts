@@ -1,92 +1,112 @@
 /**
- * `npm run test:chaos -- SCENARIO [--quick] [--json] [--flag value …]`: runs test/chaos/SCENARIO.chaos.ts, or all
- * scenarios.
+ * `npm run test:chaos -- NAME… [flags]`: runs faults against real processes, and prints a line for each
+ * (docs/internals/chaos.md). A name is `all`, a scenario, a table, a fault or `TABLE/FAULT`.
+ *   --day N     runs only those that the nightly job has on that day
+ *   --seed N    repeats what an earlier run has drawn
+ *   --full      uses more requests, blocks and drawn faults
+ *   --logs DIR  keeps the logs there, also if every check holds
+ *   --list      prints the faults instead of running them
  *
- * Each scenario prints a line with its verdict and a line of JSON with its counts; with --json, only the
- * latter goes to standard output. A scenario that needs a
- * missing program is skipped with a message. The exit code is 1 if a check failed, and 3 if no scenario ran.
+ * The exit code is 1 if a check has failed, and otherwise 3 if this machine cannot run some of the faults.
  */
-import { readdirSync } from 'node:fs'
-import { join } from 'node:path'
-import type { ChaosScenario, ChaosReport } from '#test/chaos/chaos.ts'
-import { readSubcommandFlags } from './flags.ts'
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
+import type { FaultTable } from '#test/chaos/chaos.ts'
+import { runTable } from '#test/chaos/run-table.ts'
+import { exitWithError, integerFlag, readNamesAndFlags } from './flags.ts'
 import { startProcessesFromBundle } from './release/bundle.ts'
 
-/** Maximum number of violations to print. */
-const SHOWN_MAX = 20
+const VIOLATIONS_SHOWN = 20
 
+const { names, flags } = readNamesAndFlags('test:chaos', {
+  day: { type: 'string' },
+  seed: { type: 'string' },
+  full: { type: 'boolean' },
+  logs: { type: 'string' },
+  list: { type: 'boolean' },
+})
+const seed = integerFlag(flags, 'seed', Math.floor(Date.now() / 1_000), 0)
 process.env['DROVER_MIN_FREE_DISK'] ??= '0' // as in tools/test.ts
+if (flags.full) process.env['TEST_DROVER_SIZE'] = 'full'
+// The tables read the size as they load.
+const { SCENARIOS, tablesOfDay } = await import('#test/chaos/scenarios.ts')
+const tables = selectTables()
 
-const dir = join(import.meta.dirname, '..', 'test', 'chaos')
-const names = readdirSync(dir).flatMap((file) => (file.endsWith('.chaos.ts') ? [file.slice(0, -9)] : []))
-
-const [selected, ...args] = process.argv.slice(2)
-if (selected === undefined || (selected !== 'all' && !names.includes(selected))) {
-  console.error(
-    `usage: npm run test:chaos -- SCENARIO [--quick] [--json] [--help] [--flag value …]; SCENARIO is all, or one of: ${names.join(', ')}`,
-  )
-  process.exit(2)
+if (flags.list) {
+  for (const { name, faults } of tables)
+    for (const fault of faults) console.log(`${scenarioOf(name)}: ${name}/${fault}`)
+} else {
+  // Exit normally on a signal, so that child processes are stopped too.
+  for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
+  await startProcessesFromBundle()
+  process.exit(await runTables())
 }
 
-const load = async (name: string): Promise<ChaosScenario> =>
-  ((await import(join(dir, `${name}.chaos.ts`))) as { scenario: ChaosScenario }).scenario
-// Flags belong to individual scenarios, so `all` accepts none.
-const known = {
-  names: selected === 'all' ? [] : (await load(selected)).flags,
-  switches: ['quick', 'json'],
-} as const
-const { switches, flags } = readSubcommandFlags(`test:chaos ${selected}`, known, args)
-const printText = switches.has('json') ? console.error : console.log
-const scenarios: ChaosScenario[] = []
-for (const name of selected === 'all' ? names : [selected]) scenarios.push(await load(name))
-for (const scenario of scenarios) scenario.checkFlags?.({ quick: switches.has('quick'), flags })
-
-// Exit normally on a signal, so that child processes are stopped too.
-for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
-
-await startProcessesFromBundle()
-let isPassing = true
-let hasRun = false
-for (const scenario of scenarios) {
-  const { name } = scenario
-  const missing = scenario.missing?.(flags)
-  if (missing !== undefined) {
-    printText(`chaos ${name}: not run, ${missing}`)
-    console.log(JSON.stringify({ chaos: name, ran: false, missing: [missing] }))
-    continue
+function selectTables(): FaultTable[] {
+  const all = Object.values(SCENARIOS).flat()
+  const namesOf = (table: string, fault: string) => [
+    'all',
+    scenarioOf(table),
+    table,
+    fault,
+    `${table}/${fault}`,
+  ]
+  const known = all.flatMap(({ name, faults }) => faults.flatMap((fault) => namesOf(name, fault)))
+  if (names.length === 0 && flags.list) names.push('all')
+  const unknown = names.length === 0 ? 'nothing' : names.find((name) => !known.includes(name))
+  if (unknown !== undefined) {
+    const scenarios = Object.keys(SCENARIOS).join(', ')
+    exitWithError('test:chaos', `expected all, ${scenarios}, or a name that --list prints, got ${unknown}`)
   }
-  console.error(`${name}: ${scenario.summary}`)
-  const started = performance.now()
-  const report = await scenario.run({
-    quick: switches.has('quick'),
-    flags,
-    log: (line) => console.error(`  ${line}`),
-  })
-  print(name, report, (performance.now() - started) / 1_000)
-  hasRun = true
-  isPassing &&= report.violations.length === 0
+  const isNamed = (table: string, fault: string) => namesOf(table, fault).some((name) => names.includes(name))
+  const selected = (flags.day === undefined ? all : tablesOfDay(integerFlag(flags, 'day', 0, 0)))
+    .map((table) => ({ ...table, faults: table.faults.filter((fault) => isNamed(table.name, fault)) }))
+    .filter(({ faults }) => faults.length > 0)
+  return selected.length > 0
+    ? selected
+    : exitWithError('--day', `none of these faults runs on day ${flags.day}`)
 }
-process.exit(!hasRun ? 3 : isPassing ? 0 : 1)
 
-function print(
-  name: string,
-  { verdict, violations, counts, totals, missing = [] }: ChaosReport,
-  seconds: number,
-): void {
-  for (const violation of violations.slice(0, SHOWN_MAX)) printText(`  violated: ${violation}`)
-  for (const one of missing) printText(`  missing here: ${one}`)
-  const outcome = violations.length === 0 ? 'held' : `FAILED (${violations.length} violations)`
-  printText(`chaos ${name}: ${outcome}: ${verdict} (${Math.round(seconds)} s)`)
-  const shown = violations.slice(0, SHOWN_MAX)
-  console.log(
-    JSON.stringify({
-      ...totals,
-      chaos: name,
-      ran: true,
-      ok: violations.length === 0,
-      counts,
-      missing,
-      violations: shown,
-    }),
-  )
+function scenarioOf(table: string): string {
+  return Object.entries(SCENARIOS).find(([, all]) => all.some(({ name }) => name === table))?.[0] ?? ''
+}
+
+/** Returns the exit code. */
+async function runTables(): Promise<number> {
+  const keepsLogs = flags.logs !== undefined
+  const dir = resolve(flags.logs ?? mkdtempSync(join(tmpdir(), 'drover-chaos-')))
+  mkdirSync(dir, { recursive: true })
+  // In UTC, like the logs.
+  const log = (line: string): void => console.log(`     ${new Date().toISOString().slice(11, 19)} ${line}`)
+  const repeats = new Set<string>()
+  const counts = { passed: 0, failed: 0, skipped: 0 }
+  console.log(`seed ${seed}; the logs are in ${dir}`)
+  for (const table of tables) {
+    const missing = table.missing?.()
+    if (missing !== undefined) {
+      console.log(`skip ${table.name}: ${missing}`)
+      counts.skipped += table.faults.length
+      continue
+    }
+    log(`starting ${table.name}`)
+    for await (const { step, faults, violations, seconds } of runTable(table, {
+      seed,
+      dir,
+      log,
+      keepsLogs,
+    })) {
+      const hasFailed = violations.length > 0
+      console.log(`${hasFailed ? 'FAIL' : 'ok  '} ${table.name}/${step} (${seconds} s)`)
+      for (const violation of violations.slice(0, VIOLATIONS_SHOWN)) console.log(`       ${violation}`)
+      if (hasFailed) for (const fault of faults) repeats.add(`${table.name}/${fault}`)
+      counts[hasFailed ? 'failed' : 'passed']++
+    }
+  }
+  if (repeats.size > 0) {
+    const words = [...repeats, `--seed ${seed}`, ...(flags.full ? ['--full'] : [])]
+    console.log(`\nThe logs are in ${dir}. To repeat the failures: npm run test:chaos -- ${words.join(' ')}`)
+  } else if (!keepsLogs) rmSync(dir, { recursive: true })
+  console.log(`${counts.passed} passed, ${counts.failed} failed, ${counts.skipped} skipped`)
+  return counts.failed > 0 ? 1 : counts.skipped > 0 ? 3 : 0
 }

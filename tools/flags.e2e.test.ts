@@ -24,12 +24,12 @@ test('a tool exits with code 2 and names the flag if it is unknown or invalid', 
       /Unknown option '--rounds'\nusage: npm run bench proxies -- \[--quick\] \[--json\] \[--keep …\]\n/,
     ],
     ['bench workload --only x', /--only: expected values from heads, mix, .*, got x/],
-    ['chaos upgrade --from', /'--from <value>' argument missing/],
+    ['chaos upgrade --seed', /'--seed <value>' argument missing/],
     ['nightly lung', /expected one of long, faults, .*, got lung/],
     ['build evm', /expected some of wasm, native/],
     ['chaos all --times 3', /Unknown option '--times'/],
     ['bench catch-up --feed x', /--feed: expected one of embedded, kafka, got x/],
-    ['chaos availability --stack 2', /--stack: expected one of built-in, kafka, got 2/],
+    ['chaos fault', /expected all, faults, .*, got fault/],
     ['differential --requests many', /--requests: expected a number, got many/],
     ['conformance', /--suite DIR is required/],
   ] as const) {
@@ -43,6 +43,6 @@ test('--help lists the flags of a tool', () => {
   const { status, stdout } = run('chaos', 'upgrade', '--help')
   assert.deepEqual(
     [status, stdout],
-    [0, 'usage: npm run test:chaos upgrade -- [--quick] [--json] [--from …] [--stack …] [--clients …]\n'],
+    [0, 'usage: npm run test:chaos -- [NAME…] [--day …] [--seed …] [--full] [--logs …] [--list]\n'],
   )
 })

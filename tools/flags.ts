@@ -2,7 +2,7 @@
  * Command-line parsing for the development tools. On an unknown or invalid flag, the tool exits with an error
  * that shows its usage.
  */
-import { parseArgs, type ParseArgsOptionsConfig } from 'node:util'
+import { parseArgs, type ParseArgsConfig, type ParseArgsOptionsConfig } from 'node:util'
 import { messageOf } from '#lib/fault.ts'
 
 /** `--flag value` pairs by name. */
@@ -18,14 +18,31 @@ export function readFlags<const O extends ParseArgsOptionsConfig>(
   options: O,
   args: readonly string[] = process.argv.slice(2),
 ): ReturnType<typeof parseArgs<{ options: O }>>['values'] {
-  if (args.includes('--help')) {
-    console.log(usageOf(tool, options))
+  return parseOrExit(tool, { options, args }).values
+}
+
+/** Like `readFlags`, for a tool that also takes names, as in `npm run TOOL -- NAME…`. */
+export function readNamesAndFlags<const O extends ParseArgsOptionsConfig>(tool: string, options: O) {
+  const { positionals, values } = parseOrExit(tool, {
+    options,
+    args: process.argv.slice(2),
+    allowPositionals: true,
+  })
+  return { names: positionals, flags: values }
+}
+
+function parseOrExit<const C extends ParseArgsConfig>(
+  tool: string,
+  config: C,
+): ReturnType<typeof parseArgs<C>> {
+  if (config.args?.includes('--help')) {
+    console.log(usageOf(tool, config))
     process.exit(0)
   }
   try {
-    return parseArgs({ options, args }).values
+    return parseArgs(config)
   } catch (error) {
-    return exitWithError(tool, `${messageOf(error).split('. ')[0]}\n${usageOf(tool, options)}`)
+    return exitWithError(tool, `${messageOf(error).split('. ')[0]}\n${usageOf(tool, config)}`)
   }
 }
 
@@ -89,9 +106,9 @@ export function choiceFlag<const W extends string>(
   return choice ?? exitWithError(`--${name}`, `expected one of ${choices.join(', ')}, got ${text}`)
 }
 
-function usageOf(tool: string, options: ParseArgsOptionsConfig): string {
+function usageOf(tool: string, { options = {}, allowPositionals }: ParseArgsConfig): string {
   const flags = Object.entries(options).map(([name, { type, default: fallback }]) =>
     type === 'boolean' ? `[--${name}]` : `[--${name} ${fallback === undefined ? '…' : String(fallback)}]`,
   )
-  return `usage: npm run ${tool} -- ${flags.join(' ')}`
+  return `usage: npm run ${tool} -- ${allowPositionals ? '[NAME…] ' : ''}${flags.join(' ')}`
 }

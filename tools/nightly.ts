@@ -6,16 +6,15 @@
  *   --list    prints the commands instead of running them
  */
 import { spawnSync } from 'node:child_process'
-import { exitWithError, integerFlag, readFlags } from './flags.ts'
+import { peersInstalledBy } from '#test/support/prerequisites.ts'
+import { exitWithError, integerFlag, readNamesAndFlags } from './flags.ts'
 import { type Stage, stagesOf } from './nightly/stages.ts'
 
-const args = process.argv.slice(2)
-const names = args.filter((arg, i) => !arg.startsWith('-') && args[i - 1] !== '--day')
-const flags = readFlags(
-  'test:nightly',
-  { day: { type: 'string' }, full: { type: 'boolean' }, list: { type: 'boolean' } },
-  args.filter((arg) => !names.includes(arg)),
-)
+const { names, flags } = readNamesAndFlags('test:nightly', {
+  day: { type: 'string' },
+  full: { type: 'boolean' },
+  list: { type: 'boolean' },
+})
 const day = integerFlag(flags, 'day', Math.floor(Date.now() / 86_400_000), 0)
 const all = stagesOf({ day, seed: Date.now(), isFull: flags.full === true })
 const known = all.map(({ name }) => name)
@@ -24,8 +23,7 @@ for (const name of names)
 const stages = all.filter(({ name }) => names.length === 0 || names.includes(name))
 
 // A test must fail, not skip, if it lacks a peer that its stage has set up.
-process.env['DROVER_TEST_REQUIRE'] ??=
-  'geth,tracer-vectors,anvil,kafka,etcd,chromium,prometheus,haproxy,old-geth,lodestar,op-geth,op-revm,bsc,coreth,s3,libraries,programs,kubernetes'
+process.env['DROVER_TEST_REQUIRE'] ??= peersInstalledBy(all.flatMap(({ peers }) => peers).join(' ')).join()
 
 if (flags.list) {
   for (const { name, commands } of stages)

@@ -4,8 +4,8 @@
  * of another version is replaced.
  *
  *   --system      also installs Chromium, Prometheus, HAProxy, shells and network tools with apt-get, which needs root
- *   --platforms   also installs buildah, debootstrap and an emulator of arm64 in the same way
- *   --libraries   also installs the client libraries and tools that `npm run test:chaos` runs
+ *   --platforms   also installs buildah, debootstrap, systemd and an emulator of arm64 in the same way
+ *   --libraries   also installs web3.js, web3.py, cast and Ponder
  *   --programs    installs only geth and the programs that test/e2e/programs runs
  *   --old-geth    also builds an older geth, which a test replaces under a running cluster
  *   --lodestar    also installs Lodestar, a consensus client, which needs a C++ compiler
@@ -73,11 +73,12 @@ const KAFKA_ARTIFACTS = [
   ['org.slf4j', 'slf4j-simple', '1.7.36'],
 ] as const
 const COPY = 'org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies'
-/** Debian packages, each with a program that it provides. `npm run test:chaos -- hosts` needs those from iproute2 on. */
+/** Debian packages, each with a program that it provides. `npm run test:chaos -- faults` needs those from iproute2 on. */
 const SYSTEM_PACKAGES = {
   chromium: 'chromium',
   prometheus: 'prometheus',
   haproxy: 'haproxy',
+  openssl: 'openssl',
   zsh: 'zsh',
   fish: 'fish',
   iproute2: 'ip',
@@ -90,6 +91,8 @@ const SYSTEM_PACKAGES = {
 const PLATFORM_PACKAGES = {
   buildah: 'buildah',
   debootstrap: 'debootstrap',
+  'systemd-container': 'systemd-nspawn',
+  'openssh-client': 'ssh-keygen',
   'qemu-user-static': 'qemu-aarch64-static',
   'libstdc++6-arm64-cross': '/usr/aarch64-linux-gnu/lib/libstdc++.so.6',
 }

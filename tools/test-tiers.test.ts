@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict'
 import { existsSync, globSync, readFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
 import test from 'node:test'
-import { LONG_FILES, SLOW_UNIT_FILES } from '#test/tiers.ts'
+import { PEER_NAMES, peersInstalledBy } from '#test/support/prerequisites.ts'
+import { LONG_FILES, PARTLY_SKIPPED_FILES, SLOW_UNIT_FILES } from '#test/tiers.ts'
 import { NIGHTS, stagesOf } from './nightly/stages.ts'
 import { filesOf, processGroups, TIERS } from './test-tiers.ts'
 
@@ -13,7 +15,7 @@ test('every test file in the repository runs exactly once across the tiers', () 
 
 test('every file that test/tiers.ts lists exists', () => {
   assert.deepEqual(
-    [...SLOW_UNIT_FILES, ...LONG_FILES].filter((file) => !existsSync(file)),
+    [...SLOW_UNIT_FILES, ...PARTLY_SKIPPED_FILES, ...LONG_FILES].filter((file) => !existsSync(file)),
     [],
   )
 })
@@ -29,14 +31,35 @@ test('every test file belongs to CI or to the nightly job', () => {
   }
 })
 
-test('every chaos scenario, and every test that needs --full, runs within a week', () => {
-  const words = (prefix: string) =>
-    WEEK.flat().flatMap((one) => (one.startsWith(prefix) ? one.split(' ') : []))
-  const [scenarios, fullSize] = [words('chaos.ts '), words('test.ts --full ')]
-  for (const file of globSync('*.chaos.ts', { cwd: 'test/chaos' }))
-    assert.ok(scenarios.includes(file.replace('.chaos.ts', '')), file)
-  for (const file of TIERS.flatMap(filesOf).filter((one) => one !== 'tools/test-tiers.test.ts'))
-    assert.equal(fullSize.includes(file), readFileSync(file, 'utf8').includes('FULL_SIZE_ONLY'), file)
+const WEEKLY_FILES = WEEK.flat().flatMap((one) => (one.startsWith('test.ts --full ') ? one.split(' ') : []))
+const OTHER_FILES = TIERS.flatMap(filesOf).filter((one) => one !== 'tools/test-tiers.test.ts')
+
+test('every test that needs --full runs within a week', () => {
+  for (const file of OTHER_FILES)
+    if (readFileSync(file, 'utf8').includes('FULL_SIZE_ONLY')) assert.ok(WEEKLY_FILES.includes(file), file)
+})
+
+test('each night runs its share of all faults', () => {
+  for (const [day, commands] of WEEK.entries())
+    assert.ok(commands.includes(`chaos.ts all --day ${day} --seed 1`))
+})
+
+test('no test is skipped in both jobs for a peer that a registry offers', () => {
+  const script = readFileSync('.ci/run', 'utf8')
+  const inCi = peersInstalledBy(/npm run setup:peers -- (.*) >/.exec(script)?.[1] ?? '')
+  assert.ok(script.includes(`export DROVER_TEST_REQUIRE=${inCi.join()}\n`), 'CI must require its peers')
+  const stage = stagesOf({ day: 0, seed: 1, isFull: false }).find(({ name }) => name === 'long')
+  const atNight = peersInstalledBy(stage?.peers.join(' ') ?? '')
+  const skipped = OTHER_FILES.flatMap((file) => {
+    const installed = LONG_FILES.includes(file) || WEEKLY_FILES.includes(file) ? atNight : inCi
+    return peersOf(file).flatMap((peer) => (installed.includes(peer) ? [] : `${file}: ${peer}`))
+  })
+  // No registry has reth.
+  assert.deepEqual(
+    skipped.filter((line) => !line.endsWith(': reth-binary')),
+    [],
+  )
+  assert.deepEqual(peersOf('test/e2e/snapshot/storage.test.ts'), ['s3'])
 })
 
 test('package.json has at most 20 scripts', () => {
@@ -56,7 +79,7 @@ test('every promise has an end-to-end test in CI', () => {
 })
 
 test('no unit test depends on a peer, on outside data or on privileges', () => {
-  const skipsWithout = /^import .*\/support\/(needs|small-disk)\.ts'|^import .*\bFULL_SIZE_ONLY\b/m
+  const skipsWithout = /^import .*\/support\/small-disk\.ts'|^import .*\b(FULL_SIZE_ONLY|needs)\b/m
   assert.deepEqual(
     filesOf('unit').filter((file) => skipsWithout.test(readFileSync(file, 'utf8'))),
     [],
@@ -69,4 +92,15 @@ function filesInCi(): string[] {
     const command = tier === 'unit' || tier === 'smoke' ? 'npm test' : `npm run test:${tier}`
     return new RegExp(`^step '.*${command}' `, 'm').test(script)
   }).flatMap(filesOf)
+}
+
+/** Lists the peers that a test file passes to `needs`, itself or in a helper that it imports. */
+function peersOf(file: string): string[] {
+  const source = readFileSync(file, 'utf8')
+  const helpers = Array.from(
+    source.matchAll(/^(?:import .*|\}) from '(\.|#test)\/(.*)'/gm),
+    ([, base, path = '']) => readFileSync(join(base === '.' ? dirname(file) : 'test', path), 'utf8'),
+  )
+  const calls = [source, ...helpers].join('').match(/\bneeds\([^)]*\)/g) ?? []
+  return PEER_NAMES.filter((name) => calls.some((call) => call.includes(`'${name}'`)))
 }

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import test from 'node:test'
+import { needs } from '#test/support/prerequisites.ts'
 import { registry } from './commands.ts'
 import { completionScript } from './completion.ts'
 
@@ -16,8 +17,7 @@ const DRIVERS = {
 const quoted = (words: string[]): string => words.map((word) => `'${word}'`).join(' ')
 
 for (const [shell, driver] of Object.entries(DRIVERS)) {
-  const skip = spawnSync(shell, ['--version']).error !== undefined && `${shell} is not installed`
-  test(`${shell} completes commands, subcommands, flags and choices`, { skip }, async () => {
+  test(`${shell} completes commands, subcommands, flags and choices`, needs('shells'), async () => {
     const input = await completionScript(shell, registry)
     for (const [line, expected] of [
       ['drover repl', ['replica']],

@@ -15,6 +15,7 @@ import { inspectGossip } from './inspect.ts'
 import { fetchGenesis, genesisHashOf } from '#gossip/tasks/genesis.ts'
 import { holdStateSlot } from '#gossip/tasks/state-slot.ts'
 import { GOSSIP_VERSIONS } from '#net/versions.ts'
+import { sized } from '#test/support/size.ts'
 import { IDLE_TICK_VERSION } from './limits.ts'
 
 installCommittedWasm()
@@ -399,7 +400,7 @@ test('a full table evicts the earlier incarnation of a restarted member to admit
 })
 
 test('fuzzed frames throw only in the decoder and grow no table beyond its limit', async () => {
-  assert.equal((await fuzzMember(40_000, 1))['payloads'], 1_024)
+  assert.equal((await fuzzMember(sized(40_000, 2_000_000), 1))['payloads'], 1_024)
 })
 
 test('two running replicas with the same id both warn, but the successor of a killed replica does not', async () => {

@@ -1,78 +1,60 @@
 /**
  * Chaos scenario: validates the systemd units, the Containerfile and the release artifacts, each with the
- * real tool that consumes it, and runs the package on other platforms. A check whose tools are not installed is reported as missing.
+ * real tool that consumes it, and runs the package on other platforms.
  */
 import { spawnSync } from 'node:child_process'
 import { mkdtempDisposableSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
-import { messageOf } from '#lib/fault.ts'
-import { choiceFlag } from '#tools/flags.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { ROOT } from '#tools/release/bundle.ts'
+import { type FaultTable, onEachStack, procedures } from './chaos.ts'
 import { buildAndStartImage } from './deploy/image.ts'
 import { inSmallAddressSpace, onArm64, onNewestNode, onNode20 } from './deploy/platforms.ts'
 import { buildRelease, inspectRelease } from './deploy/release.ts'
-import type { ChaosScenario, ChaosOptions } from './chaos.ts'
+import { missingForNetwork } from './hosts/network.ts'
+import { missingForDisk } from './power/disk.ts'
+import { runUnderSystemd } from './systemd/trial.ts'
 
-interface Check {
-  /** With cargo, the check also gets the release's package. */
-  readonly programs: readonly string[]
-  run(dir: string, tarball: string): unknown
+const PACKAGE_CHECKS: Readonly<Record<string, (dir: string, tarball: string) => unknown>> = {
+  release: (_, tarball) => inspectRelease(dirname(tarball)),
+  'newest-node': onNewestNode,
+  'node-20': onNode20,
+  'address-space': inSmallAddressSpace,
+  arm64: onArm64,
 }
 
-const CHECKS: Record<string, Check> = {
-  systemd: { programs: ['systemd-analyze'], run: verifyUnits },
-  image: { programs: ['buildah', 'debootstrap'], run: buildAndStartImage },
-  release: { programs: ['cargo'], run: (_, tarball) => inspectRelease(dirname(tarball)) },
-  'newest-node': { programs: ['cargo'], run: onNewestNode },
-  'node-20': { programs: ['cargo'], run: onNode20 },
-  'address-space': { programs: ['cargo', 'prlimit'], run: inSmallAddressSpace },
-  arm64: { programs: ['cargo', 'qemu-aarch64-static'], run: onArm64 },
-}
-
-export const scenario: ChaosScenario = {
-  name: 'deploy',
-  summary: 'the units are valid, the image starts, and a release is complete and runs on other platforms',
-  flags: ['only'],
-  missing(flags) {
-    const lacks = selectedChecks(flags).map(([name]) => missingPrerequisites(name))
-    return lacks.every(({ length }) => length > 0) ? `it needs ${lacks.flat().join(', ')}` : undefined
+export const deploy: readonly FaultTable[] = [
+  {
+    name: 'package',
+    faults: Object.keys(PACKAGE_CHECKS),
+    minutes: 8,
+    missing: () =>
+      spawnSync('git', ['status', '--porcelain']).stdout.length > 0
+        ? 'a release needs a tree without uncommitted changes'
+        : needs('platforms').skip,
+    async start(_, { ends }) {
+      const tarball = buildRelease(temporaryDir(ends))
+      return { inject: async (name) => void (await PACKAGE_CHECKS[name]?.(temporaryDir(ends), tarball)) }
+    },
   },
-  async run({ flags, log }) {
-    const [held, violations, missing]: [string[], string[], string[]] = [[], [], []]
-    using release = mkdtempDisposableSync(join(tmpdir(), 'drover-release-'))
-    for (const [name, part] of selectedChecks(flags)) {
-      const absent = missingPrerequisites(name)
-      missing.push(...absent)
-      if (absent.length > 0) continue
-      log(name)
-      using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-deploy-'))
-      try {
-        await part.run(dir.path, part.programs.includes('cargo') ? buildRelease(release.path) : '')
-        held.push(name)
-      } catch (error) {
-        violations.push(`${name}: ${messageOf(error)}`)
-      }
-    }
-    return {
-      verdict: held.join(', '),
-      violations,
-      missing: [...new Set(missing)],
-      counts: { parts: held.length },
-    }
+  {
+    name: 'manifests',
+    minutes: 4,
+    missing: () => needs('platforms').skip,
+    ...procedures({ units: verifyUnits, image: ({ ends }) => buildAndStartImage(temporaryDir(ends)) }),
   },
-}
+  {
+    name: 'systemd',
+    minutes: 18,
+    missing: () =>
+      missingForNetwork() ?? missingForDisk() ?? needs('platforms', 'geth', 'kafka', 'etcd').skip,
+    ...onEachStack(runUnderSystemd),
+  },
+]
 
-function selectedChecks(flags: ChaosOptions['flags']) {
-  const only = choiceFlag(flags, 'only', Object.keys(CHECKS))
-  return Object.entries(CHECKS).filter(([name]) => name === (only ?? name))
-}
-
-function missingPrerequisites(name: string): string[] {
-  const programs = CHECKS[name]?.programs ?? []
-  const absent = programs.filter((program) => spawnSync(program, ['--help']).error !== undefined)
-  const isDirty = programs.includes('cargo') && spawnSync('git', ['status', '--porcelain']).stdout.length > 0
-  return isDirty ? [...absent, 'a tree without uncommitted changes'] : absent
+function temporaryDir(ends: AsyncDisposableStack): string {
+  return ends.use(mkdtempDisposableSync(join(tmpdir(), 'drover-deploy-'))).path
 }
 
 /**

@@ -7,7 +7,7 @@
  * other build, and another one copies its state from it.
  */
 import assert from 'node:assert/strict'
-import { globSync, mkdtempSync, rmSync, statSync } from 'node:fs'
+import { globSync, mkdtempDisposableSync, mkdtempSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { messageOf } from '#lib/fault.ts'
@@ -21,19 +21,10 @@ import { result, rpcCall } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { untilLinked } from '#test/support/wait-for-links.ts'
-import { exitWithError, integerFlag } from '#tools/flags.ts'
 import { ROOT } from '#tools/release/bundle.ts'
-import type { ChaosOptions, ChaosScenario } from './chaos.ts'
+import { type Context, type FaultTable, onEachStack, type Stack, type Violations } from './chaos.ts'
 import { BASELINE, buildCommit, whyMissing } from './upgrade/baseline.ts'
-import {
-  type Access,
-  GATEWAYS,
-  type Member,
-  MixedCluster,
-  type Stack,
-  STACKS,
-  startFrom,
-} from './upgrade/cluster.ts'
+import { type Access, GATEWAYS, type Member, MixedCluster, startFrom } from './upgrade/cluster.ts'
 
 /** Each role runs against both builds of every other one. The rollback has the same order, and so the opposite pairs. */
 const ORDER = ['r1', 'm1', 'g1', 'c1', 'feed', 'c2', 'm2', 'r2', 'g2', 'c3']
@@ -41,50 +32,24 @@ const WAIT_MS = 60_000
 /** Log lines of a process that could not read a file or a message. */
 const UNREADABLE = /^.*(damaged|malformed|corrupt|cannot decode|ignoring|skipping invalid|older one).*$/gm
 
-export const scenario: ChaosScenario = {
-  name: 'upgrade',
-  summary: 'a rolling upgrade from the baseline commit and a rollback to it, under load',
-  flags: ['from', 'stack', 'clients'],
-  checkFlags: parseFlags,
-  missing: ({ from = BASELINE, stack }) =>
-    whyMissing(from) ?? (stack === 'embedded' ? needs('geth') : needs('geth', 'kafka', 'etcd')).skip,
-  async run({ flags, log }) {
-    const { from, stacks, clients } = parseFlags({ flags })
-    const dir = mkdtempSync(join(tmpdir(), 'drover-upgrade-'))
-    using _ = { [Symbol.dispose]: () => rmSync(dir, { recursive: true, force: true }) }
-    log(`building ${from}`)
-    const baseline = buildCommit(from, join(dir, 'baseline'))
-    const [violations, counts] = [[] as string[], {} as Record<string, number>]
-    for (const stack of stacks) {
-      const own = {
-        dir: join(dir, stack),
-        baseline,
-        clients,
-        log: (line: string) => log(`${stack}: ${line}`),
-      }
-      const outcome = await runTrial(stack, own)
-      violations.push(...outcome.violations.map((one) => `${stack}: ${one}`))
-      counts[stack] = outcome.answers
-    }
-    const verdict = stacks.map((stack) => `${counts[stack]} responses on the ${stack} stack`).join(', ')
-    return { verdict, violations, counts }
+export const upgrade: readonly FaultTable[] = [
+  {
+    name: 'rolling',
+    minutes: 8,
+    missing: () => whyMissing(BASELINE) ?? needs('geth', 'kafka', 'etcd').skip,
+    ...onEachStack(runTrial),
   },
-}
+]
 
-interface TrialOptions extends Pick<ChaosOptions, 'log'> {
-  readonly dir: string
-  /** The directory of the earlier build. */
-  readonly baseline: string
-  readonly clients: number
-}
-
-async function runTrial(stack: Stack, { dir, baseline, clients, log }: TrialOptions) {
-  await using ends = new AsyncDisposableStack()
+async function runTrial(stack: Stack, { ends, log }: Context): Promise<Violations> {
+  const dir = ends.use(mkdtempDisposableSync(join(tmpdir(), 'drover-upgrade-'))).path
+  log(`building ${BASELINE}`)
+  const baseline = buildCommit(BASELINE, join(dir, 'baseline'))
   const world = { accounts: 200, slots: 500, seed: 'upgrade' }
   const rig = await startAttachedRig({ ...world, history: 4, finalityLag: 3, blockTimeMs: 2_000 })
   ends.defer(rig.stop)
   rig.network.begin()
-  const cluster = new MixedCluster(dir, ends)
+  const cluster = new MixedCluster(join(dir, stack), ends)
   const access = await cluster.start(stack, baseline, rig.socket)
   const trial = new Trial(cluster, access, { rig, log })
   await trial.untilSettled()
@@ -95,7 +60,7 @@ async function runTrial(stack: Stack, { dir, baseline, clients, log }: TrialOpti
     isSticky: true,
     reference: rig.twin,
     account: new Wallet('payer').address, // it sends the traffic of every block
-    clients,
+    clients: 8,
     pauseMs: 20,
     record: (entry) => entry.kind === 'failed' && trial.onFailed(entry.client, entry.reason),
   })
@@ -110,7 +75,7 @@ async function runTrial(stack: Stack, { dir, baseline, clients, log }: TrialOpti
   const { counts, violations } = await callers.stop()
   const unreadable = cluster.members.flatMap(({ process }) => process.log.match(UNREADABLE) ?? [])
   if (counts.answers === 0) trial.violations.push('no request succeeded')
-  return { answers: counts.answers, violations: [...violations, ...trial.violations, ...unreadable] }
+  return [...violations, ...trial.violations, ...unreadable]
 }
 
 class Trial {
@@ -118,7 +83,7 @@ class Trial {
   readonly #access: Access
   readonly #cluster: MixedCluster
   readonly #rig: AttachedRig
-  readonly #log: ChaosOptions['log']
+  readonly #log: Context['log']
   /** The member whose restart is the latest step, and whether it is not serving yet. */
   #step = { id: 'none', isDown: false }
   #filter: { readonly id: unknown; last?: unknown } | undefined
@@ -126,7 +91,7 @@ class Trial {
   constructor(
     cluster: MixedCluster,
     access: Access,
-    { rig, log }: { rig: AttachedRig; log: ChaosOptions['log'] },
+    { rig, log }: { rig: AttachedRig; log: Context['log'] },
   ) {
     this.#cluster = cluster
     this.#rig = rig
@@ -253,10 +218,4 @@ class Trial {
       }
     }
   }
-}
-
-function parseFlags({ flags }: Pick<ChaosOptions, 'flags'>) {
-  const stacks = STACKS.filter((stack) => (flags['stack'] ?? stack) === stack)
-  if (stacks.length === 0) exitWithError('--stack', `expected ${STACKS.join(' or ')}, got ${flags['stack']}`)
-  return { from: flags['from'] ?? BASELINE, stacks, clients: integerFlag(flags, 'clients', 8) }
 }

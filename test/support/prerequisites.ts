@@ -66,85 +66,82 @@ export function anvilPath(): string | undefined {
   }
 }
 
-const isInstalled: Record<Program, () => boolean> = {
-  geth: () => existsSync(GETH),
-  'old-geth': () => existsSync(OLD_GETH),
-  'tracer-vectors': () => existsSync(join(TRACER_VECTORS, '.done')),
-  'reth-binary': () => RETH !== undefined && existsSync(RETH),
-  lodestar: () => existsSync(join(LODESTAR, '.done')),
-  'op-geth': () => existsSync(join(OP_STACK, '.done')),
-  'op-revm': () => existsSync(OP_REVM),
-  bsc: () => existsSync(BSC),
-  coreth: () => existsSync(CORETH),
-  s3: () => existsSync(VERSITYGW),
-  etcd: () => existsSync(ETCD),
-  anvil: () => anvilPath() !== undefined,
-  kafka: () => existsSync(join(KAFKA_LIBS, '.done')),
-  kubernetes: () => existsSync(join(KUBERNETES, '.done')),
-  libraries: () => existsSync(join(LIBRARIES, '.done')),
-  programs: () => existsSync(join(PROGRAMS, '.done')),
-  chromium: () => chromiumPath() !== undefined,
-  fuse: () =>
-    spawnSync('sh', ['-c', 'cc -v && fusermount3 -V && pkg-config --atleast-version 3.12 fuse3']).status ===
-    0,
-  haproxy: () => spawnSync('haproxy', ['-v']).status === 0,
-  proxyd: () => PROXYD !== undefined && existsSync(PROXYD),
-  redis: () => spawnSync('redis-server', ['--version']).status === 0,
-  openssl: () => spawnSync('openssl', ['version']).status === 0,
-  prometheus: () => spawnSync('promtool', ['--version']).status === 0,
-}
-const remedy: Record<Program, string> = {
-  geth: 'geth is not installed: npm run setup:peers',
-  'old-geth': 'the older geth is not installed: npm run setup:peers -- --old-geth',
-  'tracer-vectors': 'geth’s tracer vectors are not installed: npm run setup:peers',
-  'reth-binary': 'DROVER_RETH does not name a reth binary: see docs/internals/testing.md',
-  lodestar: 'Lodestar is not installed: npm run setup:peers -- --lodestar',
-  'op-geth': 'op-geth is not installed: npm run setup:peers -- --op-stack',
-  'op-revm': 'op-revm is not installed: npm run setup:peers -- --op-revm',
-  bsc: 'BNB Smart Chain’s client is not installed: npm run setup:peers -- --bsc',
-  coreth: 'coreth is not installed: npm run setup:peers -- --coreth',
-  s3: 'versitygw is not installed: npm run setup:peers -- --s3',
-  etcd: 'etcd is not installed: npm run setup:peers',
-  anvil: 'anvil has no package for this platform',
-  kafka: 'Kafka is not installed: npm run setup:peers',
-  kubernetes: 'Kubernetes, Helm and Compose are not installed: npm run setup:peers -- --kubernetes',
-  libraries: 'web3.js, web3.py, cast and ponder are not installed: npm run setup:peers -- --libraries',
-  programs: 'forge, Hardhat and the other real programs are not installed: npm run setup:peers -- --programs',
-  chromium: 'Chromium is not installed: apt-get install chromium, or set CHROMIUM to its path',
-  fuse: 'libfuse 3.12 or a C compiler is not installed: apt-get install fuse3 libfuse3-dev pkg-config gcc',
-  haproxy: 'HAProxy is not installed: apt-get install haproxy',
-  proxyd: 'DROVER_PROXYD does not name a proxyd binary',
-  redis: 'Redis is not installed: apt-get install redis-server',
-  openssl: 'openssl is not installed',
-  prometheus: 'Prometheus is not installed: apt-get install prometheus',
-}
+type Peer = { isInstalled(): boolean } & (
+  | {
+      /** The flag with which `npm run setup:peers` installs it, or '' if it always does. */
+      readonly flag: string
+    }
+  | { readonly remedy: string }
+)
 
-export type Need = Program | Suite
+const exists =
+  (...path: string[]) =>
+  () =>
+    existsSync(join(...path))
+const onPath =
+  (...programs: string[]) =>
+  () =>
+    programs.every((program) => spawnSync('sh', ['-c', `command -v ${program}`]).status === 0)
 
-type Program =
-  | 'geth'
-  | 'old-geth'
-  | 'tracer-vectors'
-  | 'reth-binary'
-  | 'lodestar'
-  | 'op-geth'
-  | 'op-revm'
-  | 'bsc'
-  | 'coreth'
-  | 'anvil'
-  | 'kafka'
-  | 'kubernetes'
-  | 'etcd'
-  | 's3'
-  | 'libraries'
-  | 'programs'
-  | 'chromium'
-  | 'fuse'
-  | 'haproxy'
-  | 'proxyd'
-  | 'redis'
-  | 'openssl'
-  | 'prometheus'
+const PEERS = {
+  geth: { flag: '', isInstalled: exists(GETH) },
+  'tracer-vectors': { flag: '', isInstalled: exists(TRACER_VECTORS, '.done') },
+  etcd: { flag: '', isInstalled: exists(ETCD) },
+  kafka: { flag: '', isInstalled: exists(KAFKA_LIBS, '.done') },
+  chromium: { flag: '--system', isInstalled: () => chromiumPath() !== undefined },
+  faketime: { flag: '--system', isInstalled: onPath('faketime') },
+  haproxy: { flag: '--system', isInstalled: onPath('haproxy') },
+  openssl: { flag: '--system', isInstalled: onPath('openssl') },
+  prometheus: { flag: '--system', isInstalled: onPath('promtool') },
+  shells: { flag: '--system', isInstalled: onPath('bash', 'zsh', 'fish') },
+  'network-tools': { flag: '--system', isInstalled: onPath('ip', 'nft', 'vde_switch', 'wirefilter') },
+  platforms: {
+    flag: '--platforms',
+    isInstalled: onPath('buildah', 'debootstrap', 'qemu-aarch64-static', 'systemd-nspawn', 'ssh-keygen'),
+  },
+  'old-geth': { flag: '--old-geth', isInstalled: exists(OLD_GETH) },
+  lodestar: { flag: '--lodestar', isInstalled: exists(LODESTAR, '.done') },
+  'op-geth': { flag: '--op-stack', isInstalled: exists(OP_STACK, '.done') },
+  'op-revm': { flag: '--op-revm', isInstalled: exists(OP_REVM) },
+  bsc: { flag: '--bsc', isInstalled: exists(BSC) },
+  coreth: { flag: '--coreth', isInstalled: exists(CORETH) },
+  s3: { flag: '--s3', isInstalled: exists(VERSITYGW) },
+  kubernetes: { flag: '--kubernetes', isInstalled: exists(KUBERNETES, '.done') },
+  libraries: { flag: '--libraries', isInstalled: exists(LIBRARIES, '.done') },
+  programs: { flag: '--programs', isInstalled: exists(PROGRAMS, '.done') },
+  anvil: { remedy: 'anvil has no package for this platform', isInstalled: () => anvilPath() !== undefined },
+  'reth-binary': {
+    remedy: 'DROVER_RETH does not name a reth binary: see docs/internals/testing.md',
+    isInstalled: () => RETH !== undefined && existsSync(RETH),
+  },
+  // Only benchmarks need the rest.
+  proxyd: {
+    remedy: 'DROVER_PROXYD does not name a proxyd binary',
+    isInstalled: () => PROXYD !== undefined && existsSync(PROXYD),
+  },
+  redis: {
+    remedy: 'Redis is not installed: apt-get install redis-server',
+    isInstalled: onPath('redis-server'),
+  },
+  fuse: {
+    remedy:
+      'libfuse 3.12 or a C compiler is not installed: apt-get install fuse3 libfuse3-dev pkg-config gcc',
+    isInstalled: () =>
+      spawnSync('sh', ['-c', 'cc -v && fusermount3 -V && pkg-config --atleast-version 3.12 fuse3']).status ===
+      0,
+  },
+} satisfies Record<string, Peer>
+
+export type Need = keyof typeof PEERS | Suite
+
+export const PEER_NAMES = Object.keys(PEERS)
+
+/** Lists the peers that a machine has after `npm install` and `npm run setup:peers -- FLAGS`. */
+export function peersInstalledBy(flags: string): string[] {
+  const given = ['', ...flags.split(' ')]
+  const installed = Object.entries(PEERS).filter(([, peer]) => 'flag' in peer && given.includes(peer.flag))
+  return ['anvil', ...installed.map(([name]) => name)]
+}
 
 /**
  * Returns options for node:test that skip the test if a program or data suite is missing.
@@ -154,7 +151,9 @@ type Program =
  */
 export function needs(...wanted: readonly Need[]): { skip?: string } {
   const required = (process.env['DROVER_TEST_REQUIRE'] ?? '').split(',')
-  const missing = wanted.filter((need) => !(isSuite(need) ? existsSync(testData(need)) : isInstalled[need]()))
+  const missing = wanted.filter(
+    (need) => !(isSuite(need) ? existsSync(testData(need)) : PEERS[need].isInstalled()),
+  )
   const must = missing.filter((need) => required.includes(isSuite(need) ? 'data' : need))
   if (must.length > 0) throw new Error(remedies(must))
   if (missing.length > 0) return { skip: remedies(missing) }
@@ -184,8 +183,14 @@ function isSuite(need: Need): need is Suite {
 
 function remedies(missing: readonly Need[]): string {
   const messages = missing.map((need) => {
-    if (!isSuite(need)) return remedy[need]
+    if (!isSuite(need)) return remedyOf(need, PEERS[need])
     return `${TEST_DATA === undefined ? 'DROVER_TEST_DATA is not set' : `${testData(need)} does not exist`}: see docs/internals/testing.md`
   })
   return [...new Set(messages)].join('; ')
+}
+
+function remedyOf(name: string, peer: Peer): string {
+  return 'remedy' in peer
+    ? peer.remedy
+    : `the peer "${name}" is not installed: npm run setup:peers${peer.flag && ` -- ${peer.flag}`}`
 }

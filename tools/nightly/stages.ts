@@ -1,6 +1,7 @@
 /** The stages of the nightly job (docs/internals/testing.md#the-nightly-job): everything that CI leaves out. */
-import { readdirSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { NODES } from '#test/differential/matrix/setups.ts'
+import { PARTLY_SKIPPED_FILES } from '#test/tiers.ts'
 import { filesOf, TIERS } from '#tools/test-tiers.ts'
 
 /** What does not fit into one night is spread over so many. */
@@ -25,10 +26,10 @@ export interface Night {
 /** Returns the stages of one night, in order. */
 export function stagesOf({ day, seed, isFull }: Night): Stage[] {
   const shareOf = <T>(all: readonly T[]): T[] => all.filter((_, i) => isFull || i % NIGHTS === day % NIGHTS)
-  const withFullSizeTests = TIERS.flatMap(filesOf).filter((file) =>
-    /^import .*\bFULL_SIZE_ONLY\b/m.test(readFileSync(file, 'utf8')),
+  const partlySkipped = TIERS.flatMap(filesOf).filter(
+    (file) =>
+      PARTLY_SKIPPED_FILES.includes(file) || /^import .*\bFULL_SIZE_ONLY\b/m.test(readFileSync(file, 'utf8')),
   )
-  const scenarios = readdirSync('test/chaos').flatMap((file) => /^(.*)\.chaos\.ts$/.exec(file)?.[1] ?? [])
   const requests = `--seed ${seed} --requests ${isFull ? 50_000 : 3_000}`
   const modes = [...Object.keys(NODES).map((node) => `--node ${node}`), '--from-genesis', '--attached']
   return [
@@ -40,12 +41,12 @@ export function stagesOf({ day, seed, isFull }: Night): Stage[] {
       ],
       commands: isFull
         ? TIERS.map((tier) => `test.ts --full --tier ${tier}`)
-        : ['test.ts --tier long --jobs 3', `test.ts --full ${shareOf(withFullSizeTests).join(' ')}`],
+        : ['test.ts --tier long --jobs 3', `test.ts --full ${shareOf(partlySkipped).join(' ')}`],
     },
     {
       name: 'faults',
-      peers: ['--system --platforms --libraries'],
-      commands: shareOf(scenarios).map((name) => `chaos.ts ${name}${isFull ? '' : ' --quick'}`),
+      peers: ['--system --platforms --old-geth --s3'],
+      commands: [`chaos.ts all ${isFull ? '--full' : `--day ${day}`} --seed ${seed}`],
     },
     {
       name: 'seeds',

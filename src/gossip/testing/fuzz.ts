@@ -43,11 +43,7 @@ const CAPS = {
  *
  * @returns the number of frames that decoded, and the peak size of each table
  */
-export async function fuzzMember(
-  frames: number,
-  seed: number,
-  eachTick = async (_sent: number): Promise<void> => {},
-): Promise<Record<string, number>> {
+export async function fuzzMember(frames: number, seed: number): Promise<Record<string, number>> {
   const { clock, random, start } = createTestCluster(seed)
   const { member, stop } = await start(0)
   // Check a sample of outgoing frames too: real peers would disconnect a member that forwards a malformed
@@ -71,7 +67,6 @@ export async function fuzzMember(
       peak[name] = Math.max(peak[name] ?? 0, size)
     }
     await clock.advance(200)
-    await eachTick(sent)
   }
   const { membership } = member
   for (const read of [directoryOf, discoverChain]) read(membership)

@@ -134,6 +134,14 @@ export function stopFeed(scene: Scene, signal: 'SIGKILL' | 'SIGTERM'): Promise<v
   return broker.stop(signal)
 }
 
+/** Kills the feed, and starts it again. */
+export async function crashFeed(scene: Scene): Promise<void> {
+  const { broker, feedMachine } = scene.cluster
+  if (broker === undefined) return crash(scene, [feedMachine, 'feed'])
+  await broker.stop('SIGKILL')
+  await broker.start()
+}
+
 export async function pauseFeed(scene: Scene): Promise<void> {
   const { broker, feedMachine } = scene.cluster
   if (broker === undefined) return pause(scene, [feedMachine, 'feed'])

@@ -29,8 +29,9 @@ import { DocsPage } from '#test/support/docs-page.ts'
 import { commandLine } from '#test/support/drover-process.ts'
 import type { KafkaBroker } from '#test/support/kafka-broker.ts'
 import { scaled } from '#test/support/wait.ts'
+import type { Stack } from '#test/chaos/chaos.ts'
 import type { Endpoint } from './callers.ts'
-import { type Impairment, type Machine, MACHINES, NODE_MACHINES, type Stack } from './judge.ts'
+import { type Impairment, type Machine, MACHINES, NODE_MACHINES } from './judge.ts'
 
 export const BLOCK_MS = 1_500
 const CHAIN = { blockTimeMs: BLOCK_MS, finalizedBehind: 16, reorgDepths: [1, 2, 3, 5], isRealTime: true }
@@ -178,7 +179,7 @@ export class Cluster {
   command(machine: Machine, ...args: readonly string[]): Promise<RunResult> {
     return this.network
       .host(machine)
-      .run(this.#words(machine, args), { env: this.#env(machine), timeoutMs: scaled(STEP_MS) })
+      .run(this.#words(machine, args), { env: this.#env(machine), timeoutMs: scaled(3 * STEP_MS) })
   }
 
   /** Returns the ID of a role's process, or undefined if it is not running. */
@@ -298,7 +299,7 @@ export class Cluster {
 
   #words(machine: Machine, args: readonly string[], release?: string): string[] {
     const config = ['--config', join(this.dir, 'drover.yaml'), '--machine', machine]
-    return [process.execPath, ...commandLine([...args, ...config], release)]
+    return [process.execPath, ...commandLine(args.toSpliced(1, 0, ...config), release)]
   }
 }
 

@@ -13,6 +13,7 @@ import { comparable, dumpTables } from '#store/testing/dump.ts'
 import { TOKEN } from '#test/chaos/hosts/chain.ts'
 import { SERVICE_PORTS } from '#test/chaos/hosts/services.ts'
 import { CHANGING_ACCOUNT } from '#test/e2e/cluster/geth-rig.ts'
+import { leasesOn } from '#test/e2e/cluster/maintenance-windows.ts'
 import { publishedSince, withFeed } from '#test/e2e/cluster/published.ts'
 import { DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
 import { callData } from '#test/e2e/geth/wallet.ts'
@@ -122,6 +123,9 @@ async function checkFeed({
   const settings = { ...NO_SECURITY, secretPath, tlsCertPath, tlsKeyPath, tlsCaPath }
   const openFeed = feedOpener(address, settings, { chainId: DEVNET_CHAIN_ID, mayCreate: false })
   const { blocks, frameBytes, wastedBytes } = await withFeed({ openFeed }, (log) => publishedSince(log, 0))
+  const { openMax, openNow, rejections, timeline } = await withFeed({ openFeed }, leasesOn)
+  assert.ok(openMax <= 1 && openNow === 0, `maintenance leases overlap or stay open:\n${timeline.join('\n')}`)
+  assert.ok(!rejections.includes(''), 'a lease was rejected without a reason')
   const due = chain.blocks.slice(chain.blocks.findIndex(({ hash }) => blocks.has(hash)))
   const missing = due.flatMap(({ hash, number }) => (blocks.has(hash) ? [] : number))
   assert.ok(missing.length === 0, `blocks are missing from the feed: ${missing.join(', ')}`)

@@ -5,9 +5,10 @@
  * second fault picks its victim among the processes that still run.
  */
 import { createPrng } from '#lib/prng.ts'
+import type { Stack } from '#test/chaos/chaos.ts'
 import * as act from './actions.ts'
 import type { Cluster } from './cluster.ts'
-import { type Machine, MACHINES, NODE_MACHINES, type Stack } from './judge.ts'
+import { type Machine, MACHINES, NODE_MACHINES } from './judge.ts'
 import * as routine from './routine.ts'
 
 /** The machines on which a fault finds its victim. */
@@ -34,12 +35,6 @@ export interface Fault {
   inject(scene: act.Scene, cast: Cast): Promise<unknown> | void
 }
 
-export const QUICK = [
-  'feed-unreachable',
-  'all-replicas-down',
-  'gateway-stopped-without-store',
-  'coordinator-killed',
-]
 /** More than the 128 blocks for which geth keeps the state. */
 const LONG_OUTAGE_BLOCKS = 300
 
@@ -143,6 +138,21 @@ const TABLE: Readonly<Record<string, Omit<Fault, 'name'>>> = {
   'upgrade-and-rollback': {
     isStrict: true,
     inject: (scene, { coordinator }) => routine.upgrade(scene, coordinator),
+  },
+  maintenance: { isStrict: true, inject: (scene) => routine.maintainNodes(scene) },
+  'maintenance-master-killed': {
+    isStrict: true,
+    inject: (scene) => routine.maintainNodes(scene, (own) => act.crash(scene, [own, 'master'])),
+  },
+  'maintenance-other-master-killed': {
+    inject: (scene) =>
+      routine.maintainNodes(scene, (own) =>
+        act.crash(scene, [own === 'node1' ? 'node2' : 'node1', 'master']),
+      ),
+  },
+  'maintenance-feed-killed': {
+    isStrict: true,
+    inject: (scene) => routine.maintainNodes(scene, () => act.crashFeed(scene)),
   },
   'file-rejected': { isStrict: true, inject: steps(routine.reloadBadFile, act.crashGatewaysInTurn) },
   'credentials-rotated': { isStrict: true, inject: routine.rotateCredentials },

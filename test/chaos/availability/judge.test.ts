@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ClusterStatus, Level, Service } from '#dashboard/contract.ts'
 import type { Hex } from '#test/e2e/geth/devnet.ts'
+import type { Stack } from '#test/chaos/chaos.ts'
 import { EventChecker } from './event-checker.ts'
 import {
   contradictionIn,
@@ -10,7 +11,6 @@ import {
   type Impairment,
   judge,
   type Observations,
-  type Stack,
   type Truth,
 } from './judge.ts'
 

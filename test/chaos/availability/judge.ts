@@ -3,14 +3,12 @@
  * exceptions to P9, and when `drover status` contradicts the truth.
  */
 import type { ClusterStatus } from '#dashboard/contract.ts'
+import type { Stack } from '#test/chaos/chaos.ts'
 
 export const MACHINES = ['node1', 'node2', 'node3'] as const
 /** The machines that have a node, a master and a replica besides their gateway. */
 export const NODE_MACHINES = ['node1', 'node2'] as const
 export type Machine = (typeof MACHINES)[number]
-
-export const STACKS = ['built-in', 'kafka'] as const
-export type Stack = (typeof STACKS)[number]
 
 /** Times are those of `performance.now()`. */
 export interface Period {

@@ -4,11 +4,14 @@ import { randomBytes } from 'node:crypto'
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { waitForNewBlocks } from '#test/e2e/cluster/assertions.ts'
 import { makeLaterRelease } from '#test/e2e/cluster/later-release.ts'
 import { identityOf, makeAuthority } from '#test/support/certificates.ts'
 import { RISE_MS, type Scene, waitForNewMasters, waitUntilInService } from './actions.ts'
 import { type Cluster, rolesOn, until } from './cluster.ts'
-import { type Machine, MACHINES } from './judge.ts'
+import { type Machine, MACHINES, NODE_MACHINES } from './judge.ts'
+
+const LEASE_MS = 90_000
 
 /** Restarts a machine with the next release, and at the healing with this one. */
 export async function upgrade({ cluster, onHeal }: Scene, machine: Machine): Promise<void> {
@@ -21,6 +24,47 @@ export async function upgrade({ cluster, onHeal }: Scene, machine: Machine): Pro
   }
   onHeal(() => restart())
   await restart(later)
+}
+
+/**
+ * Asks for the maintenance of both nodes at once, and pauses each while its command runs. The two windows must not
+ * overlap, and blocks must be served during each (P6).
+ *
+ * @param meanwhile a further fault, which occurs in each window
+ */
+export async function maintainNodes(
+  { cluster }: Scene,
+  meanwhile?: (machine: Machine) => Promise<void>,
+): Promise<void> {
+  const markOf = (machine: Machine): string => join(cluster.network.host(machine).dir, 'in-maintenance')
+  const request = async (machine: Machine): Promise<void> => {
+    const command = ['sh', '-c', 'touch "$0"; while [ -e "$0" ]; do sleep 0.2; done', markOf(machine)]
+    const { code, stderr } = await cluster.command(
+      machine,
+      'maintain',
+      '--wait',
+      `${LEASE_MS}ms`,
+      '--',
+      ...command,
+    )
+    assert.equal(code, 0, stderr)
+  }
+  const work = async (machine: Machine): Promise<void> => {
+    await until(`the maintenance of ${machine}`, () => existsSync(markOf(machine)), LEASE_MS)
+    const { node } = cluster.node(machine)
+    const restore = cluster.impair(`${machine} node down`)
+    node.pause()
+    try {
+      await meanwhile?.(machine)
+      await waitForNewBlocks(cluster.endpoint('drover').url, 2)
+      assert.ok(!NODE_MACHINES.map(markOf).every(existsSync), 'both nodes are under maintenance')
+    } finally {
+      node.resume()
+      restore()
+      rmSync(markOf(machine))
+    }
+  }
+  await Promise.all([...NODE_MACHINES.map(request), ...NODE_MACHINES.map(work)])
 }
 
 /** Misspells a key of the cluster file. The reload must fail, and a bare SIGHUP must do no harm either. */

@@ -39,17 +39,11 @@ const AFTERMATH_MS = 3_000 + RISE_MS
 const ONSET_MS = 1_000
 const SAMPLE_MS = 100
 const POLL_MS = 500
-
-export interface TrialOptions {
-  readonly readers: number
-  /** The least duration of a fault. */
-  readonly holdMs: number
-}
+const READERS = 4
 
 export interface TrialResult extends Judgement, Pick<Observations, 'drover' | 'nodes'> {
   /** The findings of the checkers of status, recovery and data. */
   readonly problems: readonly string[]
-  readonly hasRecovered: boolean
   readonly counts: Callers['counts']
   readonly history: readonly Entry[]
   /** Each step and each status, with its time. */
@@ -58,7 +52,6 @@ export interface TrialResult extends Judgement, Pick<Observations, 'drover' | 'n
 
 export class Trial {
   readonly #cluster: Cluster
-  readonly #options: TrialOptions
   readonly #drover: Callers
   readonly #nodes: Callers
   readonly #bystanders: Callers[] = []
@@ -67,11 +60,10 @@ export class Trial {
   readonly #problems: string[] = []
   readonly #timeline: string[] = []
 
-  constructor(cluster: Cluster, options: TrialOptions) {
+  constructor(cluster: Cluster) {
     this.#cluster = cluster
-    this.#options = options
-    this.#drover = new Callers(cluster.endpoint('drover'), cluster.chain, options.readers)
-    this.#nodes = new Callers(cluster.endpoint('nodes'), cluster.chain, options.readers)
+    this.#drover = new Callers(cluster.endpoint('drover'), cluster.chain, READERS)
+    this.#nodes = new Callers(cluster.endpoint('nodes'), cluster.chain, READERS)
   }
 
   async run(faults: readonly Fault[]): Promise<TrialResult> {
@@ -82,9 +74,7 @@ export class Trial {
       onHeal: (step) => void healing.push(step),
       forgetHead: (machine) => watches[MACHINES.indexOf(machine)]?.reset(),
       addBystander: (machine) =>
-        void this.#bystanders.push(
-          new Callers(cluster.endpoint(machine), cluster.chain, this.#options.readers),
-        ),
+        void this.#bystanders.push(new Callers(cluster.endpoint(machine), cluster.chain, READERS)),
     }
     const watches = NODE_MACHINES.map(
       (name) => new HeadWatch(`${name}-replica`, cluster.url(name, 'replica'), POLL_MS),
@@ -113,7 +103,7 @@ export class Trial {
     const bystander = this.#bystanders.flatMap(({ failures }) => failures)
     const judgement = judge({ drover, nodes, bystander, exceptions: isStrict ? [] : this.#exceptions })
     const problems = [...this.#problems, ...watches.flatMap(({ violations }) => violations.slice(0, 1))]
-    return { ...judgement, drover, nodes, problems, hasRecovered, counts, history, timeline: this.#timeline }
+    return { ...judgement, drover, nodes, problems, counts, history, timeline: this.#timeline }
   }
 
   /** Runs a step, and returns false if it has failed. */
@@ -143,7 +133,7 @@ export class Trial {
   async #hold(): Promise<void> {
     const { impairments, stack } = this.#cluster
     const faultMs = performance.now()
-    await sleep(Math.max(ONSET_MS, this.#options.holdMs))
+    await sleep(ONSET_MS)
     // What follows an exception that has ended must be seen too.
     if (exceptionsOf(impairments, stack).length === 0 && this.#exceptions.length > 0)
       await until('the callers to be served', () => this.#drover.waitingSince(faultMs).length === 0)

@@ -23,12 +23,13 @@ import { u32 } from '#store/codec/bytes.ts'
 import { dataFile, readAt, readLastCommit, withFile } from '#store/lmdb/data-file.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { repairReason } from '#store/lmdb/set-aside.ts'
-import type { ChaosOptions, ChaosReport } from '#test/chaos/chaos.ts'
+import type { Context, FaultTable, Rig } from '#test/chaos/chaos.ts'
 import { type Pool, type PoolMember, startPool, untilStateSynced } from '#test/e2e/geth/attached/pool.ts'
 import { type AttachedRig, startAttachedRig } from '#test/e2e/geth/attached/rig.ts'
 import { drover } from '#test/e2e/snapshot/commands.ts'
 import { type JsonRpcResponse, result } from '#test/support/json-rpc.ts'
 import { postText } from '#test/support/post-text.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { damageFile, FAULTS, restoreOldPage } from './damage-file.ts'
@@ -117,12 +118,17 @@ const TRIALS: readonly Trial[] = [
   ...drawn('master', 'local-store/synced-state', 3),
   ...Array<Trial>(4).fill(LOST_WRITE),
 ]
-const QUICK = [0, 3, 8, 22, 27, 32]
+const NAMES = TRIALS.map(({ name }, i) => `${i + 1}-${name.replaceAll(/\W+/g, '-')}`)
 
-/** Runs all trials, a few with `--quick`, or those whose numbers `--seed` lists. */
-export async function runClusterFaults({ quick, flags, log }: ChaosOptions): Promise<ChaosReport> {
-  const seeds = flags['seed']?.split(',').map(Number) ?? (quick ? QUICK : [...TRIALS.keys()])
-  await using stack = new AsyncDisposableStack()
+export const repairTable: FaultTable = {
+  name: 'repair',
+  faults: NAMES,
+  minutes: 16,
+  missing: () => needs('geth').skip,
+  start: (_, context) => startRig(context),
+}
+
+async function startRig({ seed, ends, log }: Context): Promise<Rig> {
   const rig = await startAttachedRig({
     accounts: 500,
     slots: 1_500,
@@ -131,14 +137,14 @@ export async function runClusterFaults({ quick, flags, log }: ChaosOptions): Pro
     finalityLag: 3,
     blockTimeMs: 2_000,
   })
-  stack.defer(rig.stop)
+  ends.defer(rig.stop)
   const pool = await startPool(rig.socket, (linkOf) => [
     '--local-proving',
     'auto',
     '--state-from',
     linkOf('r1'),
   ])
-  stack.defer(pool.stop)
+  ends.defer(pool.stop)
   rig.network.begin()
   const [r1, gateway] = await Promise.all([
     pool.replica('r1', '--state=sync', ...FAST),
@@ -148,23 +154,16 @@ export async function runClusterFaults({ quick, flags, log }: ChaosOptions): Pro
   await waitFor('the gateway', HEAL_MS, async () => (await fetch(`${gateway.url}/ready`)).ok || undefined)
   const cluster = new Cluster(rig, pool, { r1, gateway })
   const { violations, counts } = cluster
-  stack.defer(cluster.startReading())
-  for (const seed of seeds) {
-    const trial = TRIALS[seed % TRIALS.length] as Trial
-    const startedMs = performance.now()
-    try {
-      await cluster.run(trial, createPrng(seed))
-      assert.deepEqual(violations.splice(0), [])
-      log(`seed ${seed}: ${trial.name}: healed, ${Math.round((performance.now() - startedMs) / 1_000)} s`)
-    } catch (error) {
-      violations.push(
-        `--part cluster --seed ${seed}: ${trial.name}: ${messageOf(error)}\n${cluster.victimLog()}`,
-      )
-      break
-    }
+  ends.defer(cluster.startReading())
+  return {
+    async inject(name) {
+      await cluster
+        .run(TRIALS[NAMES.indexOf(name)] as Trial, createPrng(`${seed} ${name}`))
+        .catch((error) => violations.push(messageOf(error)))
+      log(JSON.stringify(counts))
+      return violations.length === 0 ? [] : [...violations, cluster.victimLog()]
+    },
   }
-  const verdict = `${counts.healedFiles} of ${seeds.length} damaged files healed during ${counts.gatewayReads} reads`
-  return { verdict, violations, counts }
 }
 
 class Cluster {

@@ -9,7 +9,6 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
-import type { ChaosReport } from '#test/chaos/chaos.ts'
 import { scaled } from '#test/support/wait.ts'
 import type { Outcome, Progress } from './reader.ts'
 
@@ -17,7 +16,10 @@ const READER = fileURLToPath(new URL('./reader.ts', import.meta.url))
 const HANG_MS = 60_000
 
 /** Runs one fault for each seed from `from` up to, but excluding, `to`. */
-export async function runFileFaults({ from, to }: Record<'from' | 'to', number>): Promise<ChaosReport> {
+export async function runFileFaults({
+  from,
+  to,
+}: Record<'from' | 'to', number>): Promise<{ verdict: string; violations: string[] }> {
   using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-corruption-'))
   const results: Result[] = []
   while (from + results.length < to) results.push(...(await runReader(dir.path, from + results.length, to)))
@@ -31,7 +33,6 @@ export async function runFileFaults({ from, to }: Record<'from' | 'to', number>)
     violations: results.flatMap(({ outcome, fault, detail = '' }) =>
       outcome === 'wrong' || outcome === 'hung' ? `${fault}: ${outcome} ${detail}` : [],
     ),
-    counts: Object.fromEntries([...byKind].map(([kind, some]) => [kind, tally(some)])),
   }
 }
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { existsSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { ownRelease } from '#runtime/release.ts'
 import { BINARIES } from '#tools/release/binaries.ts'
@@ -15,10 +15,9 @@ interface Provenance {
   readonly binaries: readonly { readonly file: string; readonly moduleSha256: string }[]
 }
 
-/** Builds the release in `dir` unless it is there, and returns the path of its package. */
+/** Builds the release in `dir`, and returns the path of its package. */
 export function buildRelease(dir: string): string {
-  if (!existsSync(join(dir, 'SHA256SUMS')))
-    execFileSync(process.execPath, [join(ROOT, 'tools', 'release.ts'), '--out', dir], { stdio: 'pipe' })
+  execFileSync(process.execPath, [join(ROOT, 'tools', 'release.ts'), '--out', dir], { stdio: 'pipe' })
   return join(dir, `drover-${ownRelease()}.tgz`)
 }
 

@@ -1,5 +1,5 @@
 /**
- * The attacks of the `dos` chaos scenario, aimed at a local test gateway on loopback. Each uses a fixed
+ * The attacks of the `dos` table, aimed at a local test gateway on loopback. Each uses a fixed
  * number of connections or a fixed rate of new ones, and sends as fast as the gateway reads.
  */
 import { randomBytes } from 'node:crypto'
@@ -72,7 +72,7 @@ export const ATTACKS: Record<
   string,
   { readonly expectedStatus?: string; run(attacker: Attacker): Promise<void> }
 > = {
-  'slow loris': {
+  'slow-loris': {
     run: (attacker) =>
       attacker.open({ perSecond: 1_000, openMax: 2_000 }, (socket) => {
         socket.write('POST / HTTP/1.1\r\nHost: localhost\r\nX-Slow: ')
@@ -80,14 +80,14 @@ export const ATTACKS: Record<
         socket.on('close', () => clearInterval(drip))
       }),
   },
-  'giant heads': {
+  'giant-heads': {
     expectedStatus: '431',
     run(attacker) {
       const head = Buffer.from(`POST / HTTP/1.1\r\nHost: localhost\r\nX-Giant: ${'x'.repeat(1024 * 1024)}`)
       return attacker.open({ perSecond: 100, openMax: 256 }, (socket) => send(socket, head))
     },
   },
-  'compressed bombs': {
+  'compressed-bombs': {
     expectedStatus: '429',
     run(attacker) {
       const body = Buffer.concat(Array(256).fill(gzipSync(Buffer.alloc(1024 * 1024, ' '))))
@@ -98,7 +98,7 @@ export const ATTACKS: Record<
       return attacker.open({ perSecond: 100, openMax: 256 }, (socket) => send(socket, bomb))
     },
   },
-  'WebSocket floods': {
+  'websocket-floods': {
     expectedStatus: '101',
     run(attacker) {
       const frames = [clientFrame(OPCODE.text, Buffer.from(CALL)), clientFrame(OPCODE.ping, Buffer.alloc(0))]
@@ -113,7 +113,7 @@ export const ATTACKS: Record<
       })
     },
   },
-  'key guessing': {
+  'key-guessing': {
     expectedStatus: '401',
     run: (attacker) =>
       attacker.open({ perSecond: 500, openMax: 256 }, (socket) => {

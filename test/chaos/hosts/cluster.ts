@@ -86,7 +86,7 @@ export class HostCluster {
     ends.defer(() => chain.network.stop())
     const cluster = new HostCluster(layout, dir, { network, chain })
     ends.defer(() => cluster.#keepLogs())
-    if (layout.variant === 'kafka') {
+    if (layout.stack === 'kafka') {
       cluster.#etcd = await startEtcd(network.hosts)
       cluster.#brokers = await startKafka(network.hosts, BROKER_SETTINGS)
     }
@@ -225,7 +225,7 @@ export class HostCluster {
       secretFile: 'secret',
       tls: { cert: 'ca.member.pem', key: 'ca.member.key', ca: 'ca.pem' },
       machines: Object.fromEntries(machines),
-      ...(this.layout.variant === 'kafka'
+      ...(this.layout.stack === 'kafka'
         ? {
             feed: { kafka: this.#brokers.map(({ address }) => address) },
             control: { etcd: this.#etcd.map(({ url }) => url) },

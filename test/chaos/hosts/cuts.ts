@@ -24,7 +24,7 @@ export interface Cut extends Pick<Drop, 'direction' | 'percent'> {
 export const GIDS = { gateway: 61_001, replica: 61_002, master: 61_003, feed: 61_004 }
 
 export function dropOf({ from, to, service, ...more }: Cut, layout: Layout): Drop {
-  const isBuiltIn = layout.variant === 'built-in'
+  const isBuiltIn = layout.stack === 'built-in'
   // The built-in store's members are part of the gateways. Kafka, etcd and geth keep the group of root.
   const gids = { ...GIDS, client: 0, ...(isBuiltIn ? { control: GIDS.gateway } : { control: 0, feed: 0 }) }
   const label = isBuiltIn && to.role === 'control' ? 'control' : service

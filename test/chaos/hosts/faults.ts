@@ -1,4 +1,4 @@
-/** The faults of the `hosts` scenario, each with what it may cost: a fixed list, and faults that are drawn from a seed. */
+/** The faults of the rig of several hosts, each with what it may cost: a fixed list, and faults that are drawn from a seed. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createPrng } from '#lib/prng.ts'
 import { rpcCall } from '#test/support/json-rpc.ts'
@@ -33,13 +33,12 @@ export interface Fault {
   plan(cast: Cast): Plan
 }
 
-/** The faults of `--quick`. */
-export const QUICK = ['coordinator-host', 'control-without-majority', 'delay-80']
+const DRAWS = 6
 const HOUR_SECONDS = 3_600
 const RETURN_MS = 120_000
 
 /** Returns all faults that apply to a layout, in the order in which they run. */
-export function faultsOf(layout: Layout, draws: { readonly seed: number; readonly count: number }): Fault[] {
+export function faultsOf(layout: Layout, seed: number): Fault[] {
   const hosts = Object.keys(layout.hosts)
   const gateways = hostsWith(layout, 'gateway')
   const every = (role: Role): End[] => hostsWith(layout, role).map((host) => ({ host, role }))
@@ -95,7 +94,7 @@ export function faultsOf(layout: Layout, draws: { readonly seed: number; readonl
     'gateways-from-master': ({ leadingMaster }) => ({
       cuts: between(every('gateway'), at('master', leadingMaster)),
     }),
-    gossip: () => {
+    'gossip-blocked': () => {
       const all = hosts.map((host) => ({ host }))
       return { cuts: between(all, all, { service: 'gossip' }) }
     },
@@ -133,7 +132,7 @@ export function faultsOf(layout: Layout, draws: { readonly seed: number; readonl
       ),
       holdMs: 60_000,
     }),
-    ...(layout.variant === 'kafka'
+    ...(layout.stack === 'kafka'
       ? {
           'all-brokers': () => ({
             cuts: between([...every('master'), ...every('replica')], every('feed')),
@@ -176,9 +175,9 @@ export function faultsOf(layout: Layout, draws: { readonly seed: number; readonl
   }
   return [
     ...Object.entries(plans).map(([name, plan]) => ({ name, plan })),
-    ...Array.from({ length: draws.count }, (_, i) => ({
-      name: `random-${draws.seed + i}`,
-      plan: () => draw(layout, draws.seed + i),
+    ...Array.from({ length: DRAWS }, (_, i) => ({
+      name: `random-${i + 1}`,
+      plan: () => draw(layout, seed + i),
     })),
     {
       name: 'session-without-majority',
@@ -266,8 +265,8 @@ const TALKING_ROLES: readonly (readonly [Role, Role])[] = [
 ]
 
 /** Returns false if both ends are one process, as a gateway and its embedded member of the control store are. */
-function isPath({ from, to }: Cut, { variant }: Layout): boolean {
-  const isEmbedded = variant === 'built-in' && to.role === 'control'
+function isPath({ from, to }: Cut, { stack }: Layout): boolean {
+  const isEmbedded = stack === 'built-in' && to.role === 'control'
   return from.host !== to.host || (from.role !== to.role && !isEmbedded)
 }
 

@@ -1,15 +1,13 @@
 /** The two clusters of the `hosts` scenario: which process runs on which host, and at which ports it listens. */
+import type { Stack } from '#test/chaos/chaos.ts'
 import { CLIENT_WS_PORT } from './chain.ts'
 import { SERVICE_PORTS } from './services.ts'
-
-export const VARIANTS = ['kafka', 'built-in'] as const
-export type Variant = (typeof VARIANTS)[number]
 
 /** The roles as `drover status` names them: `feed` is also a broker, `control` a member of etcd, and `client` is geth. */
 export type Role = 'gateway' | 'replica' | 'master' | 'feed' | 'control' | 'client'
 
 export interface Layout {
-  readonly variant: Variant
+  readonly stack: Stack
   readonly hosts: Readonly<Record<string, { readonly zone: string; readonly roles: readonly Role[] }>>
   readonly ports: Readonly<Record<Role, readonly number[]>>
 }
@@ -19,9 +17,9 @@ export const WEB_SOCKET_HOST = 'h2'
 const PORTS = { gateway: [8610], replica: [8556], master: [8641], client: [CLIENT_WS_PORT] }
 const SERVING = ['gateway', 'replica', 'control'] as const
 
-export const LAYOUTS: Record<Variant, Layout> = {
+export const LAYOUTS: Record<Stack, Layout> = {
   kafka: {
-    variant: 'kafka',
+    stack: 'kafka',
     hosts: {
       h1: { zone: 'a', roles: [...SERVING, 'feed', 'master', 'client'] },
       h2: { zone: 'b', roles: [...SERVING, 'feed', 'master', 'client'] },
@@ -34,7 +32,7 @@ export const LAYOUTS: Record<Variant, Layout> = {
     },
   },
   'built-in': {
-    variant: 'built-in',
+    stack: 'built-in',
     hosts: {
       h1: { zone: 'a', roles: SERVING },
       h2: { zone: 'b', roles: [...SERVING, 'master', 'client'] },

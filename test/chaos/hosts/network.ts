@@ -11,6 +11,7 @@ import { existsSync, mkdtempSync, writeFileSync } from 'node:fs'
 import { networkInterfaces, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { waitFor } from '#test/support/wait.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { Host } from './host.ts'
 
 export interface HostSpec {
@@ -40,15 +41,6 @@ export interface Drop {
   readonly percent?: number
 }
 
-const PROGRAMS = {
-  ip: 'iproute2',
-  tc: 'iproute2',
-  nft: 'nftables',
-  nsenter: 'util-linux',
-  unshare: 'util-linux',
-  vde_switch: 'vde-switch',
-  wirefilter: 'vde-wirefilter',
-}
 /** Both ends of a loop have this MAC address, so that they need no ARP. */
 const LOOP_MAC = '02:00:00:00:00:01'
 /** The routing tables that lead into the loops. */
@@ -72,11 +64,8 @@ const FIREWALL = `table ip faults {
 /** Returns what this machine lacks for a network, or undefined. */
 export function missingForNetwork(): string | undefined {
   if (process.platform !== 'linux') return 'network namespaces need Linux'
-  const absent = Object.entries(PROGRAMS).filter(
-    ([program]) => spawnSync('sh', ['-c', `command -v ${program}`]).status !== 0,
-  )
-  const packages = [...new Set(absent.map(([, name]) => name))]
-  if (packages.length > 0) return `${packages.join(', ')} not installed: npm run setup:peers -- --system`
+  const { skip } = needs('network-tools')
+  if (skip !== undefined) return skip
   if (spawnSync('unshare', ['--net', '--mount', 'true']).status !== 0)
     return 'network namespaces need root, and in a container CAP_SYS_ADMIN and CAP_NET_ADMIN'
   return existsSync('/dev/net/tun') ? undefined : '/dev/net/tun does not exist'

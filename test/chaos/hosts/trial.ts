@@ -36,10 +36,6 @@ export interface Outcome {
   readonly trial: Trial
   /** What happened, for the fault's line. */
   readonly summary: string
-  readonly isStarved: boolean
-  /** If false, the cluster is of no use for further faults. */
-  readonly hasRecovered: boolean
-  readonly measures: Readonly<Partial<Record<'takeoverMs' | 'newAddressMs' | 'localPercent', number>>>
 }
 
 export async function runTrial(fault: Fault, cluster: HostCluster, traffic: Traffic): Promise<Outcome> {
@@ -91,11 +87,6 @@ export async function runTrial(fault: Fault, cluster: HostCluster, traffic: Traf
     const count = traffic.clients.checker.counts[kind] - countsBefore[kind]
     if (count > 0) problems.push(`the history checker found ${count} ${kind}`)
   }
-  const measures = {
-    ...(plan.mayFail?.join() === cast.coordinator && { takeoverMs: Math.round(heldMs) }),
-    ...(newAddressMs !== undefined && { newAddressMs: Math.round(newAddressMs) }),
-    ...(localShare !== undefined && { localPercent: percent(localShare) }),
-  }
   const summary = [
     plan.detail ??
       `coordinator ${cast.coordinator}${plan.mayFail?.length ? `, ${plan.mayFail.join(' and ')} may fail` : ''}`,
@@ -110,7 +101,7 @@ export async function runTrial(fault: Fault, cluster: HostCluster, traffic: Traf
     ...problems,
     ...(unwell === undefined ? [] : [`no recovery: ${unwell}`]),
   ]
-  return { violations, trial, summary, isStarved, hasRecovered: unwell === undefined, measures }
+  return { violations, trial, summary }
 }
 
 /**

@@ -14,7 +14,7 @@ import { tryReadText } from '#io/node/memory/cgroup.ts'
 import { get } from '#test/chaos/availability/cluster.ts'
 import { Chain, HOLDERS } from '#test/chaos/hosts/chain.ts'
 import type { RunResult } from '#test/chaos/hosts/host.ts'
-import type { Variant } from '#test/chaos/hosts/layout.ts'
+import type { Stack } from '#test/chaos/chaos.ts'
 import { HostNetwork } from '#test/chaos/hosts/network.ts'
 import { BROKER_SETTINGS, type EtcdMember, startEtcd, startKafka } from '#test/chaos/hosts/services.ts'
 import { DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
@@ -39,14 +39,14 @@ const TOPIC = `drover.power.${DEVNET_CHAIN_ID}.1`
 const COMMAND_MS = 90_000
 
 export interface ClusterOptions {
-  readonly variant: Variant
+  readonly stack: Stack
   /** For the cluster file and the logs, which no cut affects. */
   readonly dir: string
   readonly stateSync: keyof typeof STATE_SYNCS
 }
 
 export class PowerCluster {
-  readonly variant: Variant
+  readonly stack: Stack
   readonly chain: Chain
   /** The machines that run Drover. Each has a gateway. */
   readonly gateways: readonly Machine[]
@@ -57,17 +57,17 @@ export class PowerCluster {
   #etcd: EtcdMember | undefined
   #isKafkaUnsynced = false
 
-  private constructor(variant: Variant, dir: string, parts: { network: HostNetwork; chain: Chain }) {
-    this.variant = variant
+  private constructor(stack: Stack, dir: string, parts: { network: HostNetwork; chain: Chain }) {
+    this.stack = stack
     this.chain = parts.chain
-    this.gateways = variant === 'kafka' ? NODE_MACHINES : [...NODE_MACHINES, 'broker']
+    this.gateways = stack === 'kafka' ? NODE_MACHINES : [...NODE_MACHINES, 'broker']
     this.#dir = dir
     this.#network = parts.network
   }
 
   /** Starts all processes, without waiting for Drover to be ready. `ends` stops them. */
   static async start(
-    { variant, dir, stateSync }: ClusterOptions,
+    { stack, dir, stateSync }: ClusterOptions,
     ends: AsyncDisposableStack,
   ): Promise<PowerCluster> {
     const { holders, dutyCycle } = STATE_SYNCS[stateSync]
@@ -76,7 +76,7 @@ export class PowerCluster {
     const nodes = NODE_MACHINES.map((name) => network.host(name))
     const chain = await Chain.start(network.host('router'), nodes, { ...CHAIN, holders })
     ends.defer(() => chain.network.stop())
-    const cluster = new PowerCluster(variant, dir, { network, chain })
+    const cluster = new PowerCluster(stack, dir, { network, chain })
     for (const name of MACHINES) {
       const host = network.host(name)
       const options = {
@@ -89,7 +89,7 @@ export class PowerCluster {
       await host.shell('mount --bind boot_id /proc/sys/kernel/random/boot_id')
     }
     ends.defer(() => cluster.kill(MACHINES))
-    if (variant === 'kafka') await cluster.#startServices()
+    if (stack === 'kafka') await cluster.#startServices()
     mkdirSync(cluster.snapshotsDir)
     for (const name of MACHINES) await cluster.disk(name).sync()
     cluster.#writeFile(dutyCycle)

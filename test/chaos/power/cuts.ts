@@ -40,7 +40,7 @@ const CUTS: Readonly<Record<string, CutSpec>> = {
   synced: { machines: MACHINES, moment: 'synced' },
   machine: { machines: ['node1'], moment: 'serving', isPartial: true },
   broker: { machines: ['broker'], moment: 'serving', isPartial: true },
-  all: { machines: MACHINES, moment: 'serving', isPartial: true, isReplayLate: true },
+  'all-machines': { machines: MACHINES, moment: 'serving', isPartial: true, isReplayLate: true },
   'broker-tail': { machines: ['broker'], moment: 'serving', isKafkaUnsynced: true },
   'all-tail': { machines: MACHINES, moment: 'serving', isKafkaUnsynced: true, isReplayLate: true },
   snapshot: { machines: MACHINES, moment: 'snapshot', isPartial: true },

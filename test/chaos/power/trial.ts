@@ -125,8 +125,8 @@ async function reboot({ machines, downMs, isReplayLate }: Cut, cluster: PowerClu
   for (const name of machines) cluster.node(name)?.release()
 }
 
-function losesTail({ isKafkaUnsynced }: Cut, { variant }: PowerCluster): boolean {
-  return isKafkaUnsynced === true && variant === 'kafka'
+function losesTail({ isKafkaUnsynced }: Cut, { stack }: PowerCluster): boolean {
+  return isKafkaUnsynced === true && stack === 'kafka'
 }
 
 function timesOf(message: string, cluster: PowerCluster): number[] {

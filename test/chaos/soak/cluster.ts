@@ -25,7 +25,7 @@ import { Chain, type ChainOptions } from '#test/chaos/hosts/chain.ts'
 import { HTTP_PORTS } from '#test/chaos/hosts/cluster.ts'
 import type { Host } from '#test/chaos/hosts/host.ts'
 import { counted } from '#test/chaos/hosts/judge.ts'
-import type { Variant } from '#test/chaos/hosts/layout.ts'
+import type { Stack } from '#test/chaos/chaos.ts'
 import { prepareMachines } from '#test/chaos/hosts/machines.ts'
 import { HostNetwork } from '#test/chaos/hosts/network.ts'
 import { BROKER_SETTINGS, SERVICE_PORTS, startEtcd, startKafka } from '#test/chaos/hosts/services.ts'
@@ -50,7 +50,7 @@ const UNPLANNED = /^child process (exited|did not stop)/
 const JOB_WITHOUT_FEED = /"scheduled run failed".*"code":"(net\/unreachable|feed\/lost)"/
 
 export interface ClusterOptions {
-  readonly variant: Variant
+  readonly stack: Stack
   /** Receives the cluster file and the logs. */
   readonly dir: string
   readonly snapshotEveryMs: number
@@ -93,7 +93,7 @@ export class ProductionCluster {
   /** Starts all processes, without waiting for Drover to be ready. `ends` stops them. */
   static async start(options: ClusterOptions, ends: AsyncDisposableStack): Promise<ProductionCluster> {
     // A machine has its own /etc, in which Java would not find its settings.
-    const services = options.variant === 'kafka' ? ['services1', 'services2', 'services3'] : []
+    const services = options.stack === 'kafka' ? ['services1', 'services2', 'services3'] : []
     const network = ends.use(
       await HostNetwork.open(Object.fromEntries([...MACHINES, ...services].map((name) => [name, {}]))),
     )
@@ -123,7 +123,7 @@ export class ProductionCluster {
   /** Restarts a machine's processes, as `systemctl restart drover` does. */
   async restart(name: string): Promise<void> {
     this.#scanLogs()
-    this.#isFeedRestarting = this.#options.variant === 'built-in' && name === MACHINES[0]
+    this.#isFeedRestarting = this.#options.stack === 'built-in' && name === MACHINES[0]
     await this.#stop(name)
     this.#run(name)
     await this.waitUntilHealthy()

@@ -4,8 +4,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
 import { DocsPage } from '#test/support/docs-page.ts'
 import { waitFor } from '#test/support/wait.ts'
+import type { Stack } from '#test/chaos/chaos.ts'
 import type { Machine } from './machine.ts'
-import type { Site, Stack } from './site.ts'
+import type { Site } from './site.ts'
 
 export const FILE = '/etc/drover/drover.yaml'
 const WAIT_MS = 150_000

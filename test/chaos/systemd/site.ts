@@ -8,10 +8,8 @@ import { startEtcd, startKafka } from '#test/chaos/hosts/services.ts'
 import type { BuiltBlock, Hex } from '#test/e2e/geth/devnet.ts'
 import { Network } from '#test/e2e/geth/network.ts'
 import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
+import type { Stack } from '#test/chaos/chaos.ts'
 import { Machine } from './machine.ts'
-
-export const STACKS = ['built-in', 'kafka'] as const
-export type Stack = (typeof STACKS)[number]
 
 /** The first ID that `useradd --system` gives out, so `drover` has another ID on the machine without a node. */
 const GETH_UID = 999

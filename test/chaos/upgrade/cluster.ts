@@ -11,10 +11,7 @@ import { DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { makeBrokers } from '#test/support/kafka-broker.ts'
-
-/** `embedded` has Drover's own feed host and control store. `kafka` has a Kafka broker and etcd instead. */
-export const STACKS = ['embedded', 'kafka'] as const
-export type Stack = (typeof STACKS)[number]
+import type { Stack } from '#test/chaos/chaos.ts'
 
 export const GATEWAYS = ['g1', 'g2']
 const FULL_SPEED = '--sync-duty-cycle=100'

@@ -27,18 +27,24 @@ export interface TokenChain extends AsyncDisposable {
   served(url?: string): Promise<void>
 }
 
-export async function startTokenChain(options: {
+export interface TokenChainOptions {
   readonly isFromGenesis?: boolean
   readonly replicas: number
   readonly replicaOptions?: readonly string[]
   readonly gatewayOptions?: readonly string[]
   readonly funded?: readonly Wallet[]
-}): Promise<TokenChain> {
+  /** Further accounts at genesis. */
+  readonly alloc?: Readonly<Record<Hex, { readonly balance: Hex; readonly code: Hex }>>
+  /** An existing directory for the cluster. */
+  readonly dir?: string
+}
+
+export async function startTokenChain(options: TokenChainOptions): Promise<TokenChain> {
   const minter = new Wallet('minter')
   const token = { [TOKEN]: { balance: '0x0', code: contract('Token').runtime } }
   // The first node rewinds to build other branches. The second only sees the results.
   const net = await Devnet.start({
-    alloc: { ...fund(minter, ...(options.funded ?? [])), ...token },
+    alloc: { ...fund(minter, ...(options.funded ?? [])), ...token, ...options.alloc },
     nodes: 2,
   })
   const [builder, geth] = net.nodes as [GethNode, GethNode]

@@ -4,15 +4,13 @@
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { messageOf } from '#lib/fault.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { formatLeaseId } from '#feed/records/records.ts'
 import type { LeaseEffect } from '#feed/fork-choice/leases.ts'
 import { ReadBack } from '#master/feed/read-back.ts'
-import type { MaintenanceStatus } from '#master/maintenance/maintenance.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
-import { scaled, waitFor } from '#test/support/wait.ts'
+import { scaled } from '#test/support/wait.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import type { KafkaRig } from './rig.ts'
 
@@ -46,20 +44,6 @@ export function stallUnderLease(
     ...['maintain', '--master', rig.cluster.operators[index] as string, '--reason', `stall of ${name}`],
     ...['--wait', `${scaled(options.waitMs)}ms`, '--', '/bin/sh', '-c', work.join('; ')],
   )
-}
-
-/** Waits until every master reports that its node serves the head. */
-export async function waitUntilAllServe({ cluster }: KafkaRig, withinMs: number): Promise<void> {
-  const url = `${cluster.operators[0]}/maintenance`
-  let lastStatus = 'nothing'
-  await waitFor('all masters to serve', withinMs, async () => {
-    const { masters } = (await (await fetch(url)).json()) as MaintenanceStatus
-    lastStatus = JSON.stringify(masters)
-    const all = masters.length === cluster.masters.length
-    return all && masters.every(({ reason }) => reason === null) ? true : undefined
-  }).catch((cause: unknown) => {
-    throw new Error(`${messageOf(cause)}; the first master reported ${lastStatus}`, { cause })
-  })
 }
 
 /** Returns the starts and ends of the stalls in order: `+c1`, `-c1`, …. */

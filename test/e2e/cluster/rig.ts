@@ -4,7 +4,7 @@
  *   kafka     a Kafka broker, two geth nodes with the same chain, a master for each, four replicas
  * The chain grows, with transactions, until `quiet()`.
  */
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DEV_ACCOUNTS, devGenesis } from '#dev/genesis.ts'
@@ -197,14 +197,4 @@ async function closeOnError<R>(ends: (() => unknown)[], open: () => Promise<R>):
 /** Stops everything in reverse order. */
 async function closeAll(ends: (() => unknown)[]): Promise<void> {
   for (const end of ends.splice(0).toReversed()) await end()
-}
-
-/** Writes the log of each process to a file in `dir`. */
-export function keepLogs({ cluster }: KafkaRig, dir: string): void {
-  mkdirSync(dir, { recursive: true })
-  const all = [...cluster.masters, ...cluster.replicas.map(({ process }) => process), cluster.gateway.process]
-  for (const { args, log } of all) {
-    const name = args[0] === 'gateway' ? 'gateway' : (args[2] ?? '')
-    writeFileSync(join(dir, `${name}.log`), log)
-  }
 }

@@ -1,6 +1,6 @@
 /**
  * The clients of Kafka and etcd against three brokers and three members on simulated hosts, of which one at a time is lost.
- * `npm run test:chaos -- hosts` does the same to a whole cluster.
+ * `npm run test:chaos -- hosts-kafka` does the same to a whole cluster.
  */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'

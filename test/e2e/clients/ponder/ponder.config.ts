@@ -1,4 +1,4 @@
-/** The indexer of `npm run test:chaos -- indexer`. It runs in a copy of this folder, beside the packages of .peers/. */
+/** The indexer of test/e2e/programs/indexer.e2e.test.ts. It runs in a copy of this folder, beside the packages of .peers/. */
 import { createConfig } from 'ponder'
 import { erc20Abi, parseAbi } from 'viem'
 

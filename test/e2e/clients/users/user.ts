@@ -1,6 +1,6 @@
 /**
  * The interface of a library compatibility workload: a program that uses one client library as an application
- * would. `npm run test:chaos -- libraries` runs each against geth and against a gateway.
+ * would. test/e2e/programs/libraries.e2e.test.ts runs each against geth and against a gateway.
  */
 import type { Hex } from 'viem'
 

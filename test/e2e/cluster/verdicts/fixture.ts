@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { followDashboardStatus, fetchDashboardStatus } from '#test/support/dashboard-status.ts'
 import type { Verdict } from '#dashboard/contract.ts'
-import { openRig, type Rig } from '#test/chaos/rig.ts'
+import { openRig, type Rig } from './rig.ts'
 import { mountSmallDisk, type SmallDisk, smallDisksMissing } from '#test/support/small-disk.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { waitFor } from '#test/support/wait.ts'

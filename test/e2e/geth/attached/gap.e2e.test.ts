@@ -1,4 +1,4 @@
-/** Gaps beside a real geth. `npm run test:chaos -- power` has the case in which the master has the trie. */
+/** Gaps beside a real geth. `npm run test:chaos -- gap` has the case in which the master has the trie. */
 import test from 'node:test'
 import { setTimeout } from 'node:timers/promises'
 import { runGapTrial } from '#test/chaos/power/gap.ts'

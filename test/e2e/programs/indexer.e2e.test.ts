@@ -1,8 +1,10 @@
 /**
- * Chaos scenario: two instances of ponder, a real indexer, follow one chain, one through geth and one through
+ * Two instances of ponder, a real indexer, follow one chain, one through geth and one through
  * a gateway. They index its history, then follow reorgs of depth 1 to 5 while a replica is killed every 20
  * seconds. After each reorg their balances must match the token's, and at the end their tables must be equal.
  */
+import assert from 'node:assert/strict'
+import test from 'node:test'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { cpSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -16,8 +18,7 @@ import { HOLDERS, startTokenChain, TOKEN, type TokenChain } from '#test/e2e/clie
 import { freePort } from '#test/support/free-port.ts'
 import { callData } from '#test/e2e/geth/wallet.ts'
 import { LIBRARIES, needs } from '#test/support/prerequisites.ts'
-import { integerFlag } from '#tools/flags.ts'
-import type { ChaosScenario, ChaosOptions } from './chaos.ts'
+import { sized } from '#test/support/size.ts'
 
 /** ponder reads all but the last 30 blocks with its historical sync, which queries ranges. */
 const HISTORY_BLOCKS = 40
@@ -32,14 +33,12 @@ interface Indexer extends AsyncDisposable {
   get(path: string): Promise<string>
 }
 
-export const scenario: ChaosScenario = {
-  name: 'indexer',
-  summary: 'ponder indexes through a gateway and through geth, under reorgs and replica kills (--reorgs N)',
-  flags: ['reorgs'],
-  checkFlags: parseFlags,
-  missing: () => needs('geth', 'libraries').skip,
-  async run({ quick, flags, log }) {
-    const { reorgs } = parseFlags({ quick, flags })
+test(
+  'ponder indexes the same rows through a gateway as through geth',
+  needs('geth', 'libraries'),
+  async (t) => {
+    const log = (line: string): void => t.diagnostic(line)
+    const reorgs = sized(1, 5) * DEPTH_MAX
     await using chain = await startTokenChain({ isFromGenesis: true, replicas: 2 })
     while (chain.blocks.length < HISTORY_BLOCKS) await chain.grow()
     await chain.served()
@@ -77,10 +76,10 @@ export const scenario: ChaosScenario = {
     for (const [i, row] of got.entries())
       if (!isDeepStrictEqual(row, wanted[i]))
         violations.push(`${JSON.stringify(row)}, not ${JSON.stringify(wanted[i])}`)
-    const verdict = `${rows} rows compared after ${reorgs} reorgs and ${kills} replica kills`
-    return { verdict, violations, counts: { rows, reorgs, kills } }
+    log(`${rows} rows compared after ${reorgs} reorgs and ${kills} replica kills`)
+    assert.deepEqual(violations, [])
   },
-}
+)
 
 /**
  * Waits until the indexers have the token's balances. It keeps adding blocks, because ponder only catches up
@@ -135,7 +134,7 @@ async function eventsOf(indexer: Indexer): Promise<unknown[]> {
 
 async function startIndexer(http: string, webSocket: string, log: (line: string) => void): Promise<Indexer> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-ponder-'))
-  cpSync(join(import.meta.dirname, '..', 'e2e', 'clients', 'ponder'), dir, { recursive: true })
+  cpSync(join(import.meta.dirname, '..', 'clients', 'ponder'), dir, { recursive: true })
   symlinkSync(join(LIBRARIES, 'node_modules'), join(dir, 'node_modules'))
   writeFileSync(join(dir, 'package.json'), '{"type":"module"}')
   const port = String(await freePort())
@@ -165,10 +164,4 @@ async function startIndexer(http: string, webSocket: string, log: (line: string)
       rmSync(dir, { recursive: true, force: true })
     },
   }
-}
-
-function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
-  return {
-    reorgs: integerFlag(flags, 'reorgs', quick ? DEPTH_MAX : 5 * DEPTH_MAX),
-  } as const
 }

@@ -1,11 +1,11 @@
 /**
- * Chaos scenario: ten callers send the most expensive requests to the replicas without pause while blocks
+ * Ten callers send the most expensive requests to the replicas without pause while blocks
  * arrive: long fee histories, wide log ranges, proofs of 1,024 slots and calls of 50 Mgas. Every response
  * must be correct, no replica may be evicted as dead, and no light read may fail.
  */
 import '#test/support/wasm.ts'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { constants, tmpdir } from 'node:os'
+import { constants, getPriority, setPriority, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { devGenesis } from '#dev/genesis.ts'
@@ -13,7 +13,6 @@ import { readGenesis } from '#runtime/genesis-file.ts'
 import { toHex } from '#lib/bytes.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
-import { lowerPriority } from '#io/node/thread/priority.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { openStore } from '#store/open-store.ts'
 import { M1 } from '#test/bench/m1/blocks.ts'
@@ -24,8 +23,10 @@ import { addressOf, slotKey } from '#test/bench/m1/world.ts'
 import { type Cluster, startCluster, UNCACHED } from '#test/support/cluster.ts'
 import { post, type JsonRpcResponse } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { numberFlag, integerFlag } from '#tools/flags.ts'
-import type { ChaosScenario } from './chaos.ts'
+import type { Context, Violations } from '#test/chaos/chaos.ts'
+import { HeadWatch } from '#test/chaos/head-watch.ts'
+import { failuresOf, processesOf } from '#test/chaos/processes.ts'
+import { sized } from '#test/support/size.ts'
 
 const WORLD_SLOTS = 50_000
 const READY_MS = 300_000
@@ -38,54 +39,44 @@ const PROFILE = { ...M1, accounts: 60, slots: 90 }
 const BLOCK_MS = 12_000
 const LIGHT_EVERY_MS = 10
 const LOAD_CPU = 1
-/** A period of light reads only. If replicas are unresponsive even then, the machine is too busy. */
-const BASELINE_MS = 5_000
+const WARM_UP_SECONDS = 5
 const SLOTS = 1_024
 /** The state history in blocks. It is long enough to keep the queried block's state available. */
 const STATE_HISTORY = 512
 /** Delay before a caller retries. Each retry counts as a rejection. */
 const RETRY_MS = 20
+const CALLERS = 10
 
-export const scenario: ChaosScenario = {
-  name: 'heavy',
-  summary:
-    '--clients N send heavy requests for --seconds N over --blocks N of the M1 workload, alongside light reads',
-  flags: ['clients', 'seconds', 'blocks', 'replicas', 'block-ms'],
-  async run({ quick, flags, log }) {
-    const clients = integerFlag(flags, 'clients', 10)
-    const seconds = numberFlag(flags, 'seconds', quick ? 15 : 60)
-    const blocks = integerFlag(flags, 'blocks', quick ? 96 : 1_024)
-    const replicas = integerFlag(flags, 'replicas', 4)
-    const blockMs = integerFlag(flags, 'block-ms', BLOCK_MS)
-    const rig = await openRig({ blocks, replicas }, log)
-    // Light reads run in a separate process: this one compares long responses, which would inflate their
-    // latency.
-    const load = startLoad({ core: LOAD_CPU })
-    try {
-      const kinds = heavyRequestsAt(blocks)
-      const expected = await fetchExpected(rig.cluster, kinds)
-      const { url } = rig.cluster.gateway
-      const evictionsBefore = await evictionsOf(url)
-      await load.run(lightReads(url, BASELINE_MS / 1_000))
-      const calm = (await evictionsOf(url)) - evictionsBefore
-      const counts = noCounts()
-      // Comparing long responses is the callers' work, and real callers run on their own machines.
-      await lowerPriority(/./, constants.priority.PRIORITY_LOW)
-      const endMs = performance.now() + 1_000 * seconds
-      const [light] = await Promise.all([
-        load.run(lightReads(url, seconds)),
-        ...Array.from({ length: clients }, (_, i) =>
-          requestLoop(url, { kinds, expected, first: i, endMs }, counts),
-        ),
-        rig.grow(endMs, blockMs),
-      ])
-      const evictions = (await evictionsOf(url)) - evictionsBefore - calm
-      return report(counts, light, { clients, replicas, seconds, blocks, calm, evictions })
-    } finally {
-      await load.close()
-      await rig.close()
-    }
-  },
+export async function sendHeavyRequests({ ends, log }: Context): Promise<Violations> {
+  const [seconds, blocks] = [sized(15, 60), sized(96, 1_024)]
+  const { cluster, grow } = ends.adopt(await openRig({ blocks, replicas: 4 }, log), (rig) => rig.close())
+  // Light reads run in a separate process: this one compares long responses, which would inflate their
+  // latency.
+  const load = ends.adopt(startLoad({ core: LOAD_CPU }), (one) => one.close())
+  const kinds = heavyRequestsAt(blocks)
+  const expected = await fetchExpected(cluster, kinds)
+  const { url } = cluster.gateway
+  const watch = ends.adopt(new HeadWatch('gateway', url, 250), (one) => one.stop())
+  await load.run(lightReads(url, WARM_UP_SECONDS))
+  const evictionsBefore = await evictionsOf(url)
+  const counts = noCounts()
+  // Comparing long responses is the callers' work, and real callers run on their own machines.
+  ends.adopt(getPriority(), (priority) => setPriority(priority))
+  setPriority(constants.priority.PRIORITY_LOW)
+  const endMs = performance.now() + 1_000 * seconds
+  const [light] = await Promise.all([
+    load.run(lightReads(url, seconds)),
+    ...Array.from({ length: CALLERS }, (_, i) =>
+      requestLoop(url, { kinds, expected, first: i, endMs }, counts),
+    ),
+    grow(endMs, BLOCK_MS),
+  ])
+  log(`${counts.answered} heavy requests served; eth_getBalance p99 ${light.p99Ms.toFixed(1)} ms`)
+  return [
+    ...processesOf(cluster).flatMap(failuresOf),
+    ...watch.violations,
+    ...violationsIn(counts, light, (await evictionsOf(url)) - evictionsBefore),
+  ]
 }
 
 interface HeavyRequest {
@@ -189,36 +180,18 @@ async function evictionsOf(url: string): Promise<number> {
   return Number(/^drover_gateway_link_evictions_total (\d+)$/m.exec(text)?.[1] ?? 0)
 }
 
-function report(
+function violationsIn(
   { answered, refused, rejections, wrong }: Counts,
   light: LoadReport,
-  shape: Readonly<Record<'clients' | 'replicas' | 'seconds' | 'blocks' | 'calm' | 'evictions', number>>,
-) {
-  const p99Ms = Math.round(light.p99Ms * 10) / 10
+  evictions: number,
+): string[] {
   const violations = [...wrong]
   if (answered === 0) violations.push('no heavy request succeeded')
-  const { calm, evictions } = shape
-  if (calm === 0) {
-    if (refused > 0) violations.push(`${refused} heavy requests were rejected: ${[...rejections].join(', ')}`)
-    if (light.failures > 0)
-      violations.push(`${light.failures} light reads failed, the first: ${light.firstFailure}`)
-    if (evictions > 0) violations.push(`a replica was evicted as dead ${evictions} times`)
-  }
-  return {
-    verdict: `${answered} heavy requests served; eth_getBalance p99 ${p99Ms} ms`,
-    violations,
-    missing:
-      calm === 0 ? [] : [`spare CPU: replicas were unresponsive ${calm} times under light reads alone`],
-    counts: {
-      ...shape,
-      answered,
-      refused,
-      wrong: wrong.length,
-      light: light.requests,
-      lightFailed: light.failures,
-      p99Ms,
-    },
-  }
+  if (refused > 0) violations.push(`${refused} heavy requests were rejected: ${[...rejections].join(', ')}`)
+  if (light.failures > 0)
+    violations.push(`${light.failures} light reads failed, the first: ${light.firstFailure}`)
+  if (evictions > 0) violations.push(`a replica was evicted as dead ${evictions} times`)
+  return violations
 }
 
 interface Rig {

@@ -1,52 +1,34 @@
 /**
- * Chaos scenario: an overloaded control store. Each of its three members is limited to 128 MB. The run
+ * An overloaded control store. Each of its three members is limited to 128 MB. The run
  * measures how many batches the store can serve, then offers ten times that rate without waiting for
  * responses. Finally it writes new keys until the store is full.
  */
 import { connect, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type ControlRig, startControlRig } from '#test/e2e/control/rig.ts'
-import { integerFlag } from '#tools/flags.ts'
-import type { ChaosScenario, ChaosOptions } from './chaos.ts'
-import { cgroupsMissing, openMemoryCgroup } from './memory-cgroup.ts'
+import { openMemoryCgroup } from '#test/chaos/memory-cgroup.ts'
+import type { Context, Violations } from '#test/chaos/chaos.ts'
+import { sized } from '#test/support/size.ts'
 
 const LIMIT_BYTES = 128_000_000
 const OVERLOAD = 10
 const CONNECTIONS_MAX = 1_000
 const BATCHES = 250
 
-export const scenario: ChaosScenario = {
-  name: 'control-memory',
-  summary: 'control store members run in 128 MB under ten times the load that they can serve',
-  flags: ['seconds'],
-  checkFlags: parseFlags,
-  missing: cgroupsMissing,
-  async run({ quick, flags }) {
-    const groups = [1, 2, 3].map((id) => openMemoryCgroup(`control-${id}`, LIMIT_BYTES))
-    try {
-      await using rig = await startControlRig('drover', { groups: groups.map(({ procs }) => procs) })
-      const counts = await overload(rig, parseFlags({ quick, flags }).seconds)
-      const kills = groups.reduce((sum, group) => sum + group.kills(), 0)
-      const checks = {
-        'a member exited': rig.members.some(({ process }) => !process.isRunning),
-        'no request was rejected': counts.refused === 0,
-        'nothing was served': counts.served === 0,
-        'a request got no response, or a status other than 200 or 503': counts.broken > 0,
-      }
-      return {
-        verdict: `${counts.times} times the capacity: ${counts.served} served, ${counts.refused} rejected, ${kills} killed`,
-        violations: Object.entries(checks).flatMap(([what, isSo]) => (isSo ? what : [])),
-        counts: {
-          ...counts,
-          kills,
-          highestMegabytes: Math.round(Math.max(...groups.map((group) => group.peakBytes())) / 1e6),
-        },
-        missing: counts.times < OVERLOAD ? ['enough CPU to offer ten times the capacity'] : [],
-      }
-    } finally {
-      for (const group of groups) group.remove()
-    }
-  },
+export async function overloadControlStore({ ends, log }: Context): Promise<Violations> {
+  const groups = [1, 2, 3].map((id) =>
+    ends.adopt(openMemoryCgroup(`control-${id}`, LIMIT_BYTES), (group) => group.remove()),
+  )
+  await using rig = await startControlRig('drover', { groups: groups.map(({ procs }) => procs) })
+  const counts = await overload(rig, sized(8, 30))
+  log(JSON.stringify({ ...counts, peakBytes: Math.max(...groups.map((group) => group.peakBytes())) }))
+  const checks = {
+    'a member exited': rig.members.some(({ process }) => !process.isRunning),
+    'no request was rejected': counts.refused === 0,
+    'nothing was served': counts.served === 0,
+    'a request got no response, or a status other than 200 or 503': counts.broken > 0,
+  }
+  return Object.entries(checks).flatMap(([what, isSo]) => (isSo ? what : []))
 }
 
 async function overload(rig: ControlRig, seconds: number) {
@@ -116,10 +98,4 @@ async function offer(
   while (busy.size > 0 && elapsed() < seconds + 30) await sleep(10)
   for (const socket of [...idle, ...busy]) socket.destroy()
   return { ...counts, broken: counts.broken + busy.size }
-}
-
-function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
-  return {
-    seconds: integerFlag(flags, 'seconds', quick ? 8 : 30),
-  } as const
 }

@@ -1,24 +1,22 @@
 /**
- * Chaos scenario: the cluster of the production guide runs for two hours under traffic, with blocks as fast as it serves
+ * The cluster of the production guide runs under traffic, with blocks as fast as it serves
  * them (docs/internals/chaos.md#soak-test).
  *
  * The run has three parts of equal length. Every process is restarted in the first and none afterwards, so that the other
  * two compare the same processes at different ages. Each of those two has an upgrade of one node.
  */
-import { appendFileSync, mkdirSync, mkdtempSync, readdirSync, statfsSync, writeFileSync } from 'node:fs'
+import { appendFileSync, statfsSync, writeFileSync } from 'node:fs'
 import { availableParallelism, tmpdir } from 'node:os'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '#lib/fault.ts'
-import { needs, OLD_GETH } from '#test/support/prerequisites.ts'
-import { choiceFlag, exitWithError, integerFlag } from '#tools/flags.ts'
-import type { ChaosOptions, ChaosReport, ChaosScenario } from './chaos.ts'
-import { type Variant, VARIANTS } from './hosts/layout.ts'
-import { missingForNetwork } from './hosts/network.ts'
-import { ProductionCluster } from './soak/cluster.ts'
-import { Load } from './soak/load.ts'
-import { plotSamples } from './soak/plot.ts'
-import { compareThirds, describeGrowth, isLeak, type Sample } from './soak/samples.ts'
+import { OLD_GETH } from '#test/support/prerequisites.ts'
+import type { Context, Stack, Violations } from '#test/chaos/chaos.ts'
+import { sized } from '#test/support/size.ts'
+import { ProductionCluster } from './cluster.ts'
+import { Load } from './load.ts'
+import { plotSamples } from './plot.ts'
+import { compareThirds, describeGrowth, isLeak, type Sample } from './samples.ts'
 
 /** Caches are still filling in a shorter run, and V8 is still compiling, so its memory is only reported. */
 const MEMORY_MINUTES_MIN = 60
@@ -33,62 +31,18 @@ const DISK = { usedMax: 20 * GIB, freeMin: 2 * GIB }
 const VIOLATIONS_MAX = 1_000
 const PROGRESS_EVERY_SAMPLES = 30
 
-interface Settings {
-  readonly variant: Variant
-  readonly minutes: number
-  readonly isQuick: boolean
-  readonly dir: string
-}
-
-export const scenario: ChaosScenario = {
-  name: 'soak',
-  summary:
-    'the production cluster runs for hours with traffic, reorgs, snapshots, restarts and node upgrades',
-  flags: ['minutes', 'variant', 'out'],
-  checkFlags: (options) => void parseFlags(options),
-  missing: (flags) =>
-    missingForNetwork() ??
-    needs(
-      'geth',
-      'old-geth',
-      'haproxy',
-      ...(flags['variant'] === 'built-in' ? [] : (['kafka', 'etcd'] as const)),
-    ).skip,
-  async run({ log, ...options }) {
-    const { out } = options.flags
-    const dir = out === undefined ? mkdtempSync(join(tmpdir(), 'drover-soak-')) : resolve(out)
-    mkdirSync(dir, { recursive: true })
-    if (readdirSync(dir).length > 0) exitWithError('--out', `${dir} is not empty: name a new directory`)
-    log(`the samples, their plot and the logs are in ${dir}`)
-    return soak({ ...parseFlags(options), dir }, (line) =>
-      log(`${new Date().toISOString().slice(11, 19)} ${line}`),
-    )
-  },
-}
-
-function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>): Omit<Settings, 'dir'> {
-  return {
-    variant: choiceFlag(flags, 'variant', VARIANTS) ?? 'kafka',
-    minutes: integerFlag(flags, 'minutes', quick ? 2 : 120),
-    isQuick: quick,
-  }
-}
-
-async function soak(
-  { variant, minutes, isQuick, dir }: Settings,
-  log: ChaosOptions['log'],
-): Promise<ChaosReport> {
+export async function soak(stack: Stack, { dir, ends, log }: Context): Promise<Violations> {
+  const minutes = sized(2, 120)
   const thirdMs = (minutes * 60_000) / 3
-  await using ends = new AsyncDisposableStack()
   const cluster = await ProductionCluster.start(
     {
-      variant,
+      stack,
       dir,
       // Machines take turns only if a snapshot, which waits for finality, ends before the next is due.
       snapshotEveryMs: Math.max(INTERVAL_MS_MIN, thirdMs / 20),
       retentionMs: Math.max(INTERVAL_MS_MIN, thirdMs / 20),
       chain: {
-        finalizedBehind: isQuick ? 10 : 64,
+        finalizedBehind: sized(10, 64),
         reorgDepths: [1, 2, 1, 5],
         isRealTime: false,
         clientGeth: OLD_GETH,
@@ -101,7 +55,7 @@ async function soak(
   const load = await Load.start(cluster, TRAFFIC_SPEED)
   const recorder = new Recorder({ cluster, load, dir, log })
   const over = new AbortController()
-  const sampling = recorder.run(isQuick ? 3_000 : 10_000, over.signal)
+  const sampling = recorder.run(sized(3_000, 10_000), over.signal)
 
   const steps = [
     async () => {
@@ -136,21 +90,11 @@ async function soak(
     if (isJudged && isLeak(growth)) recorder.violate(describeGrowth(growth))
   }
   const { height: blocks, reorgs } = cluster.chain
-  const counts = { blocks, reorgs, ...load.counts, ...cluster.counts }
-  const ranMinutes = Math.round((recorder.samples.at(-1)?.seconds ?? 0) / 60)
-  return {
-    verdict: `${counts.reads} reads, ${counts.transactions} transactions, ${blocks} blocks, ${reorgs} reorgs, ${counts.snapshots} snapshots and ${counts.trims} trims in ${ranMinutes} minutes; see ${join(dir, 'soak.svg')}`,
-    violations: recorder.violations,
-    counts: {
-      ...counts,
-      ...Object.fromEntries(
-        growths.map((one) => [`${one.role} ${one.resource} ratio`, (one.last / one.second).toFixed(3)]),
-      ),
-    },
-  }
+  log(JSON.stringify({ blocks, reorgs, ...load.counts, ...cluster.counts }))
+  return recorder.violations
 }
 
-interface RecorderDeps extends Pick<ChaosOptions, 'log'> {
+interface RecorderDeps extends Pick<Context, 'log'> {
   readonly cluster: ProductionCluster
   readonly load: Load
   readonly dir: string

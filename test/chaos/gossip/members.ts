@@ -1,55 +1,40 @@
-/** Chaos test of gossip: sixty real members join, broadcast, lie, pause and die. Times are reported, not judged. */
+/** Real gossip members join, broadcast, lie, pause and die. Times are reported, not judged. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { messageOf } from '#lib/fault.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
-import { integerFlag, choiceFlag } from '#tools/flags.ts'
-import type { ChaosScenario } from './chaos.ts'
-import { RemoteMember } from './gossip/remote.ts'
+import type { Context, Violations } from '#test/chaos/chaos.ts'
+import { sized } from '#test/support/size.ts'
+import { RemoteMember } from './remote.ts'
 
+const HOST = '127.0.0.1'
 const WAIT_MS = 40_000
 const TREND_MS = 12_000
 
-interface Context {
+interface Scene {
   readonly alive: [RemoteMember, RemoteMember, ...RemoteMember[]]
-  readonly host: string
   readonly facts: number
   /** Records a measurement, and a violation if it exceeds `most`. */
   record(name: string, value: number, most?: number): void
 }
 
-export const scenario: ChaosScenario = {
-  name: 'gossip',
-  summary:
-    'gossip members join at once, broadcast facts, vote falsely and pause; then a third of them are killed',
-  flags: ['members', 'host'],
-  async run({ quick, flags, log }) {
-    const members = integerFlag(flags, 'members', quick ? 20 : 60, 9)
-    const host = choiceFlag(flags, 'host', ['127.0.0.1', '[::1]']) ?? '127.0.0.1'
-    const [counts, violations, all] = [{} as Record<string, number>, [] as string[], [] as RemoteMember[]]
-    const record: Context['record'] = (name, value, most = Number.POSITIVE_INFINITY) => {
-      counts[name] = Number(value.toFixed(3))
-      log(`${name}: ${counts[name]}`)
-      if (!(value <= most)) violations.push(`${name} is ${counts[name]}, above ${most}`)
-    }
-    const killAll = (): void => all.forEach(({ child }) => child.kill('SIGKILL'))
-    process.once('exit', killAll) // a paused process does not notice that its parent has exited
-    try {
-      for (let n = 0; n < members; n++) await (all[n] = new RemoteMember(n)).call('loaded')
-      const context: Context = { alive: [...all] as Context['alive'], host, facts: quick ? 20 : 300, record }
-      for (const step of [join, trends, facts, votes, pauseMember, killThird]) await step(context)
-    } catch (error) {
-      violations.push(messageOf(error))
-    } finally {
-      killAll()
-    }
-    return { verdict: `${members} processes on ${host}`, violations, counts }
-  },
+export async function disturbMembers({ ends, log }: Context): Promise<Violations> {
+  const [violations, all] = [[] as string[], [] as RemoteMember[]]
+  const record: Scene['record'] = (name, value, most = Number.POSITIVE_INFINITY) => {
+    log(`${name}: ${Number(value.toFixed(3))}`)
+    if (!(value <= most)) violations.push(`${name} is ${value}, above ${most}`)
+  }
+  const killAll = (): void => all.forEach(({ child }) => child.kill('SIGKILL'))
+  process.once('exit', killAll) // a paused process does not notice that its parent has exited
+  ends.defer(killAll)
+  for (let n = 0; n < sized(20, 60); n++) await (all[n] = new RemoteMember(n)).call('loaded')
+  const scene: Scene = { alive: [...all] as Scene['alive'], facts: sized(20, 300), record }
+  for (const step of [join, trends, facts, votes, pauseMember, killThird]) await step(scene)
+  return violations
 }
 
-async function join({ alive, host, record }: Context): Promise<void> {
+async function join({ alive, record }: Scene): Promise<void> {
   const [first, ...others] = alive
-  first.address = await first.call('listen', host, [])
-  for (const one of others) one.address = await one.call('listen', host, [first.address])
+  first.address = await first.call('listen', HOST, [])
+  for (const one of others) one.address = await one.call('listen', HOST, [first.address])
   record('joinedMs', await untilAgreed(alive))
   await sleep(3_000)
 }
@@ -58,7 +43,7 @@ async function join({ alive, host, record }: Context): Promise<void> {
  * Compares the bytes sent to spread trends with a full push, which sends the whole table to every neighbour
  * each second. All frames count, including keep-alives.
  */
-async function trends({ alive, record }: Context): Promise<void> {
+async function trends({ alive, record }: Scene): Promise<void> {
   const before = await reportsOf(alive)
   const over = sleep(TREND_MS).then(() => reportsOf(alive))
   const agreed = timeUntil('all trends', () => alive.every(({ view }) => view.trends === alive.length))
@@ -84,7 +69,7 @@ async function trends({ alive, record }: Context): Promise<void> {
  * Measures broadcast latency. Members take turns publishing a gossip setting; its latency is the time until the
  * last member has it.
  */
-async function facts({ alive, facts, record }: Context): Promise<void> {
+async function facts({ alive, facts, record }: Scene): Promise<void> {
   const sentAtMs: number[] = []
   for (let i = 0; i < facts; i++) {
     sentAtMs.push(await (alive[i % alive.length] as RemoteMember).call('set', `fact ${i}`))
@@ -111,7 +96,7 @@ async function facts({ alive, facts, record }: Context): Promise<void> {
   )
 }
 
-async function votes({ alive, record }: Context): Promise<void> {
+async function votes({ alive, record }: Scene): Promise<void> {
   const [{ address }, ...others] = alive
   for (let i = 0; i < 8; i++) await Promise.all([others[0].call('vote', address), sleep(250)])
   record('evictedByOneLiar', countSuspected(alive), 0)
@@ -120,7 +105,7 @@ async function votes({ alive, record }: Context): Promise<void> {
   record('evictedByThreeMs', await evicted)
 }
 
-async function pauseMember({ alive, record }: Context): Promise<void> {
+async function pauseMember({ alive, record }: Scene): Promise<void> {
   const [first, paused] = alive
   const before = await paused.call('report')
   const others = alive.filter((one) => one !== paused)
@@ -139,7 +124,7 @@ async function pauseMember({ alive, record }: Context): Promise<void> {
 }
 
 /** Kills a third of the members, including the contact through which all others joined. */
-async function killThird({ alive: all, record }: Context): Promise<void> {
+async function killThird({ alive: all, record }: Scene): Promise<void> {
   const alive = all.filter(({ n }) => n % 3 !== 0)
   for (const one of all) one.suspected.clear()
   for (const one of all) if (!alive.includes(one)) one.child.kill('SIGKILL')

@@ -1,5 +1,5 @@
 /**
- * Chaos scenario: sends a million hostile requests over HTTP and WebSockets to a replica and a gateway. They
+ * Sends hostile requests over HTTP and WebSockets to a replica and a gateway. They
  * include malformed bodies, extreme parameters for every method, resource-exhaustion calls ("bombs"),
  * subscription floods and mutated HTTP request heads. No process or thread may die, memory must stay bounded,
  * every response must be valid JSON-RPC, and another caller's light reads must keep working.
@@ -10,12 +10,11 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { type Hex, keccak256 } from 'viem'
 import { messageOf } from '#lib/fault.ts'
 import { createPrng } from '#lib/prng.ts'
-import { HOLDERS, startTokenChain, type TokenChain } from '#test/e2e/clients/token-chain.ts'
+import { HOLDERS, type TokenChain } from '#test/e2e/clients/token-chain.ts'
 import type { DroverProcess } from '#test/support/drover-process.ts'
 import { post } from '#test/support/json-rpc.ts'
-import { needs } from '#test/support/prerequisites.ts'
-import { integerFlag } from '#tools/flags.ts'
-import type { ChaosScenario, ChaosOptions } from './chaos.ts'
+import { anonymousBytes } from '#test/chaos/processes.ts'
+import { sized } from '#test/support/size.ts'
 import {
   bombs,
   mutatedHeads,
@@ -25,7 +24,7 @@ import {
   subscriptions,
 } from './hostile-attacks.ts'
 import { createHostileCalls } from './hostile-calls.ts'
-import { anonymousBytes } from './rig.ts'
+import type { LoopbackFault } from './rig.ts'
 
 /**
  * Each attack's share of the requests. The attacks run concurrently; one bomb costs as much as thousands of
@@ -55,7 +54,6 @@ const ARENA_BYTES = 64 * MIB
 const SETTLE_MS = 1_000
 /** A process returns freed pages every five seconds (io/node/memory/allocator.ts). */
 const TRIMMED_MS = 6_000
-const BLOCK_PAUSE_MS = 6_000
 const READ_EVERY_MS = 250
 /** Client libraries retry about this many times. */
 const READ_ATTEMPTS_MAX = 4
@@ -69,25 +67,21 @@ interface Target {
   readonly settled: Record<MemoryCategory | 'all', number>[]
 }
 
-export const scenario: ChaosScenario = {
-  name: 'hostile',
-  summary:
-    'hostile requests over HTTP and WebSockets at a replica and a gateway (--requests N, --heads N, --seed N)',
-  flags: ['requests', 'heads', 'seed'],
-  checkFlags: parseFlags,
-  missing: () => needs('geth').skip,
-  async run({ quick, flags, log }) {
-    const { requests, heads, seed } = parseFlags({ quick, flags })
-    log(`seed ${seed}`)
+export const hostile: LoopbackFault = {
+  setup: {
     // Each bomb runs until its gas ends, also on a busy machine.
-    const replicaOptions = ['--rpc-evm-timeout', '60s']
-    await using chain = await withCollectOnSignal(() =>
-      startTokenChain({ isFromGenesis: true, replicas: 1, replicaOptions }),
-    )
+    replicaOptions: ['--rpc-evm-timeout', '60s'],
+    env: () => ({
+      NODE_OPTIONS: `--expose-gc --import=${join(import.meta.dirname, 'collect-on-signal.ts')}`,
+    }),
+  },
+  blockMs: 6_000,
+  async inject({ chain, seed, log }) {
+    const [requests, heads] = [sized(10_000, 1_000_000), sized(600, 50_000)]
     const violations: string[] = []
-    const counts: Record<string, number> = { seed }
+    const counts: Record<string, number> = {}
     const count = (name: string): void => void (counts[name] = (counts[name] ?? 0) + 1)
-    const { gateway, replicas, master } = chain.cluster
+    const { gateway, replicas } = chain.cluster
     const targets = Object.entries({ gateway, replica: replicas[0] ?? gateway }).map(
       ([name, target]): Target => ({ ...target, name, peakBytes: 0, settled: [] }),
     )
@@ -103,11 +97,7 @@ export const scenario: ChaosScenario = {
           const known = violations.length
           const context = { url, prng, violations, count, calls: createHostileCalls(prng, hashesOf(chain)) }
           const attacks = SHARES.map(([attack, share]) => attack(part(requests * share), context))
-          await runBackgroundLoad(
-            Promise.all([...attacks, mutatedHeads(part(heads), context)]),
-            chain,
-            context,
-          )
+          await runBackgroundLoad(Promise.all([...attacks, mutatedHeads(part(heads), context)]), context)
           const bytes = await collect(process, round)
           settled.push(bytes)
           const parts = MEMORY_CATEGORIES.map((part) => `${part} ${mib(bytes[part])}`).join(', ')
@@ -116,35 +106,21 @@ export const scenario: ChaosScenario = {
           )
           violations.slice(known, known + LOGGED_MAX).forEach(log)
         }
-      await chain.grow()
-      await chain.served()
     } catch (error) {
       violations.unshift(`the run was aborted: ${messageOf(error)}`)
     }
     clearInterval(watch)
-    const processes = [master, ...targets.map(({ process }) => process)]
-    violations.unshift(...processes.flatMap(failuresOf), ...targets.flatMap(excessOf))
+    violations.unshift(...targets.flatMap(excessOf))
     const peaks = targets.map(({ name, peakBytes }) => `the ${name} peaked at ${mib(peakBytes)}`)
     const sent = ['http', 'sockets', 'subscriptions', 'bombs'].reduce(
       (sum, name) => sum + (counts[name] ?? 0),
       0,
     )
-    const verdict = `${sent} requests and ${counts['heads']} request heads alongside ${counts['light_reads']} light reads; ${peaks.join(', ')}`
-    return { verdict, violations, counts }
+    log(
+      `${sent} requests and ${counts['heads']} request heads alongside ${counts['light_reads']} light reads; ${peaks.join(', ')}`,
+    )
+    return violations
   },
-}
-
-/**
- * Runs `start` with collect-on-signal.ts preloaded into the processes that it spawns, so that `collect` works
- * on them.
- */
-async function withCollectOnSignal<T>(start: () => Promise<T>): Promise<T> {
-  process.env['NODE_OPTIONS'] = `--expose-gc --import=${join(import.meta.dirname, 'collect-on-signal.ts')}`
-  try {
-    return await start()
-  } finally {
-    delete process.env['NODE_OPTIONS']
-  }
 }
 
 /** Triggers a garbage collection in the process, and returns the bytes that it holds afterwards. */
@@ -187,10 +163,9 @@ function hashesOf({ blocks }: TokenChain): readonly string[] {
     ])
 }
 
-/** Keeps the chain growing and another caller reading a balance while the attacks run. */
+/** Keeps another caller reading a balance while the attacks run. */
 async function runBackgroundLoad(
   attacks: Promise<unknown>,
-  chain: TokenChain,
   { url, violations, count }: AttackContext,
 ): Promise<void> {
   const body = { jsonrpc: '2.0', id: 1, method: 'eth_getBalance', params: [HOLDERS[0], 'latest'] }
@@ -205,17 +180,7 @@ async function runBackgroundLoad(
         violations.push(`a light read failed ${failures} times: ${response}`)
     }
   }
-  const grow = async (): Promise<void> => {
-    // On a busy machine a call to geth may time out. The next block then replaces this one.
-    for (; !isOver; await sleep(BLOCK_PAUSE_MS))
-      count(
-        await chain.grow().then(
-          () => 'blocks',
-          () => 'blocks_failed',
-        ),
-      )
-  }
-  await Promise.all([attacks.finally(() => (isOver = true)), read(), grow()])
+  await Promise.all([attacks.finally(() => (isOver = true)), read()])
 }
 
 function excessOf({ name, peakBytes, settled }: Target): readonly string[] {
@@ -229,21 +194,6 @@ function excessOf({ name, peakBytes, settled }: Target): readonly string[] {
   })
 }
 
-function failuresOf({ args: [name], isRunning, log }: DroverProcess): readonly string[] {
-  if (!isRunning) return [`the ${name} exited:\n${log.slice(-1_000)}`]
-  const lines =
-    log.match(/(?:(?:a request|a call|thread).{0,20} (?:failed|exited)|terminating compute worker).*/g) ?? []
-  return [...new Set(lines)].map((line) => `the ${name} logged: ${line.slice(0, 400)}`)
-}
-
 function mib(bytes = 0): string {
   return `${Math.round(bytes / MIB)} MiB`
-}
-
-function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
-  return {
-    requests: integerFlag(flags, 'requests', quick ? 10_000 : 1_000_000),
-    heads: integerFlag(flags, 'heads', quick ? 600 : 50_000),
-    seed: integerFlag(flags, 'seed', Math.floor(Math.random() * 2 ** 32), 0),
-  } as const
 }

@@ -1,5 +1,5 @@
 /**
- * Chaos scenario: thousands of WebSockets subscribe to `newHeads` and `logs` at one gateway while the chain
+ * Thousands of WebSockets subscribe to `newHeads` and `logs` at one gateway while the chain
  * grows and reorgs. Each subscriber must receive exactly the events that geth sends, none before its block is
  * served, and the gateway's memory must stay bounded. The delay from the served head to the subscriber is
  * reported, but does not affect the result.
@@ -7,12 +7,11 @@
 import { readFileSync } from 'node:fs'
 import { pad } from 'viem'
 import type { GatewayStatus } from '#gateway/status/status.ts'
-import { HOLDERS, startTokenChain, TOKEN, type TokenChain } from '#test/e2e/clients/token-chain.ts'
-import { needs } from '#test/support/prerequisites.ts'
+import { HOLDERS, TOKEN, type TokenChain } from '#test/e2e/clients/token-chain.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { integerFlag } from '#tools/flags.ts'
-import type { ChaosScenario, ChaosOptions } from './chaos.ts'
+import { sized } from '#test/support/size.ts'
 import { type Client, RawSubscribers } from './raw-subscribers.ts'
+import type { LoopbackFault } from './rig.ts'
 
 const LEVELS = [1_000, 10_000]
 const RESIDENT_BYTES_MAX = 400e6
@@ -34,24 +33,17 @@ interface Rig {
   readonly violations: string[]
 }
 
-export const scenario: ChaosScenario = {
-  name: 'subscribers',
-  summary: '1,000 and 10,000 WebSockets with newHeads and logs at one gateway (--blocks N for each level)',
-  flags: ['blocks'],
-  checkFlags: parseFlags,
-  missing: () => needs('geth').skip,
-  async run({ quick, flags, log }) {
-    const { blocks } = parseFlags({ quick, flags })
-    await using chain = await startTokenChain({ replicas: 1 })
+export const manySubscribers: LoopbackFault = {
+  setup: {},
+  async inject({ chain, log }) {
+    const blocks = sized(10, 60)
     const { gateway } = chain.cluster
     const sockets = new RawSubscribers()
     const join = (url: string, index: number) => sockets.join(url, subscriptionsOf(index))
     const atGeth = await Promise.all(HOLDERS.map((_, index) => join(chain.geth.webSocket, index)))
     const subscribers: Client[] = []
     const violations: string[] = []
-    const counts: Record<string, number> = { blocks }
     const rig = { chain, sockets, subscribers, atGeth, violations }
-    const lines: string[] = []
     for (const clients of LEVELS) {
       while (subscribers.length < clients)
         subscribers.push(
@@ -70,15 +62,10 @@ export const scenario: ChaosScenario = {
       const bytes = peakResidentBytes(gateway.process.pid)
       if (bytes > RESIDENT_BYTES_MAX)
         violations.push(`the gateway used ${bytes} bytes for ${clients} subscribers`)
-      Object.assign(counts, {
-        [`p50_ms_${clients}`]: p50,
-        [`p99_ms_${clients}`]: p99,
-        [`bytes_${clients}`]: bytes,
-      })
-      lines.push(`${clients} clients: ${Math.round(bytes / 1e6)} MB, p99 ${p99} ms`)
+      log(`${clients} subscribers: ${Math.round(bytes / 1e6)} MB, p50 ${p50} ms, p99 ${p99} ms`)
     }
     for (const { socket } of [...subscribers, ...atGeth]) socket.destroy()
-    return { verdict: lines.join('; '), violations, counts }
+    return violations
   },
 }
 
@@ -144,10 +131,4 @@ function subscriptionsOf(index: number): readonly unknown[] {
 
 function peakResidentBytes(pid: number | undefined): number {
   return Number(/VmHWM:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]) * 1_024
-}
-
-function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
-  return {
-    blocks: integerFlag(flags, 'blocks', quick ? 10 : 60),
-  } as const
 }

@@ -4,7 +4,7 @@
  */
 import { connect, type Socket } from 'node:net'
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { clientFrame, frameReader, OPCODE } from './web-socket-frames.ts'
+import { clientFrame, frameReader, OPCODE } from '#test/chaos/web-socket-frames.ts'
 
 export interface Client {
   readonly socket: Socket

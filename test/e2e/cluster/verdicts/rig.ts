@@ -1,8 +1,8 @@
 /**
- * The cluster that chaos tests run against: anvil with transaction traffic, and separate processes for the
+ * The cluster of the verdict tests: anvil with transaction traffic, and separate processes for the
  * feed host, masters, replicas and gateway.
  */
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DEV_ACCOUNTS, devGenesis } from '#dev/genesis.ts'
@@ -41,7 +41,6 @@ export async function openRig(options: {
   readonly blockTimeMs: number
   readonly masters?: number
   readonly replicas?: number
-  readonly genesis?: (genesis: { readonly alloc: Record<string, unknown> }) => void
   readonly clientFlags?: readonly string[]
   readonly gatewayOptions?: readonly string[]
   readonly hostOptions?: readonly string[]
@@ -50,11 +49,9 @@ export async function openRig(options: {
   /** Called after all processes have exited. */
   readonly unmount?: () => void
 }): Promise<Rig> {
-  const dir = mkdtempSync(join(tmpdir(), 'drover-chaos-'))
+  const dir = mkdtempSync(join(tmpdir(), 'drover-verdicts-'))
   const genesisFile = join(dir, 'genesis.json')
-  const genesis = devGenesis(1_700_000_000) as { alloc: Record<string, unknown> }
-  options.genesis?.(genesis)
-  writeFileSync(genesisFile, JSON.stringify(genesis))
+  writeFileSync(genesisFile, JSON.stringify(devGenesis(1_700_000_000)))
   options.prepare?.(dir)
   const anvil = await Anvil.start(genesisFile, ...(options.clientFlags ?? []))
   const miner = createMiner(anvil, options.blockTimeMs)
@@ -133,10 +130,4 @@ function createMiner(anvil: Anvil, everyMs: number): Miner {
     },
     reorg: (depth) => inTurn(() => anvil.rpc('anvil_reorg', depth, [])),
   }
-}
-/** Returns the anonymous memory of a process, in bytes. */
-export function anonymousBytes(pid: number | undefined): number {
-  const lines = readFileSync(`/proc/${pid}/status`, 'utf8')
-  const kilobytes = (name: string): number => Number(new RegExp(`${name}:\\s+(\\d+)`).exec(lines)?.[1] ?? 0)
-  return (kilobytes('RssAnon') + kilobytes('RssShmem')) * 1_024
 }

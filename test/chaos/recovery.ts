@@ -1,5 +1,5 @@
 /**
- * Chaos scenario: disaster recovery of a cluster that runs from genesis on two geth nodes, with snapshots on
+ * Disaster recovery of a cluster that runs from genesis on two geth nodes, with snapshots on
  * S3. Snapshot commands are killed and repeated, and the feed is trimmed. Then a master and its node
  * both lose their data directories, and one command restores both without a consensus client.
  */
@@ -13,76 +13,72 @@ import { Network } from '#test/e2e/geth/network.ts'
 import { drover, killedWhen, shellCommandFor, untilLogged, WAIT_MS } from '#test/e2e/snapshot/commands.ts'
 import { startS3 } from '#test/e2e/snapshot/s3-server.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
-import { DroverProcess } from '#test/support/drover-process.ts'
+import { commandLine, DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { makeBrokers } from '#test/support/kafka-broker.ts'
-import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
-import type { ChaosScenario } from './chaos.ts'
+import { Clients } from '#test/consistency/clients.ts'
+import { Wallet } from '#test/e2e/geth/wallet.ts'
+import { sized } from '#test/support/size.ts'
+import type { Context, Stack, Violations } from './chaos.ts'
 
-const MAIN = process.env['TEST_DROVER_MAIN'] ?? join(import.meta.dirname, '..', '..', 'src', 'cli', 'main.ts')
-
-interface Context {
+interface Scene {
   readonly network: Network
   readonly cluster: Cluster
   readonly locationArgs: readonly string[]
-  readonly stack: AsyncDisposableStack
+  readonly ends: AsyncDisposableStack
   readonly log: (line: string) => void
 }
 
-export const scenario: ChaosScenario = {
-  name: 'recovery',
-  summary:
-    'killed snapshots and restores, a trimmed feed, and the loss of a machine with a master and its node',
-  // `--feed kafka` uses a broker instead of the feed host.
-  flags: ['feed'],
-  missing: () => needs('geth', 's3').skip,
-  async run({ quick, flags, log }) {
-    await using stack = new AsyncDisposableStack()
-    const network = await Network.start({ clients: 1, blockTimeMs: 500, kind: 'ordinary' })
-    stack.defer(() => network.stop())
-    const cluster = await startCluster({
-      client: [network.builder.webSocket, `ipc:${network.clients[0]?.node.ipc}`],
-      genesisFile: network.net.genesisFile,
-      isFromGenesis: true,
-      masters: 2,
-      replicas: 1,
-      ...(flags['feed'] === 'kafka' && { feed: await startKafka(stack) }),
-      hostOptions: ['--trim-secret', TRIM_SECRET],
-    })
-    stack.defer(cluster.stop)
-    const s3 = await startS3(cluster.dir)
-    stack.defer(s3.stop)
-    const context = {
-      network,
-      cluster,
-      stack,
-      log,
-      locationArgs: ['--snapshots', s3.location, '--s3-endpoint', s3.endpoint],
-    }
-    const kills = await snapshotAndTrim(context)
-    const counts = {
-      kills,
-      ...(await replaceMaster(context, quick ? 10 : 100)),
-      compared: await replaceReplicas(context),
-    }
-    const everything = [...context.locationArgs, '--feed', cluster.feedAddress]
-    log(await drover('snapshot', 'list', ...everything))
-    log(await drover('status', '--gateway', cluster.gateway.url, ...everything))
-    log(await drover('plan', '--gateway', cluster.gateway.url, ...context.locationArgs))
-    return {
-      verdict: 'a master, its node and two replicas were replaced on a trimmed feed',
-      violations: [],
-      counts,
-    }
-  },
+export async function recover(stack: Stack, { ends, log }: Context): Promise<Violations> {
+  const network = await Network.start({ clients: 1, blockTimeMs: 500, kind: 'ordinary' })
+  ends.defer(() => network.stop())
+  const cluster = await startCluster({
+    client: [network.builder.webSocket, `ipc:${network.clients[0]?.node.ipc}`],
+    genesisFile: network.net.genesisFile,
+    isFromGenesis: true,
+    masters: 2,
+    replicas: 1,
+    ...(stack === 'kafka' && { feed: await startKafka(ends) }),
+    hostOptions: ['--trim-secret', TRIM_SECRET],
+  })
+  ends.defer(cluster.stop)
+  const s3 = await startS3(cluster.dir)
+  ends.defer(s3.stop)
+  const scene = {
+    network,
+    cluster,
+    ends,
+    log,
+    locationArgs: ['--snapshots', s3.location, '--s3-endpoint', s3.endpoint],
+  }
+  const callers = new Clients({
+    urls: [cluster.gateway.url],
+    reference: network.builder.http,
+    account: new Wallet('payer').address,
+    clients: 2,
+    pauseMs: 250,
+  })
+  ends.defer(async () => void (await callers.stop()))
+  const kills = await snapshotAndTrim(scene)
+  const counts = {
+    kills,
+    ...(await replaceMaster(scene, sized(10, 100))),
+    compared: await replaceReplicas(scene),
+  }
+  const everything = [...scene.locationArgs, '--feed', cluster.feedAddress]
+  log(await drover('snapshot', 'list', ...everything))
+  log(await drover('status', '--gateway', cluster.gateway.url, ...everything))
+  log(await drover('plan', '--gateway', cluster.gateway.url, ...scene.locationArgs))
+  log(JSON.stringify(counts))
+  return (await callers.stop()).violations
 }
 
 /**
  * Takes snapshots and trims the feed. The cluster's replica stays stopped throughout, so the feed drops
  * records that it needs. Returns the number of kills.
  */
-async function snapshotAndTrim({ network, cluster, locationArgs, log }: Context): Promise<number> {
+async function snapshotAndTrim({ network, cluster, locationArgs, log }: Scene): Promise<number> {
   const { dir, feedAddress } = cluster
   await network.block()
   await untilAtHead(cluster.gateway.url, network)
@@ -129,7 +125,7 @@ async function snapshotAndTrim({ network, cluster, locationArgs, log }: Context)
   return kills.filter(Boolean).length
 }
 
-async function replaceMaster({ network, cluster, locationArgs, stack, log }: Context, blocks: number) {
+async function replaceMaster({ network, cluster, locationArgs, ends, log }: Scene, blocks: number) {
   const [client, old, port] = [
     network.clients[0] as DrivenClient,
     cluster.masters[1] as DroverProcess,
@@ -137,12 +133,12 @@ async function replaceMaster({ network, cluster, locationArgs, stack, log }: Con
   ]
   const { node } = client
   const folder = [...locationArgs, '--client-datadir', node.settings.dir]
-  const start = ['--client-start', await shellCommandFor(() => node.start(), stack)]
+  const start = ['--client-start', await shellCommandFor(() => node.start(), ends)]
   const stop = [
     '--client',
     `ipc:${node.ipc}`,
     '--client-stop',
-    await shellCommandFor(() => node.stop(), stack),
+    await shellCommandFor(() => node.stop(), ends),
   ]
   assert.match((await DroverProcess.run('snapshot', 'client', ...folder)).output, /stop the node first/)
   client.hold()
@@ -155,7 +151,7 @@ async function replaceMaster({ network, cluster, locationArgs, stack, log }: Con
       '1m',
       '--',
       process.execPath,
-      MAIN,
+      ...commandLine([]),
       'snapshot',
       'client',
       ...folder,
@@ -169,7 +165,7 @@ async function replaceMaster({ network, cluster, locationArgs, stack, log }: Con
 
   const engine = ['--engine', `http://127.0.0.1:${node.ports.auth}`, '--engine-jwt', node.settings.jwtFile]
   const master = new DroverProcess(...old.args, ...folder, ...start, ...engine)
-  stack.defer(() => master.stop())
+  ends.defer(() => master.stop())
   const startedMs = performance.now()
   await master.start()
   await untilAtHead(node.http, network).catch(() => assert.fail(master.log))
@@ -184,7 +180,7 @@ async function replaceMaster({ network, cluster, locationArgs, stack, log }: Con
 }
 
 /** Replaces the replicas, and returns the number of values that were compared with geth's. */
-async function replaceReplicas({ network, cluster, locationArgs, stack }: Context): Promise<number> {
+async function replaceReplicas({ network, cluster, locationArgs, ends }: Scene): Promise<number> {
   const { process: old, url } = cluster.replicas[0] as Cluster['replicas'][number]
   const restored = old.args.with(old.args.indexOf('--datadir') + 1, join(cluster.dir, 'restored'))
   const [withTrie, tooOld] = [
@@ -195,7 +191,7 @@ async function replaceReplicas({ network, cluster, locationArgs, stack }: Contex
   let compared = 0
   for (const replica of [withTrie, tooOld]) {
     await withTrie.stop()
-    stack.defer(() => replica.stop())
+    ends.defer(() => replica.stop())
     await replica.start()
     await untilAtHead(url, network).catch(() => assert.fail(replica.log))
     await compareChains(network.builder, url, 0, 12)
@@ -205,9 +201,9 @@ async function replaceReplicas({ network, cluster, locationArgs, stack }: Contex
   return compared
 }
 
-async function startKafka(stack: AsyncDisposableStack): Promise<string> {
+async function startKafka(ends: AsyncDisposableStack): Promise<string> {
   const { brokers, end } = await makeBrokers(1)
-  stack.defer(end)
+  ends.defer(end)
   await brokers[0]?.start()
   return `kafka://${brokers[0]?.address}/recovery`
 }

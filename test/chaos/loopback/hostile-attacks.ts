@@ -7,7 +7,7 @@ import type { Prng } from '#lib/prng.ts'
 import { createHostileRequests, type HostileRequest, validateResponse } from './hostile-bodies.ts'
 import type { HostileCall, HostileCalls } from './hostile-calls.ts'
 import { openHostileSocket } from './hostile-socket.ts'
-import { ClosedByServerError, openRaw, sendMutatedHead } from './raw-http.ts'
+import { ClosedByServerError, openRaw, sendMutatedHead } from '#test/chaos/raw-http.ts'
 
 export interface AttackContext {
   readonly url: string
