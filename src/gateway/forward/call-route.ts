@@ -494,6 +494,8 @@ export class CallRoute {
       case 'respond':
         return answerOf(end) as Served
       case 'missing':
+        this.isStale = this.#hasStandInLeft()
+        if (this.isStale) return gatewayError(retryError('client_left_block'))
         return { ...(this.#isPruned() ? gatewayError(PRUNED_HISTORY) : this.#missing()), isMissing: true }
       case 'timeout':
         return gatewayError(TIMED_OUT)
@@ -510,6 +512,16 @@ export class CallRoute {
     if (this.#replicaSources().length > 0 || (lack === undefined && !this.#isBeyondReplicas))
       return this.#unavailable(undefined)
     return fallback?.isRetryable && this.#deps.masters.alive().some(suppliesState) ? fallback : undefined
+  }
+
+  /**
+   * Returns true if a node that stood in for a stalled replica has left the head. Its report passed for missing data,
+   * because the head could not move then, but the replica has since returned and passed the call on.
+   */
+  #hasStandInLeft(): boolean {
+    const { routed, mayRevert } = this.#context
+    const hasReturned = routed.kind === 'standIn' && this.lack !== undefined && !mayRevert
+    return hasReturned && this.pinned.leftIf?.includes(bestReport(this.#attempts)?.errorKind) === true
   }
 
   /** Returns true if the best response about old blocks may be partial, because its node has pruned them too. */

@@ -71,6 +71,36 @@ for (const [method, gone] of [
     assert.equal(stage.masters[0]?.received.filter((called) => called === 'txpool_status').length, 1)
   })
 
+const ADDRESS = `0x${'11'.repeat(20)}`
+
+for (const [method, params, gone] of [
+  ['eth_getProof', [ADDRESS, [], 'latest'], failure('historical state is not available')],
+  ['eth_call', [{}, 'latest'], failure('historical state is not available')],
+  ['eth_getBalance', [ADDRESS, 'latest'], failure('header for hash not found')],
+  ['eth_getBlockReceipts', ['latest'], { result: null }],
+] as const)
+  test(`${method} is also repeated at the next head if the node was asked while the replica was stalled`, async () => {
+    await using stage = await withColdReplica((_, sent) =>
+      JSON.stringify(sent).includes(OLD.head.hash) ? gone : { result: 'at the new head' },
+    )
+    const otherwise = JSON.stringify({ jsonrpc: '2.0', id: 1, ...failure('only the node has this') })
+    stage.replica.respond = async (_, { head: { head } }) => ({
+      batch: false,
+      items: [{ kind: 'forward', reason: 'client_only', blocks: [head], otherwise }],
+      block: head,
+    })
+    await stage.clock.advance(100)
+    stage.transport.stall('r0:1')
+    const response = stage.begin(rpc(method, [...params]))
+    await stage.clock.advance(1_000)
+    assert.ok(stage.masters[0]?.received.includes(method))
+    stage.transport.heal('r0:1')
+    await stage.clock.advance(300)
+    stage.replica.apply(NEW)
+    await stage.clock.advance(300)
+    assert.deepEqual((await response).json, { jsonrpc: '2.0', id: 1, result: 'at the new head' })
+  })
+
 test('a held read fails as retryable before its deadline, and is not held if no new head can help', async () => {
   await using stage = await withColdReplica(() => failure('header for hash not found'))
   const read = async (at: string) => {
