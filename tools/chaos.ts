@@ -13,7 +13,6 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import type { FaultTable } from '#test/chaos/chaos.ts'
-import { runTable } from '#test/chaos/run-table.ts'
 import { exitWithError, integerFlag, readNamesAndFlags } from './flags.ts'
 import { startProcessesFromBundle } from './release/bundle.ts'
 
@@ -29,7 +28,8 @@ const { names, flags } = readNamesAndFlags('test:chaos', {
 const seed = integerFlag(flags, 'seed', Math.floor(Date.now() / 1_000), 0)
 process.env['DROVER_MIN_FREE_DISK'] ??= '0' // as in tools/test.ts
 if (flags.full) process.env['TEST_DROVER_SIZE'] = 'full'
-// The tables read the size as they load.
+// These read the size as they load.
+const { runTable } = await import('#test/chaos/run-table.ts')
 const { SCENARIOS, tablesOfDay } = await import('#test/chaos/scenarios.ts')
 const tables = selectTables()
 

@@ -6,9 +6,13 @@
  *   --list    prints the commands instead of running them
  */
 import { spawnSync } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { resolve } from 'node:path'
 import { peersInstalledBy } from '#test/support/prerequisites.ts'
 import { exitWithError, integerFlag, readNamesAndFlags } from './flags.ts'
 import { type Stage, stagesOf } from './nightly/stages.ts'
+
+const DATA = resolve('../shared/conformance')
 
 const { names, flags } = readNamesAndFlags('test:nightly', {
   day: { type: 'string' },
@@ -22,8 +26,13 @@ for (const name of names)
   if (!known.includes(name)) exitWithError('test:nightly', `expected one of ${known.join(', ')}, got ${name}`)
 const stages = all.filter(({ name }) => names.length === 0 || names.includes(name))
 
-// A test must fail, not skip, if it lacks a peer that its stage has set up.
-process.env['DROVER_TEST_REQUIRE'] ??= peersInstalledBy(all.flatMap(({ peers }) => peers).join(' ')).join()
+// As in .ci/run, a test must fail, not skip, if it lacks a peer or data that this job has provided.
+const required = peersInstalledBy(all.flatMap(({ peers }) => peers).join(' '))
+if (!process.env['DROVER_TEST_DATA'] && existsSync(DATA)) {
+  process.env['DROVER_TEST_DATA'] = DATA
+  required.push('data')
+}
+process.env['DROVER_TEST_REQUIRE'] ??= required.join()
 
 if (flags.list) {
   for (const { name, commands } of stages)

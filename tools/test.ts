@@ -5,7 +5,6 @@
  *   --record     writes the cost of each file that passes to test/costs.tsv
  *   --jobs N     runs N test processes at a time, instead of one per CPU core
  *   --full       uses more seeds, blocks, requests and kills (test/support/size.ts)
- *   --rig kafka  runs test/e2e/cluster on a Kafka broker, two geth nodes and four replicas (test/e2e/cluster/rig.ts)
  *
  * It starts the longest files first. `node --test` would hold back the results of a file until all
  * earlier files have finished, and cannot report the files of a shared process separately.
@@ -32,11 +31,11 @@ const TEST_TIMEOUT_MS = { reduced: scaled(400_000), full: scaled(1_200_000) }
 /** Ends a process whose test blocks the event loop, where no test timeout can fire. */
 const FILE_TIMEOUT_MS = { reduced: scaled(40 * 60_000), full: scaled(120 * 60_000) }
 const OUTPUT_CHARACTERS_MAX = 20_000
-const USAGE = 'usage: npm test -- [--tier NAME] [--jobs N] [--record] [--full] [--rig NAME] [FILE…]'
+const USAGE = 'usage: npm test -- [--tier NAME] [--jobs N] [--record] [--full] [FILE…]'
 
-const { tier, full, rig, record, patterns, ...flags } = readArguments()
-if (record && (full || rig !== undefined)) exitWithUsage('--record measures only the default size and rig')
-const jobs = integerFlag(flags, 'jobs', rig === undefined ? availableParallelism() : 1)
+const { tier, full, record, patterns, ...flags } = readArguments()
+if (record && full) exitWithUsage('--record measures only the default size')
+const jobs = integerFlag(flags, 'jobs', availableParallelism())
 const size = full ? 'full' : 'reduced'
 const isVerbose = patterns.length > 0 && tier === undefined
 const costs = readCosts()
@@ -72,7 +71,6 @@ function readArguments() {
         jobs: { type: 'string' },
         record: { type: 'boolean' },
         full: { type: 'boolean' },
-        rig: { type: 'string' },
       },
       allowPositionals: true,
     })
@@ -93,7 +91,6 @@ function stagesToRun(): string[][][] {
     return [processGroups(files)]
   }
   if (named.length > 0) return [named.map((file) => [file])]
-  if (rig !== undefined) return [processGroups(matchingFiles('test/e2e/cluster/*.e2e.test.ts'))]
   return [processGroups(filesOf('unit')), processGroups(filesOf('smoke'))]
 }
 
@@ -187,7 +184,6 @@ function spawnTestProcess(files: readonly string[]) {
         DROVER_FOLLOW_NODE: 'never', // a node that covered for the replicas would hide their faults
         ...process.env,
         ...(full && { TEST_DROVER_SIZE: 'full' }),
-        ...(rig !== undefined && { DROVER_TEST_RIG: rig }),
       },
     },
   )

@@ -1,11 +1,16 @@
 /** Runs the faults of a table. They share a rig until one of them fails or needs another, so a failure hides no later fault. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { inspect } from 'node:util'
+import { sized } from '#test/support/size.ts'
 import type { Context, FaultTable, Violations } from './chaos.ts'
 
+/** A fault that hangs must not cost the night its other faults. */
+const STEP_MINUTES_MAX = sized(40, 240)
+
 export interface Outcome {
-  /** A fault, `(start)` or `(final checks)`. */
+  /** A fault, `(start)`, `(final checks)` or `(stop)`. */
   readonly step: string
   /** The faults that repeat the step. */
   readonly faults: readonly string[]
@@ -23,19 +28,21 @@ export async function* runTable(table: FaultTable, options: RunOptions): AsyncGe
   const queue = [...table.faults]
   while (queue.length > 0) {
     const dir = mkdtempSync(join(options.dir, `${table.name}-`))
+    const ends = new AsyncDisposableStack()
     let isKept = options.keepsLogs
-    for await (const outcome of runRig(table, queue, { ...options, dir })) {
+    for await (const outcome of runRig(table, queue, { ...options, dir, ends })) {
       isKept ||= outcome.violations.length > 0
       yield outcome
     }
-    if (!isKept) rmSync(dir, { recursive: true })
+    const stop = await attempt('(stop)', [], () => ends.disposeAsync())
+    if (stop.violations.length > 0) yield stop
+    else if (!isKept) rmSync(dir, { recursive: true })
   }
 }
 
 /** Starts a rig, and takes faults from the queue for as long as they can run on it. */
-async function* runRig(table: FaultTable, queue: string[], options: RunOptions): AsyncGenerator<Outcome> {
-  await using ends = new AsyncDisposableStack()
-  const starting = table.start(queue[0] as string, { ...options, ends })
+async function* runRig(table: FaultTable, queue: string[], context: Context): AsyncGenerator<Outcome> {
+  const starting = table.start(queue[0] as string, context)
   const start = await attempt('(start)', [], async () => void (await starting))
   if (start.violations.length > 0) return yield { ...start, faults: queue.splice(0) }
   const rig = await starting
@@ -56,6 +63,9 @@ async function attempt(
   run: () => Promise<Violations>,
 ): Promise<Outcome> {
   const startMs = performance.now()
-  const violations = (await run().catch((error: unknown) => [inspect(error)])) ?? []
+  const deadline = sleep(STEP_MINUTES_MAX * 60_000, [`it took over ${STEP_MINUTES_MAX} minutes`], {
+    ref: false,
+  })
+  const violations = (await Promise.race([run().catch((error: unknown) => [inspect(error)]), deadline])) ?? []
   return { step, faults, violations, seconds: Math.round((performance.now() - startMs) / 1_000) }
 }

@@ -6,6 +6,8 @@ import { filesOf, TIERS } from '#tools/test-tiers.ts'
 
 /** What does not fit into one night is spread over so many. */
 export const NIGHTS = 7
+/** Matches a file with a test, or a step of one, that runs only with `--full`. */
+const NEEDS_FULL_SIZE = /^import .*\bFULL_SIZE_ONLY\b|\bsized\(false,/m
 
 export interface Stage {
   readonly name: string
@@ -27,8 +29,7 @@ export interface Night {
 export function stagesOf({ day, seed, isFull }: Night): Stage[] {
   const shareOf = <T>(all: readonly T[]): T[] => all.filter((_, i) => isFull || i % NIGHTS === day % NIGHTS)
   const partlySkipped = TIERS.flatMap(filesOf).filter(
-    (file) =>
-      PARTLY_SKIPPED_FILES.includes(file) || /^import .*\bFULL_SIZE_ONLY\b/m.test(readFileSync(file, 'utf8')),
+    (file) => PARTLY_SKIPPED_FILES.includes(file) || NEEDS_FULL_SIZE.test(readFileSync(file, 'utf8')),
   )
   const requests = `--seed ${seed} --requests ${isFull ? 50_000 : 3_000}`
   const modes = [...Object.keys(NODES).map((node) => `--node ${node}`), '--from-genesis', '--attached']

@@ -79,6 +79,8 @@ export class Cluster {
   /** The contents of the cluster file, for `writeFile`. */
   file: Record<string, unknown> = {}
   feedMachine: Machine = 'node1'
+  /** How many commands have run under `drover maintain`. */
+  maintenanceWindows = 0
   readonly #supervisors = new Map<Machine, ChildProcess>()
 
   private constructor(stack: Stack, dir: string, { network, chain }: Pick<Cluster, 'network' | 'chain'>) {

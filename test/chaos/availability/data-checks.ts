@@ -115,6 +115,7 @@ async function checkFeed({
   credentials,
   chain,
   file,
+  maintenanceWindows,
 }: Cluster): Promise<string> {
   const address = broker
     ? `kafka://${network.host('services').address}:${SERVICE_PORTS.kafka}/${file['cluster']}`
@@ -123,8 +124,9 @@ async function checkFeed({
   const settings = { ...NO_SECURITY, secretPath, tlsCertPath, tlsKeyPath, tlsCaPath }
   const openFeed = feedOpener(address, settings, { chainId: DEVNET_CHAIN_ID, mayCreate: false })
   const { blocks, frameBytes, wastedBytes } = await withFeed({ openFeed }, (log) => publishedSince(log, 0))
-  const { openMax, openNow, rejections, timeline } = await withFeed({ openFeed }, leasesOn)
+  const { granted, openMax, openNow, rejections, timeline } = await withFeed({ openFeed }, leasesOn)
   assert.ok(openMax <= 1 && openNow === 0, `maintenance leases overlap or stay open:\n${timeline.join('\n')}`)
+  assert.ok(granted >= maintenanceWindows, `${maintenanceWindows} commands ran under ${granted} leases`)
   assert.ok(!rejections.includes(''), 'a lease was rejected without a reason')
   const due = chain.blocks.slice(chain.blocks.findIndex(({ hash }) => blocks.has(hash)))
   const missing = due.flatMap(({ hash, number }) => (blocks.has(hash) ? [] : number))

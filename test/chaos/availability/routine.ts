@@ -39,7 +39,7 @@ export async function maintainNodes(
   const markOf = (machine: Machine): string => join(cluster.network.host(machine).dir, 'in-maintenance')
   const request = async (machine: Machine): Promise<void> => {
     const command = ['sh', '-c', 'touch "$0"; while [ -e "$0" ]; do sleep 0.2; done', markOf(machine)]
-    const { code, stderr } = await cluster.command(
+    const { code, stdout, stderr } = await cluster.command(
       machine,
       'maintain',
       '--wait',
@@ -48,6 +48,8 @@ export async function maintainNodes(
       ...command,
     )
     assert.equal(code, 0, stderr)
+    assert.doesNotMatch(stdout + stderr, /^waiting: *$/m, 'a wait must have a reason')
+    cluster.maintenanceWindows++
   }
   const work = async (machine: Machine): Promise<void> => {
     await until(`the maintenance of ${machine}`, () => existsSync(markOf(machine)), LEASE_MS)

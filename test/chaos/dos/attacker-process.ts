@@ -1,5 +1,5 @@
 /**
- * Child process of the `dos` chaos scenario. It runs one attack at a time at the lowest priority, because a
+ * Child process of the `dos` table. It runs one attack at a time at the lowest priority, because a
  * real attacker does not share a CPU with its victim.
  */
 import { setPriority } from 'node:os'

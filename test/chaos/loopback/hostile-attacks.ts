@@ -1,5 +1,5 @@
 /**
- * The attacks of the `hostile` chaos scenario. Each sends a given number of requests to one process and
+ * The attacks of the fault `hostile`. Each sends a given number of requests to one process and
  * validates the responses.
  */
 import { messageOf } from '#lib/fault.ts'

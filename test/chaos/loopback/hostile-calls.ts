@@ -1,5 +1,5 @@
 /**
- * Generates calls for the `hostile` chaos scenario from the method table, so a new method is attacked without
+ * Generates calls for the fault `hostile` from the method table, so a new method is attacked without
  * a change here. Parameters have valid types and extreme values, which gets them past the decoders.
  */
 import type { Prng } from '#lib/prng.ts'

@@ -86,8 +86,11 @@ async function startScene({ smallDisks = [], env, ...options }: Setup, context: 
     ends.adopt(mountSmallDisk(join(dir, name), SMALL_DISK_MB), (disk) => disk.unmount())
   const disks = new Map(smallDisks.map((name) => [name, mount(name)]))
   for (const [name, value] of Object.entries(env?.(dir) ?? {})) {
+    ends.adopt(
+      process.env[name],
+      (old) => void (old === undefined ? delete process.env[name] : (process.env[name] = old)),
+    )
     process.env[name] = value
-    ends.defer(() => void delete process.env[name])
   }
   const chain = ends.use(await startTokenChain({ isFromGenesis: true, replicas: 1, ...options, dir }))
   ends.defer(() => {

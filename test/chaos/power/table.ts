@@ -22,7 +22,7 @@ export function powerTable(stack: Stack): FaultTable {
       const stateSync = cutOf(first).moment === 'sync' ? 'slow' : 'fast'
       const cluster = await PowerCluster.start({ stack, dir, stateSync }, ends)
       return {
-        accepts: (name) => !needsNewCluster(cutOf(name)),
+        accepts: (name) => stateSync === 'fast' && !needsNewCluster(cutOf(name)),
         async inject(name) {
           const { summary, violations } = await runTrial(cutOf(name), cluster)
           log(`${name}: ${summary}`)

@@ -21,7 +21,7 @@ export async function debianTree(): Promise<string> {
     /^Debian (\w+) (\S+)$/m.exec(stdout) ?? assert.fail('apt has no Debian mirror: run apt-get update')
   const unfinished = `${tree}.new`
   rmSync(unfinished, { recursive: true, force: true })
-  const debootstrap = ['debootstrap', '--stack=minbase', `--include=${PACKAGES}`]
+  const debootstrap = ['debootstrap', '--variant=minbase', `--include=${PACKAGES}`]
   // Its mounts must not outlive an interrupted run.
   await run('unshare', ['--mount', 'nice', ...debootstrap, release, unfinished, mirror])
   renameSync(unfinished, tree)

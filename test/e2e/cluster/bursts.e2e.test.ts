@@ -15,7 +15,8 @@ import { UNCACHED } from '#test/support/cluster.ts'
 import { type JsonRpcResponse, post, result } from '#test/support/json-rpc.ts'
 import { sized } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { openRig, rigNeeds } from './rig.ts'
+import { needs } from '#test/support/prerequisites.ts'
+import { openRig } from './rig.ts'
 
 const BURST = 5_000
 /** As many calls as ethers puts into one batch. */
@@ -56,7 +57,7 @@ const TRANSPORTS: Record<string, Send> = {
   'in batches': inBatches,
 }
 
-test('bursts of calls are answered in full', rigNeeds(), async (t) => {
+test('bursts of calls are answered in full', needs('anvil'), async (t) => {
   const rig = await openRig({
     blockTimeMs: 1_000,
     replicas: 1,

@@ -12,7 +12,8 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { post, type JsonRpcResponse } from '#test/support/json-rpc.ts'
 import { sized } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { openRig, rigNeeds } from './rig.ts'
+import { needs } from '#test/support/prerequisites.ts'
+import { openRig } from './rig.ts'
 
 const CLIENTS = 6
 /** Pause after each round of four requests. */
@@ -63,7 +64,7 @@ class Client {
   }
 }
 
-test('no request fails while replicas leave and return', rigNeeds(), async (t) => {
+test('no request fails while replicas leave and return', needs('anvil'), async (t) => {
   const rig = await openRig({
     blockTimeMs: 200,
     replicas: 2,

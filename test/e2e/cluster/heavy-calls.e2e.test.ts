@@ -13,7 +13,8 @@ import { DEV_ACCOUNTS } from '#dev/genesis.ts'
 import { rpcCall, post, result, type JsonRpcResponse } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { UNCACHED } from '#test/support/cluster.ts'
-import { openRig, rigNeeds } from './rig.ts'
+import { needs } from '#test/support/prerequisites.ts'
+import { openRig } from './rig.ts'
 
 const RESULT = `0x${'2a'.padStart(64, '0')}`
 const WAIT_MS = 30_000
@@ -29,7 +30,7 @@ const HEAVY = { data: countdown(1_850_000) }
 const ENDLESS = { data: '0x5b5f56' }
 const SERVED = { status: 200, value: RESULT }
 
-test('heavy calls share the threads of a replica', rigNeeds(), async (t) => {
+test('heavy calls share the threads of a replica', needs('anvil'), async (t) => {
   const rig = await openRig({
     ...UNCACHED,
     blockTimeMs: 200,

@@ -6,6 +6,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { DroverProcess } from '#test/support/drover-process.ts'
 import { sized } from '#test/support/size.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { ConsistencyProbe } from './consistency-probe.ts'
 import {
   assertReplicasMatchClient,
@@ -13,12 +14,12 @@ import {
   waitForNewBlocks,
   assertStoresMatchFreshReplica,
 } from './assertions.ts'
-import { openRig, rigNeeds } from './rig.ts'
+import { openRig } from './rig.ts'
 
 const KILLS = sized(1, 3)
 const REQUEST_EVERY_MS = sized(20, 0)
 
-test('a cluster survives SIGKILL of any process at any time', rigNeeds(), async (t) => {
+test('a cluster survives SIGKILL of any process at any time', needs('anvil'), async (t) => {
   const rig = await openRig({ blockTimeMs: 200, replicas: 2 })
   let probes: ConsistencyProbe[] = []
   try {

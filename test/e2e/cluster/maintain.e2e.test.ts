@@ -9,7 +9,8 @@ import test from 'node:test'
 import { waitForNewBlocks } from './assertions.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
-import { openRig, rigNeeds } from './rig.ts'
+import { needs } from '#test/support/prerequisites.ts'
+import { openRig } from './rig.ts'
 
 const WAIT_MS = 60_000
 
@@ -19,7 +20,7 @@ interface Status {
   readonly masters: readonly { readonly master: string; readonly reason: string | null }[]
 }
 
-test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
+test('drover maintain runs commands under a lease', needs('anvil'), async (t) => {
   const rig = await openRig({
     blockTimeMs: 300,
     masters: 2,

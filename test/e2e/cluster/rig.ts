@@ -1,7 +1,5 @@
 /**
- * The environment for the suites of this folder. `npm test -- --rig NAME` (DROVER_TEST_RIG) chooses it:
- *   embedded  one anvil, a feed host, and as many masters and replicas as a suite asks for (the default)
- *   kafka     a Kafka broker, two geth nodes with the same chain, a master for each, four replicas
+ * Two clusters for tests: `openRig` has one anvil and the embedded feed, and `openKafkaRig` has Kafka and a geth for each master.
  * The chain grows, with transactions, until `quiet()`.
  */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -16,10 +14,7 @@ import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import type { DroverProcess } from '#test/support/drover-process.ts'
 import { rpcCall } from '#test/support/json-rpc.ts'
 import { type KafkaBroker, makeBrokers } from '#test/support/kafka-broker.ts'
-import { needs } from '#test/support/prerequisites.ts'
 import { newestProducer, withFeed } from './published.ts'
-
-export type RigName = 'embedded' | 'kafka'
 
 export interface RigOptions {
   readonly blockTimeMs: number
@@ -71,25 +66,7 @@ const KAFKA_MASTERS = 2
 const KAFKA_REPLICAS = 4
 const RICH = '0x3635c9adc5dea00000'
 
-export function rigName(): RigName {
-  const name = process.env['DROVER_TEST_RIG'] ?? 'embedded'
-  if (name !== 'embedded' && name !== 'kafka')
-    throw new Error(`unknown rig ${name}: choose embedded or kafka`)
-  return name
-}
-
-/** Returns the node:test options that skip a test if the rig's programs are missing. */
-export function rigNeeds(on: RigName = rigName()): { skip?: string } {
-  return on === 'kafka' ? needs('kafka', 'geth') : needs('anvil')
-}
-
-export function openRig(options: RigOptions): Promise<Rig> {
-  if (rigName() === 'embedded') return openEmbeddedRig(options)
-  const masters = Math.max(options.masters ?? 1, KAFKA_MASTERS)
-  return openKafkaRig({ ...options, masters, replicas: Math.max(options.replicas ?? 1, KAFKA_REPLICAS) })
-}
-
-async function openEmbeddedRig(options: RigOptions): Promise<Rig> {
+export async function openRig(options: RigOptions): Promise<Rig> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-rig-'))
   const genesisFile = join(dir, 'genesis.json')
   writeFileSync(genesisFile, JSON.stringify(devGenesis(1_700_000_000)))

@@ -16,10 +16,11 @@ import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { type Record as RecordMessage, RecordSchema } from '#feed/codec/gen/drover/feed/v1/feed_pb.js'
 import { fromBinary } from '#feed/codec/protobuf.ts'
 import { RECORD_VERSIONS_WRITTEN } from '#net/versions.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { waitForNewBlocks } from './assertions.ts'
 import { makeLaterRelease } from './later-release.ts'
 import { withFeed } from './published.ts'
-import { openRig, rigNeeds } from './rig.ts'
+import { openRig } from './rig.ts'
 
 const WAIT_MS = 30_000
 const POLL_EVERY_MS = 100
@@ -68,7 +69,7 @@ class Client {
 }
 
 test('a cluster keeps serving through rolling upgrades', {
-  ...rigNeeds('embedded'),
+  ...needs('anvil'),
   timeout: scaled(400_000), // a busy machine takes minutes for all the starts
 }, async (t) => {
   const rig = await openRig({

@@ -14,7 +14,8 @@ import type { GatewayStatus } from '#gateway/status/status.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { openRig, rigNeeds } from './rig.ts'
+import { needs } from '#test/support/prerequisites.ts'
+import { openRig } from './rig.ts'
 
 const THREADS = 3
 const CONNECTIONS = 12
@@ -22,7 +23,7 @@ const BLOCKS = 40
 const BLOCK_MS = 100
 const WAIT_MS = 30_000
 
-test('a replica with several RPC threads', rigNeeds(), async (t) => {
+test('a replica with several RPC threads', needs('anvil'), async (t) => {
   const rig = await openRig({
     blockTimeMs: BLOCK_MS,
     replicas: 1,

@@ -7,7 +7,8 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import test from 'node:test'
 import { scaled, waitFor } from '#test/support/wait.ts'
-import { openRig, rigNeeds } from './rig.ts'
+import { needs } from '#test/support/prerequisites.ts'
+import { openRig } from './rig.ts'
 
 const TRACE = '0af7651916cd43dd8448eb211c80319c'
 const CALLER = 'b7ad6b7169203331'
@@ -57,7 +58,7 @@ async function openCollector() {
 }
 
 test('a request has one span at the gateway and one at the replica, in the trace of its caller', {
-  ...rigNeeds('embedded'),
+  ...needs('anvil'),
   timeout: scaled(400_000),
 }, async () => {
   const collector = await openCollector()

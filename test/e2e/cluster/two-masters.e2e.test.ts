@@ -9,7 +9,8 @@ import { recordsOf } from '#test/e2e/master/feed.ts'
 import { rpcCall, result } from '#test/support/json-rpc.ts'
 import { sized } from '#test/support/size.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
-import { openRig, rigNeeds } from './rig.ts'
+import { needs } from '#test/support/prerequisites.ts'
+import { openRig } from './rig.ts'
 
 const RETURN_MS = 30_000
 /** Blocks before the first kill. */
@@ -37,7 +38,7 @@ function repeatedIn(published: readonly Published[]): Published[] {
 }
 
 test('two masters publish each block once, and one continues alone', {
-  ...rigNeeds(),
+  ...needs('anvil'),
   timeout: scaled(400_000),
 }, async (t) => {
   const rig = await openRig({ blockTimeMs: 300, masters: 2, replicas: 1 })

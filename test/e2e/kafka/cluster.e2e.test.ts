@@ -12,10 +12,11 @@ import {
   assertStoresMatchFreshReplica,
 } from '#test/e2e/cluster/assertions.ts'
 import { withFeed } from '#test/e2e/cluster/published.ts'
-import { leaderOf, openKafkaRig, rigNeeds } from '#test/e2e/cluster/rig.ts'
+import { leaderOf, openKafkaRig } from '#test/e2e/cluster/rig.ts'
 import { leasesOn, overlapsIn, stallsOf, stallUnderLease } from '#test/e2e/cluster/maintenance-windows.ts'
 import { FULL_SIZE_ONLY, sized } from '#test/support/size.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
+import { needs } from '#test/support/prerequisites.ts'
 
 const BLOCKS = 3
 const CLIENTS = 2
@@ -25,7 +26,7 @@ const WAIT_MS = 60_000
 const LOG_BYTES = 3_000
 
 test('a cluster on Kafka keeps serving through the failure of each component', {
-  ...rigNeeds('kafka'),
+  ...needs('kafka', 'geth'),
   timeout: scaled(sized(300_000, 900_000)),
 }, async (t) => {
   const rig = await openKafkaRig({
