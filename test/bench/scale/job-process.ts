@@ -26,7 +26,7 @@ const jobs = {
   /** Writes the state as the synced state of a replica, and returns its root. */
   async generate({ dataPath, shape }: { dataPath: string; shape: Shape }, scope: Scope) {
     makeDirectory(importPaths({ dataPath }).root) // makes the replica serve its state
-    const copy = openSyncedState({ dataPath }, 'writer', scope)
+    const copy = openSyncedState({ dataPath, freeDiskBytesMin: 0 }, 'writer', scope)
     const marker = resetSyncedState(copy, refOf(startHeader(new Uint8Array(32))))
     for (let at = 0; at < shape.codes; at += CODES_AT_ONCE) {
       const length = Math.min(CODES_AT_ONCE, shape.codes - at)

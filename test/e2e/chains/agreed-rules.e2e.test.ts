@@ -92,7 +92,8 @@ test(
       client: client.url,
       genesisFile: net.genesisFile,
       replicas: 1,
-      masterOptions: () => ['--chain', '1337'],
+      // The call is portable, so a replica would serve it without rules too.
+      masterOptions: () => ['--chain', '1337', '--portable-calls', 'off'],
       ...UNCACHED,
     })
     await using _ = { [Symbol.asyncDispose]: cluster.stop }

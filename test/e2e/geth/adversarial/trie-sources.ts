@@ -73,12 +73,12 @@ export class TrieSources implements AsyncDisposable {
     )
     this.#client = client
     this.#running = client.run(() => {}, this.#stop.signal)
-    const withoutDebug = falsify(client, (json, method) => (method.startsWith('debug_') ? 'null' : json))
+    const withoutTracers = falsify(client, (json, method) => (/^(debug|trace)_/.test(method) ? 'null' : json))
     // Separate instances, so that none finds the nodes of another in its cache.
     this.#sources = {
       walk: this.#create(client, newDialer()).walk,
       hints: this.#create(client, undefined).hints,
-      'hints without a tracer': this.#create(withoutDebug, newDialer()).hints,
+      'hints without a tracer': this.#create(withoutTracers, newDialer()).hints,
     }
   }
 

@@ -34,6 +34,7 @@ const WINDOW = sized(128, 640)
 /** A window of these outweighs the space that a store reserves. */
 const DATA_BYTES = sized(16_000, 4_000)
 const GROWTH_MAX = 1.2
+const RESUME_BLOCKS_MAX = 1_024
 const WAIT_MS = 120_000
 const LOGGER: Hex = `0x${'11'.repeat(20)}`
 const ANCESTOR: Hex = `0x${'22'.repeat(20)}`
@@ -196,11 +197,22 @@ test('disk use levels off, and reads across the boundary equal geth', {
 
   await assertAsGeth(gateway, 'eth_getBlockByNumber', 'earliest', false)
   await compare(gateway, 8)
-  await assert.rejects(subscribe(gateway, subscriber), /cursor/)
   const missed = (await result(gateway, 'drover_getLogs', [{ toBlock: '0x8' }, subscriber.cursors.logs])) as {
     logs: unknown[]
   }
   assert.deepEqual(missed.logs, await geth.rpc('eth_getLogs', { fromBlock: '0x5', toBlock: '0x8' }))
+  if (chain.length > RESUME_BLOCKS_MAX) await assert.rejects(subscribe(gateway, subscriber), /cursor/)
+  else {
+    // The node supplies the blocks that the replicas have pruned.
+    const { events, close } = await subscribe(gateway, subscriber)
+    const expected = (await geth.rpc('eth_getLogs', { fromBlock: '0x5' })) as unknown[]
+    await waitFor(
+      'the missed logs',
+      WAIT_MS,
+      () => events.logs.length >= expected.length || undefined,
+    ).finally(close)
+    assert.deepEqual(events.logs, expected)
+  }
   assert.doesNotMatch(r1.process.log + pool.master.process.log, /restarting state sync/)
   assert.equal(await pool.master.metric('drover_master_local_proving'), 1)
   // The master stores only headers, which weigh too little to show in its size.
