@@ -191,7 +191,7 @@ export class FeedLink {
     if (bounds.first > this.#next)
       throw new Fault(
         'feed/too-old',
-        `the feed starts at position ${bounds.first}, but this master needs it from ${this.#next}, so the cluster's history is lost: copy the data directory of a healthy master, or start with --snapshots`,
+        `the feed starts at position ${bounds.first}, but this master needs it from ${this.#next}, so the cluster's history is lost: start with --snapshots, or copy the data directory of a healthy, stopped master with cp --sparse=always`,
         { from: this.#next, first: bounds.first },
       )
     while (this.#next < bounds.next) {

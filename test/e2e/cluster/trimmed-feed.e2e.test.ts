@@ -4,7 +4,8 @@
  * start from a copy of another master's data directory.
  */
 import assert from 'node:assert/strict'
-import { cpSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { execFileSync } from 'node:child_process'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
@@ -186,7 +187,8 @@ test('a cluster survives feed retention and killed masters', {
         await m2.waitForLog(/feed\/too-old/)
         await m1.stop()
         rmSync(join(dir, 'm2'), { recursive: true })
-        cpSync(join(dir, 'm1'), join(dir, 'm2'), { recursive: true })
+        // Node's own copy would write out the holes of the store, and fill the disk.
+        execFileSync('cp', ['-R', '--sparse=always', join(dir, 'm1'), join(dir, 'm2')])
         await Promise.all([m1.start(), m2.start()])
         await bothRanked()
         await mine()
