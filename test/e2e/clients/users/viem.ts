@@ -53,7 +53,10 @@ export const viem: LibraryWorkload = {
 }
 
 function clientFor({ url, key }: Task) {
-  const transport = url.startsWith('ws') ? webSocket(url, { reconnect: false }) : http(url, { batch: true })
+  // viem's keep-alive timer would outlive the socket, and keep the test running.
+  const transport = url.startsWith('ws')
+    ? webSocket(url, { reconnect: false, keepAlive: false })
+    : http(url, { batch: true })
   const account = privateKeyToAccount(key)
   return createWalletClient({ account, transport, chain: localhost, pollingInterval: 200 }).extend(
     publicActions,

@@ -152,7 +152,7 @@ async function findChanges(t: TestContext): Promise<void> {
     await waitFor(
       'both workers to reload',
       ROUND_MS,
-      () => run.log.split('reloaded changed file').length > 2 * preferNode.length || undefined,
+      () => run.log.split(/reloaded changed file.*"a-gateway/).length > 2 * preferNode.length || undefined,
     )
     assert.deepEqual(await ask(url), await ask(proxy.url))
   }
