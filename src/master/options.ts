@@ -3,6 +3,19 @@ import { vhostOptions } from '#io/net/ports.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { responseSizeOptions } from '#io/storage/spools.ts'
 
+/** A master applies a change of these in the cluster file without a restart. */
+export const liveMasterOptions = {
+  portableCalls: {
+    flag: 'portable-calls',
+    type: 'choice',
+    choices: ['on', 'off'],
+    default: 'on',
+    value: 'mode',
+    group: 'Verification',
+    help: 'With on, replicas serve eth_call without trusted rules where the node has confirmed all that the call depends on. With off at any master, nodes serve those calls. A change in the cluster file needs no restart',
+  },
+} as const satisfies OptionTable
+
 /** The longest interval between heartbeats. A master sends two per block time if that is more often. */
 export const HEARTBEAT_MS = 1_000
 
@@ -38,15 +51,7 @@ export const masterOptions = {
     group: 'Node',
     help: "Expected chain: mainnet, sepolia, hoodi, holesky, a chain ID, or a geth-format config or genesis file with the chain's rules. A node on another chain is refused (default: the node's chain)",
   },
-  portableCalls: {
-    flag: 'portable-calls',
-    type: 'choice',
-    choices: ['on', 'off'],
-    default: 'on',
-    value: 'mode',
-    group: 'Verification',
-    help: 'With on, replicas serve eth_call without trusted rules where the node has confirmed all that the call depends on. With off at any master, nodes serve those calls. A change in the cluster file needs no restart',
-  },
+  ...liveMasterOptions,
   genesisPath: {
     flag: 'genesis',
     type: 'text',

@@ -55,14 +55,14 @@ import { createAdminHandler } from '#master/admin-server.ts'
 import { createClientSubscriptions } from '#master/pending/client-subscriptions.ts'
 import { createPendingListener } from '#master/pending/listen.ts'
 import { createPendingSource } from '#master/pending/source.ts'
-import { HEARTBEAT_MS, type MasterOptions } from '#master/options.ts'
+import { HEARTBEAT_MS, liveMasterOptions, type MasterOptions } from '#master/options.ts'
 import { identifyChain } from '#master/source/chain-source.ts'
 import { createReplicaStateFetcher, createReplicaTrieReader } from '#master/source/proofs/replica-state.ts'
 import { restoreMaster, restoreExecutionClient } from '#service/snapshot/master.ts'
 import type { RepositoryOptions } from '#snapshot/options.ts'
 import { locationKind } from '#options/roles/snapshot.ts'
 import { createLocalStoreHost } from './local-store.ts'
-import { masterCommandOptions } from '#options/roles/master.ts'
+import type { masterCommandOptions } from '#options/roles/master.ts'
 import { previousTraceFormat } from './previous-generation.ts'
 import { ConnectionPool } from '#master/client/connection-pool.ts'
 import { clearSpools, openSpools, openWitnessSpools } from '#runtime/spools.ts'
@@ -204,9 +204,8 @@ export async function runMaster({
       scope.spawn('receive pending transactions', task),
     )
     const source = cluster && { path: cluster.file.path, machine: cluster.machine?.name, origins }
-    const table = { portableCalls: masterCommandOptions.portableCalls }
     const live = source
-      ? await followOptions({ role: 'master', table, given: values }, source, runtime)
+      ? await followOptions({ role: 'master', table: liveMasterOptions, given: values }, source, runtime)
       : () => values
     startMasterLink(
       { id: values.id, link: port, secret, forwardedCallsMax: values.forwardedCallsMax },

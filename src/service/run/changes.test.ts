@@ -48,6 +48,15 @@ test('fingerprintOf covers exactly the options that a process uses, apart from t
   assert.equal([...wrong].join(', '), '')
 })
 
+test('fingerprintOf ignores the options that a process follows by itself', () => {
+  const fingerprints = (text: string) => read(text + FEEDS[0]).machines[0]?.processes.map(fingerprintOf)
+  const changed = FILE.replace(
+    'geth.ipc }',
+    'geth.ipc, portableCalls: off }\ngateway: { preferNode: [eth_call], skipSelfCheck: [eth_getLogs] }',
+  )
+  assert.deepEqual(fingerprints(changed), fingerprints(FILE))
+})
+
 test('mayFinishRun interrupts a run only to change where it works, its pace, or what it deletes', () => {
   const text = FILE + FEEDS[1]
   const jobs = read(text).machines[2]?.processes.filter(({ role }) => role !== 'replica') ?? []

@@ -3,11 +3,15 @@ import type { ClusterFile } from '#cluster-file/cluster-file.ts'
 import { tryReadText } from '#io/node/memory/cgroup.ts'
 import { type Process, snapshotOptions } from '#cluster-file/processes.ts'
 import { methodListOptions } from '#gateway/forward/options.ts'
+import { liveMasterOptions } from '#master/options.ts'
 
 /** The files with credentials. A restart applies a change, and closes the connections that the old ones have opened. */
 const CREDENTIAL_FILES = /^(.*(secret|token)-file|(tls|etcd|kafka)-(cert|key|ca)|engine-jwt)$/
-/** The seeds matter only at the start, and a gateway follows its lists of methods by itself. */
-const WITHOUT_RESTART = ['join', ...Object.values(methodListOptions).map(({ flag }) => flag)]
+/** The seeds matter only at the start, and a gateway or a master follows the others by itself. */
+const WITHOUT_RESTART = [
+  'join',
+  ...Object.values({ ...methodListOptions, ...liveMasterOptions }).map(({ flag }) => flag),
+]
 /** The options that the file gives to a process although it does not use them. Only gateways use the control store. */
 const UNUSED = {
   master: /^etcd-/,
