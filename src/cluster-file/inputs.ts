@@ -21,12 +21,16 @@ import type { Process } from './processes.ts'
 import { whyUnwritable } from '#io/node/disk/permissions.ts'
 import { readChainId } from '#runtime/expected-chain.ts'
 import { readChainConfig } from '#runtime/genesis-file.ts'
+import { installCommittedWasm } from '#runtime/wasm.ts'
 
 /** The files that a process reads at its start. */
 const INPUT_FILES = /^(.*-(file|cert|key|ca)|genesis|engine-jwt|keys)$/
 /** The options that may name a file with the chain's rules, and their readers. */
 const RULES = {
-  genesis: (genesisPath: string) => readChainConfig({ genesisPath }),
+  genesis(genesisPath: string) {
+    installCommittedWasm() // block 0 is hashed, and no role has started yet
+    readChainConfig({ genesisPath })
+  },
   chain: readChainId,
 }
 /** The options that name what a role writes, where that is not just its `datadir`. */
@@ -124,10 +128,7 @@ export async function checkContents({ processes }: Machine): Promise<void> {
 async function checkKeys(processes: readonly Process[]): Promise<void> {
   const path = processes.find(({ role }) => role === 'gateway')?.options['keys']?.text ?? 'control'
   if (path === 'control' || variableOf('keys') !== undefined) return
-  const [{ installCommittedWasm }, { readKeys }] = await Promise.all([
-    import('#runtime/wasm.ts'),
-    import('#options/key-file.ts'),
-  ])
+  const { readKeys } = await import('#options/key-file.ts')
   installCommittedWasm()
   readKeys(path)
 }
