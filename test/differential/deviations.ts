@@ -4,9 +4,11 @@
  */
 import { KNOWN_DIFFERENCES, type RpcReply } from '#rpc/dialect/known-differences.ts'
 import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
+import { STRAY_KEYS } from './corrupt.ts'
 import type { Request } from './requests.ts'
 import { Fields, jsonText, Raw } from './json-text.ts'
 import { OVERRIDE_TOO_LARGE } from '#rpc/errors.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
 
 export interface ResponsePair {
   readonly request: Request
@@ -39,11 +41,7 @@ export const DEVIATIONS = {
    * limit its output (P11). The same holds for a simulation of a form that the gate does not know.
    */
   'unbounded-call': ({ request, ours }) =>
-    (/^(debug_trace(Call|Block)|trace_(call(Many)?|rawTransaction|filter))$/.test(request.method) ||
-      (request.method === 'eth_simulateV1' &&
-        /"(code|state|stateDiff|move\w+)"/i.test(jsonText(request.params))) ||
-      /"(pending|vmTrace)"/i.test(jsonText(request.params))) &&
-    (ours.error?.message ?? '').includes('set --forward-methods unboundedCalls'),
+    mayBeUnbounded(request) && (ours.error?.message ?? '').includes('set --forward-methods unboundedCalls'),
   /** A standalone replica reports that it has no pending block. A gateway forwards to a master. */
   pending: ({ request, ours, by }) =>
     by === 'replica' &&
@@ -123,6 +121,24 @@ export type Deviations = Readonly<Record<Deviation, (responses: ResponsePair) =>
  */
 export function deviationOf(responses: ResponsePair, more: Deviations = {}): Deviation | undefined {
   return Object.entries({ ...DEVIATIONS, ...more }).find(([, applies]) => applies(responses))?.[0]
+}
+
+/** While all replicas are down, an unbounded call is to be retried (docs/concepts/life-of-a-request.md). */
+export const WITHOUT_REPLICAS: Deviations = {
+  'unbounded-call': (pair) =>
+    DEVIATIONS['unbounded-call'](pair) ||
+    (mayBeUnbounded(pair.request) && pair.ours.error?.message === retryError('no_replica').message),
+}
+
+/** Returns true if docs/operations/forwarding.md#unbounded-calls lists calls of this kind. */
+function mayBeUnbounded({ method, params }: Request): boolean {
+  const text = jsonText(params)
+  if (/^(debug_trace(Call|Block)|trace_(call(Many)?|rawTransaction|filter))$/.test(method)) return true
+  if (method !== 'eth_simulateV1') return method.includes('trace') && /"(pending|vmTrace)"/i.test(text)
+  const hasStrayKey = someFields(params, ({ entries }) =>
+    STRAY_KEYS.some((key) => key === entries.at(-1)?.[0]),
+  )
+  return hasStrayKey || /"(code|state|stateDiff|move\w+|pending)"/i.test(text)
 }
 
 function hasRepeatedKey({ entries }: Fields): boolean {

@@ -17,7 +17,7 @@ import { batchText, randomRequest, type Request, requestText } from './requests.
 import { shrinkRequest } from './shrink.ts'
 import { OP_GETH_DEVIATIONS } from './op-geth-deviations.ts'
 
-export interface DifferentialOptions extends Pick<PairOptions, 'attached'> {
+export interface DifferentialOptions extends Pick<PairOptions, 'attached' | 'deviations'> {
   readonly requests: number
   readonly seed: number | string
   /** Number of the first request. It allows a single request to be repeated. */
@@ -44,11 +44,14 @@ const BATCH_MAX = 6
 const WITH_JAVASCRIPT = { 'javascript-tracer': () => false }
 
 export async function runDifferential(
-  { requests, seed, from = 0, only, urls, facts, attached }: DifferentialOptions,
+  { requests, seed, from = 0, only, urls, facts, attached, deviations }: DifferentialOptions,
   log: (line: string) => void,
 ): Promise<DifferentialReport> {
   const pair = createNodePair(urls, facts.sides, {
-    deviations: facts.isOpGeth ? OP_GETH_DEVIATIONS : facts.forwards === 'all' ? WITH_JAVASCRIPT : {},
+    deviations: {
+      ...(facts.isOpGeth ? OP_GETH_DEVIATIONS : facts.forwards === 'all' ? WITH_JAVASCRIPT : {}),
+      ...deviations,
+    },
     attached,
   })
   const allowed = new Map<Deviation, number>()

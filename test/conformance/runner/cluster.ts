@@ -61,6 +61,7 @@ export async function startSuiteCluster(suite: string): Promise<SuiteCluster> {
     'replica',
     ...[...genesis, '--feed', address, '--datadir', join(dir, 'replica'), '--port', String(port)],
     ...['--listen', `unix:${join(dir, 'replica.sock')}`, '--trie', '--state-history', String(HORIZON_BLOCKS)],
+    ...['--trace-format', 'geth'], // there is no node to learn it from
   )
   const stop = async (): Promise<void> => {
     await replica.stop()

@@ -5,6 +5,7 @@
  */
 import { createPrng } from '#lib/prng.ts'
 import { accountsAtHead, exitLogs } from '#test/differential/chain.ts'
+import { WITHOUT_REPLICAS } from '#test/differential/deviations.ts'
 import { readFacts } from '#test/differential/facts.ts'
 import { createNodePair } from '#test/differential/node-pair.ts'
 import { batchText, type Request } from '#test/differential/requests.ts'
@@ -80,8 +81,9 @@ async function runCell(
   const { url } = cluster.gateway
   const urls = { geth: bed.client.http, replica: url, gateway: url }
   const attached = { archive: bed.twin.http }
+  const deviations = setup.losesReplicas ? WITHOUT_REPLICAS : {}
   try {
-    const pair = createNodePair(urls, bed.sides, { attached })
+    const pair = createNodePair(urls, bed.sides, { attached, deviations })
     for (const request of cell.only === '' ? limitRequests(beforeFeed) : []) {
       const batch = [request].flat()
       const outcome = await (Array.isArray(request)
@@ -99,7 +101,9 @@ async function runCell(
       sides: bed.sides,
     })
     const facts = { ...read, forwards: setup.forwardsAll ? 'all' : 'default' } as const
-    const random = await runDifferential({ ...cell, urls, facts, attached }, (line) => log(`${line}\n`))
+    const random = await runDifferential({ ...cell, urls, facts, attached, deviations }, (line) =>
+      log(`${line}\n`),
+    )
     report.requested += random.requested
     report.different += random.different
     for (const [name, count] of random.allowed) allow(name, count)

@@ -50,7 +50,7 @@ for (const fork of ['osaka', 'amsterdam'] as const)
       finalityLag: FINALITY_LAG,
       payments: sized(1, 4),
       genesis: { fork, config: { [`${fork}Time`]: FORK_TIME } },
-      client: { kind: 'ordinary', args: ['--http.api', 'eth,net,web3,debug,txpool'] },
+      client: { kind: 'ordinary', args: ['--http.api', 'eth,net,web3,debug,trace,txpool'] },
     })
     stack.defer(rig.stop)
     const cluster = await startEarlierRelease(rig, fork)
