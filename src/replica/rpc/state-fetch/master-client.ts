@@ -62,6 +62,7 @@ export function createMasterClient(
 ): ExecutionClientRpc {
   const links = new Map<string, Promise<Link | undefined>>()
   let preferred = 0
+  let inFlight = 0
   const reported = new Set<string>()
   let measuredMs = Number.NEGATIVE_INFINITY
   /** When each master or its node was first found silent. The master's next healthy status removes the entry. */
@@ -70,6 +71,20 @@ export function createMasterClient(
   /** The last status of each master. It outlasts the link. */
   const statuses = new LRUCache<string, MasterStatus>({ max: STATUSES_MAX })
 
+  /** An idle replica keeps only its link to the preferred master, and those that will report the end of a silence. */
+  const closeSpareLinks = (): void => {
+    if (inFlight > 0) return
+    for (const [address, opened] of links) {
+      if (address === options.masters[preferred]) continue
+      if (silentSinceMs.has(address) && options.masters.includes(address)) continue
+      silentSinceMs.delete(address)
+      links.delete(address)
+      void opened.then((link) => link?.close())
+    }
+  }
+  const endSilence = (address: string): void => {
+    if (silentSinceMs.delete(address)) closeSpareLinks()
+  }
   const markSilent = (address: string, sinceMs = deps.clock.nowMs()): void => {
     if (!silentSinceMs.has(address)) silentSinceMs.set(address, sinceMs)
   }
@@ -78,7 +93,7 @@ export function createMasterClient(
   const onStatus = ({ address, member }: Link, status: Status): void => {
     if (status.kind === 'masterStatus' && !member.isDevNode) statuses.set(address, status)
     if (status.kind === 'masterStatus' && status.client.state === 'silent') markSilent(address)
-    else silentSinceMs.delete(address)
+    else endSilence(address)
   }
   const open = async (address: string, onEnded: () => void): Promise<Link | undefined> => {
     const startMs = deps.clock.nowMs()
@@ -86,7 +101,7 @@ export function createMasterClient(
       const { name, secret } = options
       const link = await openLink(
         { address, peerRole: 'master', name, secret },
-        { ...deps, onOpen: () => silentSinceMs.delete(address), onStatus, onFeedEnd: () => {} },
+        { ...deps, onOpen: () => endSilence(address), onStatus, onFeedEnd: () => {} },
         deps.signal,
       )
       void link.ended.then(onEnded)
@@ -203,21 +218,13 @@ export function createMasterClient(
     onUnavailable?.()
     return undefined
   }
-  let inFlight = 0
   return async (...call) => {
     inFlight++
     try {
       return await request(...call)
     } finally {
-      // An idle replica keeps only its link to the preferred master, and those that will report the end of a silence.
-      if (--inFlight === 0)
-        for (const [address, opened] of links) {
-          if (address === options.masters[preferred]) continue
-          if (silentSinceMs.has(address) && options.masters.includes(address)) continue
-          silentSinceMs.delete(address)
-          links.delete(address)
-          void opened.then((link) => link?.close())
-        }
+      inFlight--
+      closeSpareLinks()
     }
   }
 }
