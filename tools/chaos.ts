@@ -65,7 +65,7 @@ function selectTables(): FaultTable[] {
     .filter(({ faults }) => faults.length > 0)
   return selected.length > 0
     ? selected
-    : exitWithError('--day', `none of these faults runs on day ${flags.day}`)
+    : exitWithError('--day', `none of these faults runs on day ${flags.day}: omit --day`)
 }
 
 function scenarioOf(table: string): string {

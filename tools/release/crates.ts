@@ -24,8 +24,8 @@ export function linkedCrates(): Crate[] {
   const crates = new Map<string, Crate>()
   for (const { folder, target } of RUST_BINARIES) {
     const cargo = (...args: readonly string[]): string =>
-      execFileSync('cargo', [...args, '--locked', '--quiet'], {
-        cwd: join(ROOT, folder),
+      execFileSync('cargo', [...args, `--manifest-path=${folder}/Cargo.toml`, '--locked', '--quiet'], {
+        cwd: ROOT, // in the crate's folder, rustup would ask for the pinned compiler, although nothing is compiled
         encoding: 'utf8',
         maxBuffer: OUTPUT_BYTES_MAX,
       })
