@@ -511,7 +511,12 @@ export class CallRoute {
     const { fallback, lack } = this
     if (this.#replicaSources().length > 0 || (lack === undefined && !this.#isBeyondReplicas))
       return this.#unavailable(undefined)
-    return fallback?.isRetryable && this.#deps.masters.alive().some(suppliesState) ? fallback : undefined
+    const isOnSideChain =
+      lack?.reason === 'missing_state' && lack.blocks.includes(undefined) && needOf(this.call).named
+    const hasBlock = (master: Link) => !isOnSideChain || clientOf(master)?.profile?.sideChains !== 'dropped'
+    return fallback?.isRetryable && this.#deps.masters.alive().filter(hasBlock).some(suppliesState)
+      ? fallback
+      : undefined
   }
 
   /**

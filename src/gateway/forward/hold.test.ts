@@ -9,6 +9,7 @@ import { retryError } from '#rpc/retry-reasons.ts'
 import { openHarness, rpc, type StubHandler } from '#gateway/testing/harness.ts'
 import type { StubMaster, StubResponse } from '#gateway/testing/stub-master.ts'
 import { block, headAt, type StubReplica } from '#gateway/testing/stub-replica.ts'
+import { writeMasterResponse } from '#link/codec/master-status.ts'
 
 const OLD = headAt(5)
 const NEW = headAt(6, block(105, 1))
@@ -100,6 +101,36 @@ for (const [method, params, gone] of [
     await stage.clock.advance(300)
     assert.deepEqual((await response).json, { jsonrpc: '2.0', id: 1, result: 'at the new head' })
   })
+
+test('a trace that nodes refuse is to be retried only if a node can supply the state of its block', async () => {
+  for (const [sideChains, isRemoved, code] of [
+    ['kept', true, -32005],
+    ['dropped', false, -32005],
+    ['dropped', true, -32000],
+  ] as const) {
+    await using stage = await withColdReplica(() => undefined)
+    const master = stage.masters[0] as StubMaster
+    const profile = { version: '', source: 'witness', sideChains, oldest: { stateproofs: 1 } } as const
+    master.client = { ...master.client, profile }
+    const text = (fields: object): string => JSON.stringify({ jsonrpc: '2.0', id: 1, ...fields })
+    const error = JSON.stringify({ code: -32000, message: 'the node cannot limit this trace' })
+    const refusal = writeMasterResponse({ kind: 'error', json: error, errorKind: 'unbounded' })
+    master.forward = async () => ({ batch: false, items: [{ kind: 'responded', json: refusal }] })
+    const at = block(104, Number(isRemoved))
+    const item = {
+      blocks: [isRemoved ? undefined : at],
+      otherwise: text({ error: retryError('not_synced') }),
+    }
+    stage.replica.respond = async (_, { head }) => ({
+      batch: false,
+      items: [{ kind: 'forward', reason: 'missing_state', ...item }],
+      block: head.head,
+    })
+    await stage.clock.advance(5_000)
+    const { json } = await stage.post(rpc('debug_traceCall', [{}, at.hash, { tracer: 'callTracer' }]))
+    assert.equal(json.error.code, code, `${sideChains}: ${json.error.message}`)
+  }
+})
 
 test('a held read fails as retryable before its deadline, and is not held if no new head can help', async () => {
   await using stage = await withColdReplica(() => failure('header for hash not found'))
