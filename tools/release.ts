@@ -1,6 +1,7 @@
 /**
  * `npm run release -- --out DIR`: builds the release artifacts (docs/internals/releasing.md), but publishes nothing.
  * Unlike `npm pack`, it requires cargo, and adds the licences of the compiled crates to the package.
+ * With `--unreleased`, as in tests, it accepts uncommitted changes and a changelog that is ahead of the version.
  */
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
@@ -15,7 +16,11 @@ import { type Crate, licenceTexts, linkedCrates } from './release/crates.ts'
 import { isPermissive, spdxOf } from './release/licences.ts'
 import { fetchPrebuilds } from './release/prebuilds.ts'
 
-const out = resolve(readFlags('release', { out: { type: 'string', default: '.drover/release' } }).out)
+const flags = readFlags('release', {
+  out: { type: 'string', default: '.drover/release' },
+  unreleased: { type: 'boolean' },
+})
+const out = resolve(flags.out)
 const version = ownRelease()
 const crates = linkedCrates()
 const blockers = releaseBlockers(crates)
@@ -41,8 +46,11 @@ console.log(`${out}\n${sums.join('')}`)
 
 function releaseBlockers(linked: readonly Crate[]): string[] {
   const found = [...checkCrateHashes()]
-  if (run('git', 'status', '--porcelain') !== '') found.push('commit your changes first')
-  if (/^## (\S+)/m.exec(readFileSync(join(ROOT, 'CHANGELOG.md'), 'utf8'))?.[1] !== version)
+  if (!flags.unreleased && run('git', 'status', '--porcelain') !== '') found.push('commit your changes first')
+  if (
+    !flags.unreleased &&
+    /^## (\S+)/m.exec(readFileSync(join(ROOT, 'CHANGELOG.md'), 'utf8'))?.[1] !== version
+  )
     found.push(`start CHANGELOG.md with a section "## ${version}"`)
   for (const { name, license } of linked)
     if (!isPermissive(spdxOf(license))) found.push(`replace the crate ${name}: its licence is ${license}`)

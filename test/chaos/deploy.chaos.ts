@@ -29,10 +29,7 @@ export const deploy: readonly FaultTable[] = [
     name: 'package',
     faults: Object.keys(PACKAGE_CHECKS),
     minutes: 8,
-    missing: () =>
-      spawnSync('git', ['status', '--porcelain']).stdout.length > 0
-        ? 'a release needs a tree without uncommitted changes'
-        : needs('platforms').skip,
+    missing: () => needs('platforms').skip,
     async start(_, { ends }) {
       const tarball = buildRelease(temporaryDir(ends))
       return { inject: async (name) => void (await PACKAGE_CHECKS[name]?.(temporaryDir(ends), tarball)) }

@@ -1,4 +1,4 @@
-/** Builds the release artifacts from the current commit, and inspects them as someone who downloads them would. */
+/** Builds the release artifacts from the working tree, and inspects them as someone who downloads them would. */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
@@ -17,7 +17,9 @@ interface Provenance {
 
 /** Builds the release in `dir`, and returns the path of its package. */
 export function buildRelease(dir: string): string {
-  execFileSync(process.execPath, [join(ROOT, 'tools', 'release.ts'), '--out', dir], { stdio: 'pipe' })
+  execFileSync(process.execPath, [join(ROOT, 'tools', 'release.ts'), '--unreleased', '--out', dir], {
+    stdio: 'pipe',
+  })
   return join(dir, `drover-${ownRelease()}.tgz`)
 }
 
