@@ -23,6 +23,8 @@ export const SUBJECTS = ['gateway', 'replica', 'geth'] as const
 export type Subject = (typeof SUBJECTS)[number]
 
 const GAS_LIMIT = 60_000_000
+/** The default of the geth from which the scenarios were recorded. */
+const GAS_CAP = 50_000_000
 const SHOWN_CHARACTERS = 600
 /** A gateway starts listening before any replica has a head that it can serve. */
 const RESPONSE_WAIT_MS = 60_000
@@ -86,6 +88,7 @@ export async function playScenario(dir: string, file: string, subject: Subject):
         isFromGenesis: true,
         replicas: 1,
         replicaOptions: ['--trie'],
+        gatewayOptions: ['--forward-methods', 'unboundedCalls'],
       })
     const intended = subject === 'geth' ? undefined : INTENDED[name]
     const server = serverOf(subject, node, cluster)
@@ -113,7 +116,7 @@ async function startClient(dir: string, genesisFile: string): Promise<GethNode> 
   const jwtFile = join(dir, 'jwt.hex')
   writeFileSync(jwtFile, jwtSecret)
   const nodeOptions = { geth: GETH, dir: join(dir, 'geth'), genesisFile, jwtSecret, jwtFile }
-  const node = new GethNode({ ...nodeOptions, gasLimit: GAS_LIMIT, args: [] })
+  const node = new GethNode({ ...nodeOptions, gasLimit: GAS_LIMIT, args: ['--rpc.gascap', String(GAS_CAP)] })
   await node.init()
   await node.start()
   return node

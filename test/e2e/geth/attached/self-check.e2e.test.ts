@@ -116,6 +116,8 @@ async function findChanges(t: TestContext): Promise<void> {
       .match(FIELD)
       ?.map((one) => one.split('"')[1])
       .filter((name) => !/^(hash|number|0x)/.test(name ?? ''))
+    // The struct logs of a transaction without output have nothing to change, so a later trace decides.
+    if (fields.get(method) === undefined && !names?.length && json.includes('{')) return json
     const field = fields.get(method) ?? (names?.length ? prng.pick(names) : 'result')
     fields.set(method, field)
     return json.replace(
