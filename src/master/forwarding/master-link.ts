@@ -5,7 +5,7 @@
  */
 import { toJsonInteger } from '#lib/json-integer.ts'
 import type { ListenAt } from '#net/listen.ts'
-import { startLinkServer } from '#link/server.ts'
+import { type LinkServer, startLinkServer } from '#link/server.ts'
 import type { PendingSource } from '#link/server-deps.ts'
 import type { Subscribe } from '#link/shared-subscriptions.ts'
 import { orAborted } from '#lib/abort.ts'
@@ -34,6 +34,8 @@ import { withFilterStore } from '#link/filter-store.ts'
 
 /** The timeout of a probe or a check, and the key under which they queue. */
 const [PORTABLE_CALL_MS, PORTABLE_CALLER] = [4_000, 1]
+/** How long a shutdown waits for forwarded calls. It is geth's default timeout for a call or a trace. */
+const DRAIN_MS = 5_000
 
 export interface MasterLinkOptions {
   readonly id: string
@@ -60,8 +62,15 @@ export interface MasterLinkDeps {
   readonly allowsPortableCalls?: () => boolean
 }
 
-/** Spawns a task in `scope` that listens for gateways once the master has joined its feed. */
-export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps, scope: Scope): void {
+/**
+ * Spawns a task in `scope` that listens for gateways once the master has joined its feed. Returns a function that stops
+ * taking calls, and waits a few seconds for those in flight.
+ */
+export function startMasterLink(
+  options: MasterLinkOptions,
+  deps: MasterLinkDeps,
+  scope: Scope,
+): () => Promise<void> {
   const { statusSource, client } = deps
   const clientState = (): ClientState => {
     if (statusSource.now()?.isMaintained === true) return 'maintenance'
@@ -105,6 +114,7 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
       }
     )
   }
+  let server: LinkServer | undefined
   scope.spawn('open the link', async (signal) => {
     const identity = await orAborted(statusSource.joined, signal)
     if (identity === undefined) return
@@ -150,9 +160,16 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
         onChange: statusSource.onChange,
       },
     )
+    server = port
     scope.defer(() => port.close())
     deps.log.info('listening for gateways', { link: port.address })
   })
+  return async () => {
+    const timeout = new AbortController()
+    const timer = deps.clock.after(DRAIN_MS, () => timeout.abort())
+    if (server !== undefined) await orAborted(server.drain().done, timeout.signal)
+    timer.cancel()
+  }
 }
 
 /** Makes an `eth_call` for portable calls, which take turns with the gateways' callers as one more. */

@@ -116,6 +116,7 @@ export async function runMaster({
     { member, ownAddress: () => ownAddress },
     runtime,
   )
+  let drainLink = async (): Promise<void> => {}
   const start = async () => {
     const port = await openPort()
     ownAddress = port.localAddress
@@ -207,7 +208,7 @@ export async function runMaster({
     const live = source
       ? await followOptions({ role: 'master', table: liveMasterOptions, given: values }, source, runtime)
       : () => values
-    startMasterLink(
+    drainLink = startMasterLink(
       { id: values.id, link: port, secret, forwardedCallsMax: values.forwardedCallsMax },
       {
         statusSource: follower.statusSource,
@@ -233,7 +234,7 @@ export async function runMaster({
     log.info('master started', { client: redactUrl(values.clientUrl), http: url })
     return { http: url, address: port.address }
   }
-  await runService(runtime, start, localHost && { stopMs: STOP_MS })
+  await runService(runtime, start, { drain: () => drainLink(), ...(localHost && { stopMs: STOP_MS }) })
 }
 
 /** Creates the connections through which a master calls its node, one for each kind of call. */
