@@ -16,7 +16,8 @@ import { failuresOf } from './processes.ts'
 test('HeadWatch objects to a head that moves backwards', async (t) => {
   const heads = ['0x5', '0x6', '0x5']
   const watch = new HeadWatch('r1', await serve(t, () => heads.shift() ?? '0x7'), 1)
-  await waitFor('the last head', 30_000, () => watch.highest === 7 || undefined).finally(() => watch.stop())
+  t.after(() => watch.stop())
+  await waitFor('the last head', 30_000, () => watch.highest === 7 || undefined)
   assert.deepEqual(watch.violations, ['r1: head 5 after 6'])
 })
 
