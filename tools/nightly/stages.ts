@@ -54,10 +54,8 @@ export function stagesOf({ day, seed, isFull }: Night): Stage[] {
       peers: [],
       commands: [
         `seeds.ts --minutes ${isFull ? 240 : 9}`,
-        ...shareOf([
-          `sim.ts gossip --seeds ${isFull ? 20 : 2} --seed ${seed}`,
-          'sim.ts --scenario head-switch-search',
-        ]),
+        `sim.ts gossip --seeds ${isFull ? 20 : 2} --seed ${seed}`,
+        ...shareOf(['sim.ts --scenario head-switch-search']),
       ],
     },
     {
