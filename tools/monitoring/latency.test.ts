@@ -10,7 +10,7 @@ import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { METHODS } from '#rpc/method-table.ts'
 import { createMeterRegistry, type MeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { declaredMetrics } from './metrics.ts'
-import { CallMetrics } from '#gateway/call-metrics.ts'
+import { CallMetrics } from '#gateway/request/call-metrics.ts'
 
 const ERROR_MAX = 0.25
 const SECONDS_MIN = 11e-6

@@ -7,7 +7,7 @@ import type { FilterRecord, StreamOffsets } from '#link/filter-records.ts'
 import type { ServedPosition } from '#rpc/subscriptions/machine/served-move.ts'
 import type { Clock } from '#io/clock.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
-import type { Pending } from '#gateway/pending/pending.ts'
+import type { Pending } from '#gateway/subscriptions/pending.ts'
 
 /** Filters cached at the gateway; evicted ones are reloaded from replicas. */
 export const CACHED_FILTERS_MAX = 16_384

@@ -16,8 +16,8 @@ import { minimalFilter, logFilter } from '#rpc/decode/filter.ts'
 import { boolean, optional, readParams, required } from '#rpc/decode/params.ts'
 import { newLogsCriteria, subscriptionId } from '#rpc/decode/subscription.ts'
 import { failed } from '#rpc/errors.ts'
-import type { FetchPendingTransactions } from '#gateway/pending/full-transactions.ts'
-import type { Pending } from '#gateway/pending/pending.ts'
+import type { FetchPendingTransactions } from '#gateway/subscriptions/full-transactions.ts'
+import type { Pending } from '#gateway/subscriptions/pending.ts'
 import {
   RESPONSE_CHARACTERS_MAX,
   blockChanges,

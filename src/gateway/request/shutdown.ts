@@ -8,7 +8,7 @@ import type { Clock } from '#io/clock.ts'
 import { CODE } from '#rpc/errors.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import type { DispatchResult } from './dispatcher.ts'
-import { failure, isSettled, readCalls } from './forward/calls.ts'
+import { failure, isSettled, readCalls } from '#gateway/forward/calls.ts'
 
 /** Time for a batch to finish after its wait for a receipt has ended. */
 const FINISH_MS = 250

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { CallMetrics } from './call-metrics.ts'
-import { originOfForward } from './forward/origin.ts'
+import { originOfForward } from '#gateway/forward/origin.ts'
 
 const REQUEST = { startMs: 0, endMs: 1 }
 

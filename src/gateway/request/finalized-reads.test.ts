@@ -4,8 +4,8 @@ import '#test/support/wasm.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { METHODS } from '#rpc/method-table.ts'
 import { signatureOf } from '#rpc/signature.ts'
-import { openHarness, requestOf, rpc, type StubHandler } from './testing/harness.ts'
-import { block, headAt } from './testing/stub-replica.ts'
+import { openHarness, requestOf, rpc, type StubHandler } from '#gateway/testing/harness.ts'
+import { block, headAt } from '#gateway/testing/stub-replica.ts'
 
 /** The finalized block of the stubs' heads. */
 const FINALIZED = 80

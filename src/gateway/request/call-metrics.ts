@@ -10,10 +10,10 @@ import { isSend, type Method, methodOf, METHODS } from '#rpc/method-table.ts'
 import { errorCodeIn } from '#rpc/response-error.ts'
 import { COARSE_LATENCY_BUCKETS } from '#telemetry/metrics/latency-buckets.ts'
 import { type ReadKind, type ReadsSummary, RecentReads } from '#gateway/status/recent-reads.ts'
-import type { Settled } from './forward/calls.ts'
-import { SOURCES } from './forward/origin.ts'
+import type { Settled } from '#gateway/forward/calls.ts'
+import { SOURCES } from '#gateway/forward/origin.ts'
 import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
-import { NodeLoad } from './status/node-load.ts'
+import { NodeLoad } from '#gateway/status/node-load.ts'
 
 /** Callers can send any name, and nodes any code. */
 const OTHER = 'other'

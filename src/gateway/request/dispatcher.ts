@@ -19,12 +19,12 @@ import {
   mapInChunks,
   readCalls,
   type Settled,
-} from './forward/calls.ts'
-import { createFilterLogsRewriter, readsFilterLogs } from './filters/filter-methods.ts'
-import { deniesServedMethod } from './forward/policy.ts'
-import type { MethodScan } from './forward/method-scan.ts'
-import { mergeRequirements, type Requirements, requirementsOf } from './routing/requirements.ts'
-import type { RouteResult } from './routing/router.ts'
+} from '#gateway/forward/calls.ts'
+import { createFilterLogsRewriter, readsFilterLogs } from '#gateway/filters/filter-methods.ts'
+import { deniesServedMethod } from '#gateway/forward/policy.ts'
+import type { MethodScan } from '#gateway/forward/method-scan.ts'
+import { mergeRequirements, type Requirements, requirementsOf } from '#gateway/routing/requirements.ts'
+import type { RouteResult } from '#gateway/routing/router.ts'
 import {
   type BatchDeps,
   BatchExecution,
@@ -34,12 +34,12 @@ import {
   result,
   validateLocalCall,
 } from './batch-execution.ts'
-import { deniedBy, mayDeny, type NodeHead } from './forward/node-head.ts'
-import { originOfItem } from './forward/origin.ts'
+import { deniedBy, mayDeny, type NodeHead } from '#gateway/forward/node-head.ts'
+import { originOfItem } from '#gateway/forward/origin.ts'
 import { runInOrder } from './batch-order.ts'
-import { limitRanges, queriesRange } from './auth/key-limits.ts'
-import type { ResponseCache } from './cache/cache.ts'
-import { mayBeListed } from './forward/prefer-node.ts'
+import { limitRanges, queriesRange } from '#gateway/auth/key-limits.ts'
+import type { ResponseCache } from '#gateway/cache/cache.ts'
+import { mayBeListed } from '#gateway/forward/prefer-node.ts'
 
 /** The response objects in the order of the calls, without the notifications. */
 export interface DispatchResult {
