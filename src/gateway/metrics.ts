@@ -1,7 +1,9 @@
 /** Metrics and health conditions of a gateway. */
 import type { ConditionCode } from '#telemetry/condition-table.ts'
-import type { Conditions } from '#telemetry/conditions.ts'
+import { type Conditions, createConditions } from '#telemetry/conditions.ts'
 import { LATENCY_BUCKETS } from '#telemetry/metrics/latency-buckets.ts'
+import type { Logger } from '#io/logger.ts'
+import type { MemoryGuard } from '#io/memory-guard.ts'
 import type { Meter } from '#io/meter.ts'
 import { createRetryCounter } from '#rpc/retry-metrics.ts'
 
@@ -35,6 +37,25 @@ export const GATEWAY_CONDITIONS = [
 export type GatewayConditions = Conditions<(typeof GATEWAY_CONDITIONS)[number]>
 
 export type GatewayMetrics = ReturnType<typeof createGatewayMetrics>
+
+export type Monitoring = ReturnType<typeof createMonitoring>
+
+/** Creates the metrics and conditions of one process. Only the first worker counts the heads that all of them see. */
+export function createMonitoring(deps: {
+  readonly meter: Meter
+  readonly log: Logger
+  readonly memory?: MemoryGuard
+  readonly worker?: { readonly isFirst: boolean } | undefined
+}) {
+  const metrics = createGatewayMetrics(deps.meter)
+  if (deps.worker?.isFirst === false)
+    metrics.headUpdates = metrics.headRollbacks = metrics.headMismatches = { add: () => {} }
+  return {
+    metrics,
+    conditions: createConditions(GATEWAY_CONDITIONS, { log: deps.log, gauge: metrics.condition }),
+    isShort: (wantedBytes?: number): boolean => deps.memory?.isShort(wantedBytes) === true,
+  }
+}
 
 /** Declares a gateway's metrics on `meter`, and returns their instruments. */
 export function createGatewayMetrics(meter: Meter) {

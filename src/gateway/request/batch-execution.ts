@@ -26,7 +26,13 @@ import type { DevNodeOverride } from '#gateway/forward/dev-node-override.ts'
 import type { ForwardOptions } from '#gateway/forward/forward.ts'
 import type { Hold, OpenHold } from '#gateway/forward/hold.ts'
 import { type ForwardResponse, gatewayError, isForwarded } from '#gateway/forward/master-request.ts'
-import { CONFIRMED, type Origin, originAtMaster, originOfForward, originOfItem } from '#gateway/forward/origin.ts'
+import {
+  CONFIRMED,
+  type Origin,
+  originAtMaster,
+  originOfForward,
+  originOfItem,
+} from '#gateway/forward/origin.ts'
 import { reportHeadFrom } from '#gateway/forward/pin.ts'
 import { ResponseBudget } from '#gateway/forward/response-budget.ts'
 import { atServedHead } from '#gateway/forward/transaction-lookup.ts'

@@ -18,7 +18,14 @@ import { errorCodeIn, hasNullResult } from '#rpc/response-error.ts'
 import { hasTrait, methodOf } from '#rpc/method-table.ts'
 import type { RequestLimits } from './batch-execution.ts'
 import type { Dispatcher, DispatchResult } from './dispatcher.ts'
-import { type Call, type Calls, isSettled, mapInChunks, readCalls, type Settled } from '#gateway/forward/calls.ts'
+import {
+  type Call,
+  type Calls,
+  isSettled,
+  mapInChunks,
+  readCalls,
+  type Settled,
+} from '#gateway/forward/calls.ts'
 import type { MethodScan } from '#gateway/forward/method-scan.ts'
 import type { HeadView } from '#gateway/head/head.ts'
 import { WAIT_MS } from '#gateway/routing/router.ts'

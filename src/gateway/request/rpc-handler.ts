@@ -64,7 +64,7 @@ export interface RpcHandlerDeps {
   readonly status: () => GatewayStatus
   /** Brings `status` up to date with the gateway's other processes. */
   readonly refreshStatus?: (() => Promise<void>) | undefined
-  readonly tracer: Tracer | undefined
+  readonly tracer?: Tracer | undefined
 }
 
 const TOO_MANY = retryError('gateway_busy')

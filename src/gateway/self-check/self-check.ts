@@ -15,7 +15,11 @@ import type { Links } from '#gateway/routing/links.ts'
 import { clientOf } from '#gateway/routing/members.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
-import type { Prng } from '#lib/prng.ts'
+import { createPrng, type Prng } from '#lib/prng.ts'
+import type { Scope } from '#lib/scope.ts'
+import type { Random } from '#io/random.ts'
+import type { GatewayGroup } from '#gateway/group/gateway-group.ts'
+import { randomId } from '#rpc/subscriptions/socket/socket-subscriptions.ts'
 import type { Link } from '#link/client.ts'
 import type { SelfCheckReport } from '#link/self-check-report.ts'
 import type { Block } from '#rpc/compare/example-calls.ts'
@@ -74,6 +78,22 @@ interface Deps {
   readonly conditions: GatewayConditions
 }
 
+interface StartDeps extends Omit<Deps, 'lists' | 'isResponsible' | 'prng'> {
+  readonly methodLists?: Deps['lists'] | undefined
+  readonly group: Pick<GatewayGroup, 'status'> | undefined
+  readonly random: Random
+}
+
+/** Starts the self-check, unless the gateway has no method lists. */
+export function startSelfCheck(deps: StartDeps, scope: Scope): SelfCheck | undefined {
+  const { methodLists: lists, group, random } = deps
+  if (lists === undefined) return undefined
+  const isResponsible = () => group?.status().isCoordinator ?? true
+  const selfCheck = new SelfCheck({ ...deps, lists, isResponsible, prng: createPrng(randomId(random)) })
+  scope.spawn('self-check', (signal) => selfCheck.run(signal))
+  return selfCheck
+}
+
 /** How far the checks of one node have come. */
 interface Round {
   readonly version: string | undefined
@@ -89,7 +109,7 @@ interface Round {
   suspect?: Suspect | undefined
 }
 
-export class SelfCheck {
+class SelfCheck {
   readonly #deps: Deps
   readonly #findings: Findings
   readonly #sampler: Sampler

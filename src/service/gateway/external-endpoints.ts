@@ -2,7 +2,7 @@
 import { createHttpClient } from '#io/node/http/client.ts'
 import type { OptionValues } from '#lib/options.ts'
 import type { Scope } from '#lib/scope.ts'
-import type { GatewayDeps } from '#gateway/gateway.ts'
+import type { GatewayDeps } from '#gateway/deps.ts'
 import type { routeOptions } from '#gateway/forward/options.ts'
 import type { memoryOptions } from '#io/memory-guard.ts'
 import { createThreadRoomCheck } from '#io/node/memory/memory.ts'

@@ -1,0 +1,91 @@
+/** What a gateway is started with: its settings, and the I/O of its process, which is real or simulated. */
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { MemoryGuard } from '#io/memory-guard.ts'
+import type { ScrapableMeter } from '#io/meter.ts'
+import type { Transport } from '#io/net/transport.ts'
+import type { Random } from '#io/random.ts'
+import type { Directory } from '#link/directory.ts'
+import type { PeerTable } from '#net/peers.ts'
+import type { ForwardLists } from '#rpc/pass-through/table.ts'
+import type { Tracer } from '#telemetry/tracing/tracer.ts'
+import type { FilterPeers } from './filters/shared-filters.ts'
+import type { EndpointDeps } from './forward/endpoint.ts'
+import type { MethodLists } from './forward/prefer-node.ts'
+import type { MaxLag } from './group/freshness.ts'
+import type { GatewayGroupDeps } from './group/gateway-group.ts'
+import type { GroupSettings } from './group/options.ts'
+import type { GroupStore } from './group/store.ts'
+import type { HeadDeps } from './head/head.ts'
+import type { Monitoring } from './metrics.ts'
+import type { GatewayOptions } from './options.ts'
+import type { Identity } from './routing/links.ts'
+import type { ResumeDeps } from './routing/resumed-stream.ts'
+import type { SharedChoice } from './shared-choice.ts'
+import type { Totals } from './status/totals.ts'
+import type { SendOptions } from './transactions/send.ts'
+import type { Tracking } from './transactions/tracker.ts'
+
+export interface GatewaySettings extends GatewayOptions, ForwardLists, SendOptions {
+  readonly id: string
+  /** This process's share of `gatewayLimits.requestsQueuedMax`. */
+  readonly requestsQueuedMax: number
+  /** Size of the response cache. Undefined disables it. */
+  readonly cacheBytes?: number
+  /** The lag beyond which `/ready` fails. */
+  readonly maxLag?: MaxLag | undefined
+  /** The cluster's secret; undefined if all members are on this machine. */
+  readonly secret: string | undefined
+}
+
+export interface GatewayDeps {
+  /** Undefined for a standalone gateway, which belongs to no gateway group. */
+  readonly sharing?: GroupConfig | undefined
+  readonly durableHead?: HeadDeps['durableHead']
+  readonly worker?: WorkerDeps | undefined
+  readonly transport: Transport
+  readonly peers?: PeerTable
+  readonly directory: Directory
+  /** True if gossip fills the directory. */
+  readonly usesGossip?: boolean
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+  readonly meter: ScrapableMeter
+  /** URLs of servers outside the cluster, and the HTTP client for them. */
+  readonly outside?:
+    | Readonly<Record<'upstream' | 'relay', readonly string[]> & Pick<EndpointDeps, 'http' | 'sizeLimits'>>
+    | undefined
+  /** Without a guard, the gateway never detects memory pressure. */
+  readonly memory?: MemoryGuard
+  /** Without it, a streamed response fails with its replica. */
+  readonly checksum?: ResumeDeps['checksum']
+  /** Without the lists, there is no self-check. */
+  readonly methodLists?: (() => MethodLists) | undefined
+  /** Undefined if tracing is off. */
+  readonly tracer?: Tracer | undefined
+}
+
+/** What all parts of a gateway may use. It holds no part: those are passed by name. */
+export type Environment = GatewayDeps & Monitoring
+
+export interface GroupConfig {
+  readonly settings: Omit<GroupSettings, 'id' | 'secret'>
+  readonly control: GroupStore
+  readonly hardState?: GatewayGroupDeps['hardState']
+  /** Replaces the cluster's secret on the connections within the group. */
+  readonly secret?: string
+}
+
+/** What connects a worker to the other processes of its gateway (`--processes`). */
+export interface WorkerDeps {
+  /** True for the one worker that rebroadcasts transactions, and counts the events that all workers see. */
+  readonly isFirst: boolean
+  readonly chain?: SharedChoice<Identity>
+  /** The address of the master that serves reads of `pending`. */
+  readonly pendingMaster?: SharedChoice<string>
+  readonly filters: FilterPeers
+  readonly tracking: Tracking
+  readonly totals: () => Totals | undefined
+  readonly refreshTotals: () => Promise<void>
+}

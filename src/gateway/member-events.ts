@@ -1,0 +1,80 @@
+/** Passes whatever the members report, above all their heads, to the parts of the gateway that need it. */
+import type { Clock } from '#io/clock.ts'
+import type { Link, Status } from '#link/client.ts'
+import type { Responses } from './cache/responses.ts'
+import type { DevNodeOverride } from './forward/dev-node-override.ts'
+import type { FeedInput } from './head/feed-view.ts'
+import type { Head } from './head/head.ts'
+import type { Members } from './members.ts'
+import { feedOf } from './routing/links.ts'
+import { statusDueMs } from './routing/members.ts'
+import type { StatusPace } from './routing/status-pace.ts'
+import type { Pending } from './subscriptions/pending.ts'
+
+interface Deps {
+  readonly head: Head
+  readonly statuses: StatusPace
+  readonly responses: Responses
+  readonly devNodeOverride: DevNodeOverride
+  readonly pending: Pending
+  readonly clock: Clock
+}
+
+/** Dials the members. Call it once, when all parts exist. */
+export function followMembers(members: Members, deps: Deps): void {
+  const { links, masters, standIn, coverage, endpointSettings, times, publicCondition } = members
+  const { head, statuses, responses, devNodeOverride, pending } = deps
+  links.connect({
+    onWaiting: (waitedMs) => statuses.speedUp(waitedMs),
+    onStatus(link, status) {
+      statuses.onStatus(link)
+      coverage.check()
+      masters.refresh()
+      for (const each of [standIn, devNodeOverride, endpointSettings]) each.onStatus(link, status)
+      times.recordMemberState(link.group, status.kind === 'status' ? status.phase : status.client.state)
+      if (status.kind === 'status') {
+        if (status.phase === 'ready')
+          times.recordApplied(link.member.name, status.head.head.hash, status.headAgeMs ?? 0)
+        publicCondition.update(link.address, status.conditions)
+      } else pending.linked(link)
+      const input = headInputOf(link, status, deps.clock)
+      if (input === undefined) head.refresh()
+      else head.take(input, feedOf(link.member))
+    },
+    onMove: (move, { member }) => head.takeMove(move, feedOf(member)),
+    onPending: pending.receive,
+    onFeedEnd: (nonce, next, { member }) => head.take({ kind: 'feedEnd', nonce, next }, feedOf(member)),
+    onLost(link) {
+      const { address, group, member } = link
+      statuses.speedUp()
+      masters.refresh()
+      for (const each of [devNodeOverride, endpointSettings, pending]) each.lost(link)
+      // It may return at the same head with other settings.
+      if (member.role === 'replica') responses.clear()
+      publicCondition.update(address, [])
+      head.take({ kind: 'lost', id: address }, feedOf(member))
+      if (!links.all(member.role).some((other) => other.group === group)) times.memberLeft(group)
+    },
+  })
+}
+
+/** Returns undefined for a master that has just started and has not decided any head yet. */
+function headInputOf(link: Link, status: Status, clock: Clock): FeedInput | undefined {
+  const { address, group, member } = link
+  if (status.head === undefined) return undefined
+  return {
+    kind: 'status',
+    id: address,
+    group,
+    role: member.role,
+    holds: member.holds,
+    applied: status.applied,
+    passed: status.passed,
+    head: status.head,
+    routable: status.phase === 'ready',
+    isStale: status.conditions?.includes('feed/stale'),
+    isAheadOfFeed: status.conditions?.includes('feed/truncated'),
+    rollbacks: status.kind === 'status' ? status.rollbacks : undefined,
+    timeoutMs: statusDueMs(link) - clock.nowMs(),
+  }
+}

@@ -1,0 +1,136 @@
+/** Assembles what a gateway's HTTP and WebSocket servers call: the gate, admission control and `rpc-handler.ts`. */
+import type { Environment, GatewaySettings } from '#gateway/deps.ts'
+import { denialOf } from '#gateway/forward/policy.ts'
+import type { GatewayGroup } from '#gateway/group/gateway-group.ts'
+import type { Members } from '#gateway/members.ts'
+import type { Reads } from '#gateway/reads.ts'
+import { Admission } from '#gateway/routing/admission.ts'
+import type { SlotDemand, SlotGrants } from '#gateway/routing/shared-slots.ts'
+import { type UsageCounts, UsageSampler } from '#gateway/routing/usage-sampler.ts'
+import type { Health } from '#gateway/status/health.ts'
+import type { NodeLoad } from '#gateway/status/node-load.ts'
+import { createRate } from '#gateway/status/rate.ts'
+import type { Subscriptions } from '#gateway/subscriptions/subscriptions.ts'
+import type { Logger } from '#io/logger.ts'
+import type { HttpGate, HttpHandler } from '#io/net/http.ts'
+import { faultCode, messageOf } from '#lib/fault.ts'
+import { canonicalBody } from '#rpc/dialect/lenient-params.ts'
+import { createGate } from '#rpc/gate.ts'
+import type { SlotUse } from '#rpc/request-slots.ts'
+import type { SocketDeps } from '#rpc/subscriptions/socket/socket-session.ts'
+import { CallMetrics } from './call-metrics.ts'
+import { createRpcHandler, type RpcHandlerDeps } from './rpc-handler.ts'
+
+export interface Handlers {
+  /** The request handler for the HttpServer that the composition root starts. */
+  readonly handle: HttpHandler
+  /** Dependencies for serving WebSockets on the same port. */
+  readonly sockets: SocketDeps
+  /** Runs before the HTTP handler. */
+  readonly gate: HttpGate
+  /** Called when a response is aborted after the handler has returned. */
+  readonly onBroken: (cause: unknown) => void
+  /** Returns the estimated request counts by method and by contract since the last call. */
+  takeUsageSamples(): UsageCounts
+  /** Applies the primary's grants to the limits on requests in flight, and returns how much of them is used. */
+  resizeSlots(grants: SlotGrants): SlotDemand
+}
+
+interface Deps extends Environment, Pick<RpcHandlerDeps, 'dispatcher' | 'pins' | 'status' | 'shutdown'> {
+  readonly members: Members
+  readonly group: GatewayGroup | undefined
+  readonly load: NodeLoad
+  readonly reads: Reads
+  readonly subscriptions: Subscriptions
+  readonly health: Health
+}
+
+/** Creates the handlers, and a function that summarizes their traffic for the status. */
+export function createHandlers(options: GatewaySettings, deps: Deps) {
+  const { metrics, isShort, clock, random, log } = deps
+  const { settings, publicCondition } = deps.members
+  const { responses, served } = deps.reads
+  const limits = { inFlightMax: options.requestsInFlightMax, queuedMax: options.requestsQueuedMax }
+  const admission = new Admission(limits, clock)
+  const calls = new CallMetrics(deps.meter, deps.load)
+  const [rate, failures, topics] = [createRate(clock), createRate(clock), new UsageSampler(random)]
+  const gate = createGate(options, {
+    countRetry: metrics.countRetry,
+    isShort,
+    clock,
+    onWait(reason) {
+      metrics.requestsDelayed.add(1, { reason })
+      if (reason === 'memory') responses.clear()
+    },
+  })
+  const rewrite = options.lenientParams ? canonicalBody : undefined
+  const rpcHandler = createRpcHandler(options, {
+    ...deps,
+    admission,
+    calls,
+    rate,
+    failures,
+    topics,
+    refreshStatus: deps.worker?.refreshTotals,
+    rewrite,
+    settings,
+    condition: publicCondition.now,
+    clientOf: gate.clientOf,
+  })
+  const isCurrent = async (signal: AbortSignal): Promise<boolean> =>
+    (await served.router.head(0, { signal }, clock.nowMs() + options.requestTimeMaxMs)) !== undefined
+  const handlers: Handlers = {
+    handle: logErrors(rpcHandler.http, log),
+    sockets: {
+      ...deps.subscriptions.sockets,
+      isCurrent: deps.group && isCurrent,
+      handle: rpcHandler.socket,
+      settings,
+      rewrite,
+      denialOf: (call, ofKey) => denialOf(call, [options, ofKey]),
+      watchSyncStatus: deps.health.watch,
+      gate,
+      clock,
+      random,
+      log,
+    },
+    gate,
+    takeUsageSamples: () => topics.take(),
+    resizeSlots(grants) {
+      admission.resize(grants.get(undefined) ?? options.requestsInFlightMax)
+      const callers: Map<string | undefined, SlotUse> = gate.resize(grants)
+      const wanted = [...callers.values()].reduce((sum, use) => sum + use.wanted, 0)
+      return callers.set(undefined, { held: admission.inFlight(), wanted })
+    },
+    onBroken(cause) {
+      metrics.responsesAborted.add(1)
+      log.warn('response aborted before it was complete', { error: messageOf(cause), code: faultCode(cause) })
+    },
+  }
+  const traffic = () => ({
+    requests: rate.total(),
+    inFlight: admission.inFlight(),
+    requestsPerSecond: rate.perSecond(),
+    failedInLastMinute: failures.inLastMinute(),
+    recent: { requests: rate.recently(), failed: failures.recently() },
+    failingMethods: calls.failingMethods(clock.nowMs()),
+    readsInLastMinute: calls.recentReads(clock.nowMs()),
+  })
+  return { handlers, traffic }
+}
+
+/** Logs a handler's unexpected errors and rethrows them. The HTTP server responds with 500, but has no logger. */
+function logErrors(handle: HttpHandler, log: Logger): HttpHandler {
+  const logBug = (error: unknown, { signal }: Parameters<HttpHandler>[0]): never => {
+    if (!signal.aborted) log.error('a request failed', { error: messageOf(error), code: faultCode(error) })
+    throw error
+  }
+  return (request) => {
+    try {
+      const response = handle(request)
+      return response instanceof Promise ? response.catch((error) => logBug(error, request)) : response
+    } catch (error) {
+      return logBug(error, request)
+    }
+  }
+}

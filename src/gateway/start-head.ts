@@ -1,0 +1,80 @@
+/** Connects the served head to the members. A standalone gateway chooses it (`head/`), and a group agrees on it (`group/`). */
+import { type DecidedHead, isNodeHead } from '#chain/block/decided-head.ts'
+import type { HeadMove } from '#chain/block/head-move.ts'
+import { Listeners } from '#lib/listeners.ts'
+import type { Scope } from '#lib/scope.ts'
+import type { Environment, GatewaySettings } from './deps.ts'
+import { nodeReports } from './forward/node-reports.ts'
+import { GatewayGroup } from './group/gateway-group.ts'
+import { readHash } from './group/read-hash.ts'
+import { createHead, type Head, type HeadDeps } from './head/head.ts'
+import type { Members } from './members.ts'
+import { feedOf } from './routing/links.ts'
+import { isResponsive, statusDueMs } from './routing/members.ts'
+import { StatusPace } from './routing/status-pace.ts'
+import { NodeLoad } from './status/node-load.ts'
+
+/** A block that a node has is normally served within this time. */
+const HEALTHY_LAG_MS_MAX = 500
+const NONCE_BYTES = 4
+
+/** Starts the served head, and the pace of the statuses that it is derived from. */
+export function startHead(
+  options: GatewaySettings,
+  deps: Environment & { readonly members: Members },
+  scope: Scope,
+) {
+  const { clock, random, sharing, usesGossip = false } = deps
+  const { links, masters, standIn, silentLoad } = deps.members
+  const statuses: StatusPace = new StatusPace({
+    clock,
+    links: () => [...links.all('replica'), ...links.all('master')],
+    isHealthy: () =>
+      head.isReady() &&
+      !isNodeHead(head.served()) &&
+      head.lagMs() < HEALTHY_LAG_MS_MAX &&
+      masters.refresh().every(({ state }) => state === 'ready') &&
+      links
+        .all('replica')
+        .every((link) => link.lastStatus()?.status.phase === 'ready' && isResponsive(link, clock)),
+    onFast(link) {
+      if (link.member.role === 'replica' && link.lastStatus())
+        head.take({ kind: 'due', id: link.address, dueMs: statusDueMs(link) }, feedOf(link.member))
+    },
+  })
+  const [newHeads, feedMoves] = [new Listeners<DecidedHead>(), new Listeners<HeadMove>()]
+  const nonce = random.bytes(NONCE_BYTES).reduce((sum, byte) => sum * 256 + byte, 0)
+  const load = new NodeLoad()
+  const headDeps: HeadDeps = {
+    ...deps,
+    followNode: options.followNode as HeadDeps['followNode'],
+    nodes: (feed) => nodeReports({ links, clock, usesGossip }, feed),
+    load: () => load.sample(clock.nowMs()),
+    requestFeedEnd(address, requested) {
+      links.get(address)?.requestFeedEnd(requested)
+      // The head now waits for the replica's position. Its state machine is still in this step.
+      void Promise.resolve().then(() => statuses.speedUp())
+    },
+    giveUp: (address) => silentLoad.abandon(links.get(address)),
+    hasStandIn: () => standIn.isAvailable() || (deps.outside?.upstream.length ?? 0) > 0,
+    learn: feedMoves.notify,
+    moved: newHeads.notify,
+    hashAt: (address, at, number) =>
+      readHash({ replica: links.get(address), masters: masters.ordered() }, at, number),
+  }
+  const group =
+    sharing &&
+    new GatewayGroup(
+      { ...sharing.settings, id: options.id, secret: sharing.secret ?? options.secret },
+      {
+        ...deps,
+        ...headDeps,
+        pace: () => statuses.pace,
+        control: sharing.control,
+        hardState: sharing.hardState,
+      },
+      scope,
+    )
+  const head: Head = group ?? createHead(nonce, headDeps)
+  return { head, group, statuses, load, newHeads, feedMoves }
+}

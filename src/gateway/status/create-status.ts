@@ -1,0 +1,47 @@
+/** Assembles what a gateway says about itself: the freshness of its head, its health and its status. */
+import { FreshnessChecker, type FreshnessCheckerDeps, type MaxLag } from '#gateway/group/freshness.ts'
+import type { GatewayGroup } from '#gateway/group/gateway-group.ts'
+import type { GroupHead } from '#gateway/head/leases/messages.ts'
+import { feedOf, type Identity, type Links } from '#gateway/routing/links.ts'
+import { Health, type HealthDeps } from './health.ts'
+import type { StatusTimestamps } from './status-timestamps.ts'
+import { describeGateway, type GatewayStatus, type StatusInputs } from './status.ts'
+
+interface Deps
+  extends Pick<HealthDeps, 'standIn' | 'conditions' | 'clock'>,
+    Pick<FreshnessCheckerDeps, 'head' | 'request'> {
+  readonly group: GatewayGroup | undefined
+  readonly links: Links
+  readonly times: StatusTimestamps
+  readonly isShort: () => boolean
+  readonly publicCondition: { readonly now: HealthDeps['condition'] }
+}
+
+export function createStatus(
+  { id, maxLag }: { readonly id: string; readonly maxLag?: MaxLag | undefined },
+  deps: Deps,
+) {
+  const { head, group, links, times, conditions, isShort } = deps
+  const pins = new FreshnessChecker({
+    ...deps,
+    members: () => [...links.all('replica'), ...links.all('master')],
+    feedOf: (at) => (group ? (at as GroupHead).feed : feedOf(links.identity() as Identity)),
+  })
+  const health = new Health(maxLag, { ...deps, pins, condition: deps.publicCondition.now })
+  const describe = (traffic: StatusInputs['traffic']): GatewayStatus => {
+    const feed = group?.served()?.feed
+    return describeGateway({
+      id,
+      ...health.describe(),
+      links: feed === undefined ? links : links.within(feed),
+      group: group?.status(),
+      served: head.served(),
+      syncing: health.syncStatus(),
+      times,
+      holders: head.holders(),
+      conditions: [...(isShort() ? ['memory/low'] : []), ...conditions.all()],
+      traffic,
+    })
+  }
+  return { pins, health, describe }
+}

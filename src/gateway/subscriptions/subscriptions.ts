@@ -1,0 +1,70 @@
+/** Assembles the sources of a gateway's events, which subscriptions and filters share: the chain and the nodes' pools. */
+import { type DecidedHead, isNodeHead } from '#chain/block/decided-head.ts'
+import type { Forwarder } from '#gateway/forward/forward.ts'
+import type { InternalReader } from '#gateway/forward/internal-reads.ts'
+import type { MasterSelector } from '#gateway/forward/master-selector.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
+import type { GatewayMetrics } from '#gateway/metrics.ts'
+import type { Coverage } from '#gateway/routing/coverage.ts'
+import type { Links } from '#gateway/routing/links.ts'
+import { clientOf } from '#gateway/routing/members.ts'
+import type { StatusTimestamps } from '#gateway/status/status-timestamps.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Meter } from '#io/meter.ts'
+import type { Scope } from '#lib/scope.ts'
+import type { ForwardLists } from '#rpc/pass-through/table.ts'
+import { createChainEvents } from '#rpc/subscriptions/chain-events.ts'
+import { createEventMetrics } from '#rpc/subscriptions/metrics.ts'
+import { createClientSubscriptions } from './client-subscriptions.ts'
+import { createPendingTransactionFetcher } from './full-transactions.ts'
+import { createPendingEvents } from './pending-events.ts'
+import { createPending } from './pending.ts'
+
+interface Deps {
+  readonly options: ForwardLists & { readonly requestTimeMaxMs: number }
+  readonly links: Links
+  readonly masters: MasterSelector
+  readonly coverage: Coverage
+  readonly times: StatusTimestamps
+  readonly reader: InternalReader
+  readonly forward: Forwarder
+  readonly clock: Clock
+  readonly log: Logger
+  readonly meter: Meter
+  readonly metrics: GatewayMetrics
+}
+
+export type Subscriptions = ReturnType<typeof startSubscriptions>
+
+export function startSubscriptions(deps: Deps, scope: Scope) {
+  const { options, links, masters, times, clock, log, metrics } = deps
+  const request = deps.reader.requester({ timeMaxMs: options.requestTimeMaxMs, isShared: true }, clock)
+  const hasOutage = (): boolean =>
+    times.hasOutage(
+      [...links.members('replica'), ...links.members('master')],
+      gatewayLimits.filterTimeoutMs.value,
+    )
+  const eventMetrics = createEventMetrics(deps.meter)
+  const events = createChainEvents({ request, hasOutage, clock, log, metrics: eventMetrics }, scope)
+  const pending = createPending(deps)
+  const pendingObjects = createPendingTransactionFetcher(deps)
+  return {
+    events,
+    hasOutage,
+    pending,
+    pendingObjects,
+    /** What a WebSocket's session needs to subscribe. */
+    sockets: {
+      events,
+      pending: createPendingEvents({ pending, objects: pendingObjects, clock, metrics }),
+      clientSubscriptions: createClientSubscriptions({ ...deps, forwardLists: options }),
+      metrics: eventMetrics,
+    },
+    headMoved(decided: DecidedHead): void {
+      if (isNodeHead(decided))
+        for (const link of masters.alive()) events.addChain(clientOf(link)?.chain?.blocks ?? [])
+      events.served(decided)
+    },
+  }
+}
