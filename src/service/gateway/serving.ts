@@ -70,22 +70,6 @@ export async function startGatewayIn(
     ? await (await import('#service/live-options.ts')).followOptions(lists, values.listSource, runtime)
     : () => values
   const requestsQueuedMax = shareOf(gatewayLimits.requestsQueuedMax.value, values.processes)
-  return startGateway(
-    { ...values, secret, requestsQueuedMax },
-    {
-      transport,
-      peers,
-      clock,
-      outside,
-      random,
-      log,
-      meter,
-      memory: guard,
-      tracer,
-      methodLists,
-      checksum,
-      ...deps,
-    },
-    gatewayScope,
-  )
+  const io = { transport, peers, clock, random, log, meter, outside, memory: guard, tracer, checksum }
+  return startGateway({ ...values, secret, requestsQueuedMax }, { ...io, methodLists, ...deps }, gatewayScope)
 }
