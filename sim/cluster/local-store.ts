@@ -14,7 +14,7 @@ import type { RecordLog } from '#io/record-log/record-log.ts'
 import type { ExecutorDeps } from '#master/execute/executor.ts'
 import type { LocalStoreHost, RunningStore } from '#master/source/local-store.ts'
 import { createRpcThreadMux } from '#replica/rpc/server/rpc-thread-mux.ts'
-import { followFeed } from '#replica/sync/follow/follow-feed.ts'
+import { runApplier } from '#replica/replica.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import type { Consensus } from '#sim/client/consensus.ts'
 import { createFeedConnector } from '#sim/net/feed-client.ts'
@@ -184,7 +184,7 @@ function startStore(incarnation: Incarnation, deps: LocalStoreDeps): RunningStor
   }
   scope.spawn('follow the feed', async (signal) => {
     await clock.sleep(deps.random.between(0, START_MS_MAX), signal)
-    await followFeed(options, followDeps, signal)
+    await runApplier(options, followDeps, signal)
   })
   scope.spawn('fill and prove', async (signal) => {
     for (; ; await clock.sleep(STEP_MS, signal)) {

@@ -13,7 +13,7 @@ import {
   describeReplica,
   replicaNotReadyReason,
 } from '#store/progress/shared-status.ts'
-import { followFeed } from '#replica/sync/follow/follow-feed.ts'
+import { runApplier } from '#replica/replica.ts'
 import { startRpcService } from '#replica/rpc/server/rpc-service.ts'
 import { mailboxPair } from '#sim/net/mailbox.ts'
 import type { Network } from '#sim/net/network.ts'
@@ -83,7 +83,7 @@ export function replicaProgram(deps: ReplicaDeps): Program {
         ? startStateFetch(incarnation, { ...deps, disk: deps.base, signal: scope.signal })
         : undefined
     scope.spawn('follow the feed', (signal) =>
-      followFeed(
+      runApplier(
         {
           ...REPLICA_DEFAULTS,
           horizon: { kind: 'blocks', blocks: deps.horizonBlocks },

@@ -7,7 +7,7 @@ import type { KeyValue } from '#io/storage/key-value.ts'
 import { openScope } from '#lib/scope.ts'
 import type { LocalStoreHost } from '#master/source/local-store.ts'
 import { createRpcThreadMux } from '#replica/rpc/server/rpc-thread-mux.ts'
-import { followFeed } from '#replica/sync/follow/follow-feed.ts'
+import { runApplier } from '#replica/replica.ts'
 import { SHORTEST_WINDOW } from '#replica/sync/follow/state-history.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { openStore } from '#store/open-store.ts'
@@ -43,7 +43,7 @@ export function genesisStore(
       const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
       const [metrics, rpcThreads] = [createApplierMetrics(createMeterRegistry()), createRpcThreadMux().all]
       const all = { ...deps, store, genesis, sharedStatus, metrics, rpcThreads, compress: stored }
-      scope.spawn('follow the feed', (signal) => followFeed(OPTIONS, all, signal))
+      scope.spawn('follow the feed', (signal) => runApplier(OPTIONS, all, signal))
       return {
         poll() {
           scope.signal.throwIfAborted()

@@ -115,12 +115,11 @@ export async function startReplicaThreads(
   const startRpcThread = (slot: number): Promise<Thread> =>
     threads.start(() => {
       const channel = createThreadChannel(loadAddon())
-      const spec = rpcThreadSpec({
-        options,
+      const spec = rpcThreadSpec(options, {
         queue,
+        channel,
         meterPort: meter.connectThread(),
         link: { address, localAddress, slot, streams },
-        channel,
         applier: portTo(applier),
         stateSyncPort: stateSyncThread && portTo(stateSyncThread),
       })
@@ -179,23 +178,13 @@ function trackThreads(scope: Scope) {
   }
 }
 
-function rpcThreadSpec({
-  options,
-  queue,
-  meterPort,
-  link,
-  channel,
-  applier,
-  stateSyncPort,
-}: {
-  readonly options: ReplicaThreadsOptions
+interface RpcThreadLinks extends Pick<RpcThreadData, 'meterPort' | 'link' | 'applier' | 'stateSyncPort'> {
   readonly queue: ComputeQueue
-  readonly meterPort: MessagePort
-  readonly link: RpcThreadData['link']
   readonly channel: ThreadChannel
-  readonly applier: MessagePort
-  readonly stateSyncPort: MessagePort | undefined
-}): TrackedThreadSpec {
+}
+
+function rpcThreadSpec(options: ReplicaThreadsOptions, links: RpcThreadLinks): TrackedThreadSpec {
+  const { queue, channel, meterPort, link, applier, stateSyncPort } = links
   const { replica, clientVersion, sharedStatus, memory, port } = options
   const heavy = computeThreads(replica) > 0 ? new MessageChannel() : undefined
   const missingKeysPort = options.missingState?.connect()

@@ -1,6 +1,6 @@
 /**
- * Validates the options and starts a replica process, in which an applier thread follows the feed and RPC
- * threads serve JSON-RPC.
+ * Runs a replica (`src/replica/replica.ts`) as a process: validates the options, opens its ports, joins the cluster, and
+ * starts its threads (`replica-threads.ts`, with their entry files in `workers/`).
  */
 import { type GenesisSettings, readChainConfig } from '#runtime/genesis-file.ts'
 import { waitForTick } from '#io/ticks.ts'

@@ -5,82 +5,42 @@
  * A new replica has no store until it has read its feed, and responds "not ready" until then. Afterwards,
  * requests are served from store snapshots, and the link reports every change to the gateways.
  */
-import type { ListenAt } from '#net/listen.ts'
-import { toJsonInteger } from '#lib/json-integer.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
-import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import type { SocketDeps } from '#rpc/subscriptions/socket/socket-session.ts'
-import { orAborted } from '#lib/abort.ts'
-import type { Clock } from '#io/clock.ts'
-import type { HttpGate, HttpHandler } from '#io/net/http.ts'
-import type { Logger } from '#io/logger.ts'
-import type { MemoryGuard } from '#io/memory-guard.ts'
+import type { ChannelMailbox } from '#io/channel.ts'
 import type { Meter, RenderMetrics } from '#io/meter.ts'
-import type { Random } from '#io/random.ts'
-import type { Scope } from '#lib/scope.ts'
+import type { HttpGate, HttpHandler } from '#io/net/http.ts'
 import type { Spools } from '#io/storage/spools.ts'
-import type { Tracer } from '#telemetry/tracing/tracer.ts'
-import type { Transport } from '#io/net/transport.ts'
+import { orAborted } from '#lib/abort.ts'
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import type { Scope } from '#lib/scope.ts'
+import type { Draining, LinkServer } from '#link/server.ts'
+import { createRpcHandler, type RpcHandlerDeps } from '#replica/rpc/batch/rpc-handler.ts'
+import { createOffload } from '#replica/rpc/compute/offload.ts'
 import { createGate } from '#rpc/gate.ts'
+import { createRetryCounter } from '#rpc/retry-metrics.ts'
+import type { SocketDeps } from '#rpc/subscriptions/socket/socket-session.ts'
+import { replicaNotReadyReason } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
 import { storedConfig } from '#store/stored-config.ts'
-import { createOffload } from '#replica/rpc/compute/offload.ts'
-import type { ChannelMailbox } from '#io/channel.ts'
-import { createReplicaHttpHandler } from './http-handler.ts'
-import { createWebSocketHandler } from './websocket-handler.ts'
-import {
-  type RpcHandler,
-  type RpcHandlerOptions,
-  type RpcHandlerDeps,
-  createRpcHandler,
-} from '#replica/rpc/batch/rpc-handler.ts'
-import { type SharedStatus, replicaNotReadyReason } from '#store/progress/shared-status.ts'
-import { type Draining, type LinkServer, startLinkServer } from '#link/server.ts'
-import type { LinkServerOptions, LinkServerDeps } from '#link/server-deps.ts'
 import { ApplierClient } from './applier-client.ts'
-import { createFilterStore } from '#link/filter-store.ts'
-import { linkStatus } from './link-status.ts'
-import { createRetryCounter } from '#rpc/retry-metrics.ts'
-import type { HeadContext } from '#chain/block/head-context.ts'
+import { createReplicaHttpHandler } from './http-handler.ts'
+import { openLink, type ReplicaLinkDeps, type ReplicaLinkOptions } from './replica-link.ts'
+import { createWebSocketHandler } from './websocket-handler.ts'
 
-export interface RpcServiceOptions extends RpcHandlerOptions {
-  /** The port at which gateways connect to this thread. */
-  readonly link: ListenAt
-  /** The cluster's secret; undefined if the cluster runs on this machine alone. */
-  readonly secret: string | undefined
-  /** The number of RPC threads in this replica, each with its own link stream. Default: 1. */
-  readonly streams?: number
-}
-
-export interface RpcServiceDeps {
+export interface RpcServiceDeps
+  extends ReplicaLinkDeps,
+    Pick<RpcHandlerDeps, 'missed' | 'evidence' | 'nextTurn' | 'sliceMs'> {
   /** Called once the applier reports that the store exists. */
   readonly openStore: () => Store
   /** The chain config from the genesis file. If undefined, it is read from the store. */
   readonly config: ChainConfig | undefined
-  /** See `RpcContext`. */
-  readonly missed?: RpcHandlerDeps['missed']
-  readonly evidence?: RpcHandlerDeps['evidence']
-  /** Serves state sync requests from other members. Undefined if this replica has no state syncer. */
-  readonly serveState?: LinkServerDeps['state']
   /** The spool files to which compute workers write large traces. */
   readonly spools?: Spools
-  readonly sharedStatus: SharedStatus
   readonly applier: ChannelMailbox
-  readonly transport: Transport
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
   readonly meter: Meter
-  /** If absent, memory pressure is never reported. */
-  readonly memory?: MemoryGuard
-  /** Undefined if request tracing is disabled. */
-  readonly tracer?: Tracer | undefined
   readonly renderMetrics: RenderMetrics
   /** The mailbox of the compute queue, if there are compute workers. */
   readonly compute?: ChannelMailbox | undefined
-  /** See `SlicedCallsDeps`. */
-  readonly nextTurn?: RpcHandlerDeps['nextTurn']
-  readonly sliceMs?: RpcHandlerDeps['sliceMs']
 }
 
 export interface RpcService {
@@ -103,7 +63,7 @@ export interface RpcService {
  * store exists, because its handshake identifies the cluster.
  */
 export async function startRpcService(
-  options: RpcServiceOptions,
+  options: ReplicaLinkOptions,
   deps: RpcServiceDeps,
   scope: Scope,
 ): Promise<RpcService> {
@@ -126,19 +86,12 @@ export async function startRpcService(
     return store
   }
   const rpcHandler = createRpcHandler(options, {
+    ...deps,
     store: readOnlyStore(requireStore),
-    sharedStatus,
     isOpen: () => store !== undefined,
-    missed: deps.missed,
-    evidence: deps.evidence,
     config: storedConfig(deps.config, requireStore, sharedStatus),
-    clock: deps.clock,
-    log: deps.log,
-    meter: deps.meter,
     onceChanged: (wake) => applier.onceChanged(wake),
     offload: deps.compute && createOffload(deps.compute, deps.spools),
-    nextTurn: deps.nextTurn,
-    sliceMs: deps.sliceMs,
     isShort,
   })
   const countRetry = createRetryCounter(deps.meter)
@@ -229,71 +182,4 @@ function readOnlyStore(requireStore: () => Store): Store {
 
 function rejectWrites(): never {
   throw new Fault('replica/read-only', 'only the applier writes the store')
-}
-
-async function openLink(
-  options: RpcServiceOptions,
-  { transport, clock, random, log, sharedStatus, memory, tracer, serveState }: RpcServiceDeps,
-  { rpcHandler, store, applier }: { rpcHandler: RpcHandler; store: Store; applier: ApplierClient },
-) {
-  const identity = store.identity()
-  if (identity === undefined) throw new Fault('replica/not-ready', 'the store has no identity')
-  const { cluster, chainId, genesisHash, generation, feed } = identity
-  const member: LinkServerOptions['member'] = {
-    cluster,
-    chainId: toJsonInteger(chainId),
-    genesisHash,
-    generation,
-    feed,
-    role: 'replica',
-    name: options.id,
-    streams: options.streams ?? 1,
-    holds: identity.holds,
-    keepsTrie: store.keepsTrie(),
-  }
-  const { served } = rpcHandler
-  const isShort = (): boolean => memory?.isShort() === true
-  const status: LinkServerDeps['status'] = () =>
-    linkStatus({
-      store,
-      sharedStatus,
-      served,
-      decided: applier.decided(),
-      clock,
-      settings: rpcHandler.settings(),
-      isShort: isShort(),
-    })
-  const handle: NonNullable<LinkServerDeps['handle']> = (body, context) => rpcHandler.handle(body, context)
-  let lastKey = ''
-  let head: HeadContext | undefined
-  const isOnlyPosition = (): boolean => {
-    const before = lastKey
-    head = applier.decided().at(-1) ?? head
-    lastKey = [
-      sharedStatus.sequence(),
-      sharedStatus.isReady(),
-      sharedStatus.conditions(),
-      head && sharedStatus.settings.suggestedTip(head.head),
-      Object.values(rpcHandler.settings()),
-    ].join()
-    return lastKey === before && applier.decided().length === 0
-  }
-  return startLinkServer(
-    { address: options.link, member, secret: options.secret },
-    {
-      transport,
-      clock,
-      random,
-      log,
-      handle,
-      forward: createFilterStore(clock),
-      state: serveState,
-      status,
-      onChange: (changed) => applier.onChange(() => changed(isOnlyPosition() ? 'position' : undefined)),
-      feedEnd: () => applier.feedEnd(),
-      moves: () => applier.moves(),
-      isShort,
-      tracer,
-    },
-  )
 }

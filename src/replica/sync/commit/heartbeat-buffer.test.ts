@@ -12,7 +12,7 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { Heartbeat } from '#feed/records/records.ts'
-import { followFeed } from '#replica/sync/follow/follow-feed.ts'
+import { runApplier } from '#replica/replica.ts'
 import { CATCH_UP_BLOCKS_MIN } from '#replica/sync/follow/catch-up.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { announcedStore } from '#replica/sync/testing/announced-store.ts'
@@ -56,7 +56,7 @@ async function forksAtHeads(feed: Feed): Promise<ReadonlyMap<number, string>> {
   }
   const store = openStore(watched, { compress: stored })
   const { genesis } = feed.chain
-  await followFeed(
+  await runApplier(
     { ...REPLICA_DEFAULTS, horizon: { kind: 'blocks', blocks: 4 }, verify: 'digest', staleAfterMs: 600_000 },
     {
       sharedStatus,

@@ -19,7 +19,7 @@ import {
   replicaNotReadyReason,
   type ApplierMethods,
 } from '#store/progress/shared-status.ts'
-import { followFeed } from './follow-feed.ts'
+import { runApplier } from '#replica/replica.ts'
 import { feedWithGap } from '#replica/sync/testing/gap.ts'
 import { heartbeatAt, Feed, headAt, partsOf, stored } from '#replica/sync/testing/feed.ts'
 import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
@@ -84,7 +84,7 @@ function follow(feed: Feed, kv: KeyValue = memoryKeyValue(), { isArchive = false
     snapshot.release()
     return { head: heads.head, historyFrom, indexed }
   }
-  const running = followFeed(
+  const running = runApplier(
     {
       ...REPLICA_DEFAULTS,
       horizon: isArchive ? { kind: 'all' } : { kind: 'blocks', blocks: 128 },
@@ -400,7 +400,7 @@ test('a damaged record raises feed/damaged once, until the feed is repaired', as
   await close()
 })
 
-test('followFeed throws a Fault that retrying cannot fix', async () => {
+test('runApplier throws a Fault that retrying cannot fix', async () => {
   const feed = new Feed()
   await feed.begin()
   await feed.log.append([Uint8Array.of(1, 2, 3)])

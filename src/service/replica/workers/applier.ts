@@ -29,7 +29,7 @@ import { createThreadMeter } from '#telemetry/node/process-meter.ts'
 import { createRpcThreadMux } from '#replica/rpc/server/rpc-thread-mux.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { createSharedStatus } from '#store/progress/shared-status.ts'
-import { followFeed } from '#replica/sync/follow/follow-feed.ts'
+import { runApplier } from '#replica/replica.ts'
 import { blocksWithHistory, SHORTEST_WINDOW } from '#replica/sync/follow/state-history.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { connectBlockSource } from '#replica/state-sync/backfill/block-source.ts'
@@ -146,7 +146,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
     scope,
   )
   scope.spawn('follow the feed', (signal) =>
-    followFeed(
+    runApplier(
       {
         ...options,
         horizon: holds === 'index' ? SHORTEST_WINDOW : options.horizon,

@@ -1,0 +1,120 @@
+/**
+ * The replica: a store that one thread fills from the feed, and from which other threads serve JSON-RPC. Start reading
+ * here. The threads share only the store, a status in shared memory and messages, so each kind has its own function:
+ *
+ * - The applier runs `runApplier` below, and is the only writer. One block: `sync/follow/follow-feed.ts` receives its
+ *   records, `applier.ts` beside it runs fork choice, `commit-writer.ts` commits the block, and `moved` announces it.
+ * - An RPC thread runs `startRpcService` (`rpc/server/rpc-service.ts`). One request: it arrives over a gateway's link
+ *   or HTTP, `rpc/batch/rpc-handler.ts` parses it, `batch-execution.ts` binds it to one block, and
+ *   `rpc/call/run-call.ts` runs each call's handler from `rpc/methods/`.
+ *
+ * `src/service/replica/replica.ts` starts these threads, and those for heavy calls and for `state-sync/`.
+ */
+import type { RecordLog } from '#io/record-log/record-log.ts'
+import { faultCode, messageOf } from '#lib/fault.ts'
+import { inSnapshot } from '#store/store.ts'
+import { createConditions } from '#telemetry/conditions.ts'
+import type { ForkTracker } from './sync/commit/fork-schedule.ts'
+import type { Applier, ApplierDeps } from './sync/follow/applier.ts'
+import { readChainPace } from './sync/follow/chain-watch.ts'
+import { createFeedHealth } from './sync/follow/feed-health.ts'
+import {
+  type FollowContext,
+  type FollowDeps,
+  followFeed,
+  type FollowOptions,
+} from './sync/follow/follow-feed.ts'
+import { watchRetentionMargin } from './sync/follow/retention-margin.ts'
+import {
+  followSettings,
+  headNumber,
+  markIfUnusable,
+  resumeApplier,
+  startApplier,
+} from './sync/follow/start-applier.ts'
+import { REPLICA_CONDITIONS } from './sync/metrics.ts'
+
+const RECONNECT_MS_MIN = 100
+const RECONNECT_MS_MAX = 1_000
+
+/**
+ * Keeps the store in sync with the feed until the signal is aborted. Reconnects with exponential backoff
+ * after a transient Fault, and waits while the disk is full. Meanwhile the RPC threads serve the stored blocks.
+ *
+ * @throws Fault codec/*, feed/foreign, replica/reorg-too-deep, store/*, and those of `prepareStore`
+ */
+export async function runApplier(
+  options: FollowOptions,
+  baseDeps: FollowDeps,
+  signal: AbortSignal,
+): Promise<void> {
+  const { rpcThreads, sharedStatus, clock, store } = baseDeps
+  const moved: ApplierDeps['moved'] = (decided, moves) => rpcThreads.post({ kind: 'moved', decided, moves })
+  const conditions = createConditions(REPLICA_CONDITIONS, {
+    log: baseDeps.log,
+    gauge: baseDeps.metrics.condition,
+    changed(codes) {
+      sharedStatus.setConditions(codes)
+      if (sharedStatus.isReady()) moved([], []) // so that gateways receive a status
+    },
+  })
+  const deps: FollowContext = { ...baseDeps, conditions }
+  const settings = followSettings(options, deps)
+  let current: RecordLog | undefined
+  let applier: Applier | undefined
+  let forks: ForkTracker | undefined
+  let pauseMs = RECONNECT_MS_MIN
+  conditions.set('replica/catching-up', true)
+  const health = createFeedHealth(options, {
+    ...deps,
+    head: () => (applier === undefined ? 0 : headNumber(store)),
+    pace() {
+      const isDevNode = applier?.followsDevNode()
+      if (isDevNode === undefined) return undefined
+      return inSnapshot(store, (snapshot) => readChainPace(snapshot, { isDevNode }))
+    },
+    position: () => applier?.position(),
+    feed: () => current,
+  })
+  void health.watch(signal)
+  const { onRecords } = health
+  const { feedRetentionMinMs, isLocalStore = false } = options
+  if (feedRetentionMinMs !== undefined)
+    void watchRetentionMargin({ feedRetentionMinMs }, { ...deps, bounds: () => current?.bounds() }, signal)
+  rpcThreads.serve({ feedEnd: async () => (await current?.bounds())?.next })
+
+  while (!signal.aborted) {
+    try {
+      current = await deps.openLog()
+      applier &&= await resumeApplier(applier, current, deps)
+      if (applier === undefined) {
+        const parts = { feed: current, moved, settings, onRecords }
+        const started = await startApplier(options, { ...deps, ...parts }, signal)
+        applier = started.applier
+        forks = started.forks
+      }
+      sharedStatus.setFeedEnd((await current.bounds()).next)
+      conditions.set('feed/unreachable', false)
+      pauseMs = RECONNECT_MS_MIN
+      await followFeed(applier, current, { ...deps, forks, onRecords, isLocalStore }, signal)
+      if (applier.wasReset()) applier = undefined // start over, as after a process restart
+    } catch (error) {
+      if (signal.aborted) break
+      if (!TRANSIENT_CODES.includes(faultCode(error) ?? '')) throw markIfUnusable(error, options, deps)
+      const isDamaged = faultCode(error) === 'feed/damaged'
+      conditions.set(isDamaged ? 'feed/damaged' : 'feed/unreachable', true, { reason: messageOf(error) })
+      await clock.sleep(isDamaged ? RECONNECT_MS_MAX : pauseMs, signal).catch(() => {}) // aborted: the loop ends
+      pauseMs = Math.min(RECONNECT_MS_MAX, 2 * pauseMs)
+    } finally {
+      await current?.close().catch(() => {}) // the connection is abandoned either way
+      current = undefined
+    }
+  }
+}
+
+/** All other faults need an operator. */
+const TRANSIENT_CODES: readonly string[] = [
+  ...['feed/lost', 'net/unreachable', 'net/timeout', 'state-sync/no-source', 'snapshot/storage'],
+  // Faults of brokers and topics, which an operator can fix.
+  ...['feed/rejected', 'feed/topic-missing', 'feed/topic-settings', 'feed/damaged'],
+]

@@ -1,0 +1,105 @@
+/** An RPC thread's end of the link to gateways. It serves their requests, and reports every change of the store. */
+import type { HeadContext } from '#chain/block/head-context.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { MemoryGuard } from '#io/memory-guard.ts'
+import type { Transport } from '#io/net/transport.ts'
+import type { Random } from '#io/random.ts'
+import { Fault } from '#lib/fault.ts'
+import { toJsonInteger } from '#lib/json-integer.ts'
+import { createFilterStore } from '#link/filter-store.ts'
+import type { LinkServerDeps, LinkServerOptions } from '#link/server-deps.ts'
+import { startLinkServer } from '#link/server.ts'
+import type { ListenAt } from '#net/listen.ts'
+import type { RpcHandler, RpcHandlerOptions } from '#replica/rpc/batch/rpc-handler.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
+import type { Store } from '#store/store.ts'
+import type { Tracer } from '#telemetry/tracing/tracer.ts'
+import type { ApplierClient } from './applier-client.ts'
+import { linkStatus } from './link-status.ts'
+
+export interface ReplicaLinkOptions extends RpcHandlerOptions {
+  /** The port at which gateways connect to this thread. */
+  readonly link: ListenAt
+  /** The cluster's secret; undefined if the cluster runs on this machine alone. */
+  readonly secret: string | undefined
+  /** The number of RPC threads in this replica, each with its own link stream. Default: 1. */
+  readonly streams?: number
+}
+
+export interface ReplicaLinkDeps {
+  /** Serves state sync requests from other members. Undefined if this replica has no state syncer. */
+  readonly serveState?: LinkServerDeps['state']
+  readonly sharedStatus: SharedStatus
+  readonly transport: Transport
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+  /** If absent, memory pressure is never reported. */
+  readonly memory?: MemoryGuard
+  /** Undefined if request tracing is disabled. */
+  readonly tracer?: Tracer | undefined
+}
+
+export async function openLink(
+  options: ReplicaLinkOptions,
+  deps: ReplicaLinkDeps,
+  { rpcHandler, store, applier }: { rpcHandler: RpcHandler; store: Store; applier: ApplierClient },
+) {
+  const { sharedStatus, clock, memory } = deps
+  const identity = store.identity()
+  if (identity === undefined) throw new Fault('replica/not-ready', 'the store has no identity')
+  const { cluster, chainId, genesisHash, generation, feed } = identity
+  const member: LinkServerOptions['member'] = {
+    cluster,
+    chainId: toJsonInteger(chainId),
+    genesisHash,
+    generation,
+    feed,
+    role: 'replica',
+    name: options.id,
+    streams: options.streams ?? 1,
+    holds: identity.holds,
+    keepsTrie: store.keepsTrie(),
+  }
+  const { served } = rpcHandler
+  const isShort = (): boolean => memory?.isShort() === true
+  const status: LinkServerDeps['status'] = () =>
+    linkStatus({
+      store,
+      sharedStatus,
+      served,
+      decided: applier.decided(),
+      clock,
+      settings: rpcHandler.settings(),
+      isShort: isShort(),
+    })
+  let lastKey = ''
+  let head: HeadContext | undefined
+  const isOnlyPosition = (): boolean => {
+    const before = lastKey
+    head = applier.decided().at(-1) ?? head
+    lastKey = [
+      sharedStatus.sequence(),
+      sharedStatus.isReady(),
+      sharedStatus.conditions(),
+      head && sharedStatus.settings.suggestedTip(head.head),
+      Object.values(rpcHandler.settings()),
+    ].join()
+    return lastKey === before && applier.decided().length === 0
+  }
+  return startLinkServer(
+    { address: options.link, member, secret: options.secret },
+    {
+      ...deps,
+      handle: (body, context) => rpcHandler.handle(body, context),
+      forward: createFilterStore(clock),
+      state: deps.serveState,
+      status,
+      onChange: (changed) => applier.onChange(() => changed(isOnlyPosition() ? 'position' : undefined)),
+      feedEnd: () => applier.feedEnd(),
+      moves: () => applier.moves(),
+      isShort,
+    },
+  )
+}

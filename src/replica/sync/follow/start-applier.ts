@@ -1,0 +1,123 @@
+/** Brings a store to the point where it can follow the feed: opens or restores it, catches it up, and creates its applier. */
+import { hasLost } from '#feed/codec/truncation.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
+import { Fault } from '#lib/fault.ts'
+import { AnnouncedSettings } from '#replica/sync/commit/announced-settings.ts'
+import { createForkTracker } from '#replica/sync/commit/fork-schedule.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
+import { Applier, type ApplierDeps, type ApplierOptions } from './applier.ts'
+import { catchUp } from './catch-up.ts'
+import { type FollowContext, type FollowDeps, type FollowOptions, retryWhileDiskFull } from './follow-feed.ts'
+import { rejoinFeed } from './rejoin.ts'
+import { isAheadOfFeed, joinTrimmedFeed, matchFeed, prepareStore } from './starting-point.ts'
+
+interface StartDeps extends FollowContext, Pick<ApplierDeps, 'moved'> {
+  readonly feed: RecordLog
+  readonly settings: AnnouncedSettings
+  readonly onRecords: () => void
+}
+
+/** Returns an applier that continues where the catch-up has ended, and the tracker of its fork schedule. */
+export async function startApplier(
+  options: FollowOptions,
+  { moved, settings, onRecords, ...deps }: StartDeps,
+  signal: AbortSignal,
+) {
+  const { feed, store, genesis, sharedStatus, conditions } = deps
+  const rejoin = (): Promise<void> => {
+    reportTruncated(deps)
+    return rejoinFeed(options, { ...deps, moved, onRecords }, signal)
+  }
+  await retryWhileDiskFull(() => open(options, deps, signal), deps, signal)
+  shareTraceFormat(deps)
+  const forks = createForkTracker(genesis?.config, deps)
+  const start = await retryWhileDiskFull(
+    () => catchUp(options, { ...deps, forks, rejoin }, signal),
+    deps,
+    signal,
+  )
+  forks.updateConditions()
+  await settings.recall(feed, start.position, signal)
+  const applier = new Applier(options, { ...deps, moved, forks, settings }, start)
+  // A dev node can change its state without a block, so its replicas are meant to fetch none.
+  const needsState = store.hasPartialState() && !applier.followsDevNode()
+  conditions.set('replica/no-masters', deps.hasNoStateSource === true && needsState)
+  sharedStatus.setSequence(start.sequence)
+  deps.onApplier?.(applier)
+  sharedStatus.setApplied(start.position)
+  conditions.set('feed/truncated', false)
+  return { applier, forks }
+}
+
+/** Creates the tracker of the settings that masters announce. It reports nodes whose trace format is not served. */
+export function followSettings(options: FollowOptions, deps: FollowContext): AnnouncedSettings {
+  const { sharedStatus, conditions } = deps
+  shareTraceFormat(deps)
+  return new AnnouncedSettings(sharedStatus.settings, deps.log, (formats) => {
+    if (options.isLocalStore) return
+    const isChosen = options.traceFormat !== undefined
+    const served = options.traceFormat ?? sharedStatus.settings.learned().traceFormat
+    const client = formats.find((format) => format !== served)
+    conditions.set('replica/trace-format-mismatch', client !== undefined && !isChosen, { served, client })
+    conditions.set('replica/trace-format-pinned', client !== undefined && isChosen, { served, client })
+  })
+}
+
+function shareTraceFormat({ sharedStatus, store }: FollowContext): void {
+  sharedStatus.settings.setTraceFormat(store.identity()?.traceFormat ?? 'reth')
+}
+
+/** Returns the applier if it can continue after a reconnect, or undefined if it has read records that are lost. */
+export async function resumeApplier(
+  applier: Applier,
+  feed: RecordLog,
+  deps: FollowContext,
+): Promise<Applier | undefined> {
+  await matchFeed(deps.store, deps.genesis, feed)
+  const last = applier.lastRead()
+  if (!(await (last ? hasLost(feed, last) : isAheadOfFeed(deps.store, feed)))) return applier
+  applier.close()
+  reportTruncated(deps)
+  return undefined
+}
+
+function reportTruncated({ conditions, store, sharedStatus }: FollowContext): void {
+  conditions.set('feed/unreachable', false)
+  conditions.set('feed/truncated', true, { position: sharedStatus.applied(), block: headNumber(store) })
+}
+
+export function headNumber(store: Store): number {
+  return inSnapshot(store, ({ heads }) => heads.head.number)
+}
+
+/** Creates or validates the store, and notifies the RPC threads that they can open it. */
+async function open(
+  { horizon }: ApplierOptions,
+  { feed, ...deps }: FollowContext & { readonly feed: RecordLog },
+  signal: AbortSignal,
+): Promise<void> {
+  const { rpcThreads, sharedStatus, store, genesis } = deps
+  await deps.restore?.(feed)
+  // Only an operator may discard the state history of an archive.
+  if (deps.fetchJoinPoint !== undefined && (horizon.kind !== 'all' || store.identity() === undefined))
+    await joinTrimmedFeed(store, { feed, fetch: deps.fetchJoinPoint }, signal)
+  const { sequence, position } = await prepareStore(store, genesis, feed, signal)
+  deps.metrics.generation.set(store.identity()?.generation ?? 0)
+  sharedStatus.setSequence(sequence)
+  sharedStatus.setApplied(position)
+  sharedStatus.setFeedEnd((await feed.bounds()).next)
+  rpcThreads.post({ kind: 'opened' })
+}
+
+/** Marks a store that cannot return to a truncated feed, unless it is an archive. Returns the error to exit with. */
+export function markIfUnusable(
+  cause: unknown,
+  { horizon }: ApplierOptions,
+  { markDamaged }: FollowDeps,
+): unknown {
+  const isUnusable = cause instanceof Fault && cause.detail['needsRebuild'] === true
+  if (!isUnusable || horizon.kind === 'all' || markDamaged === undefined) return cause
+  const reason = `the feed has lost records without which this store cannot continue (${cause.code})`
+  markDamaged(reason)
+  return new Fault('store/damaged', `${reason}: the next start rebuilds it`)
+}
