@@ -102,10 +102,6 @@ export function createGatewayMetrics(meter: Meter) {
       'drover_gateway_head_rollbacks_total',
       'Head rollbacks: reorgs that moved the served head to a lower block number.',
     ),
-    headStalled: meter.gauge(
-      'drover_gateway_head_stalled',
-      'Served head stalled: 1 while a newer head cannot be served, because replicas disagree or too few have it.',
-    ),
     headSwitchDuration: meter.histogram(
       'drover_gateway_head_switch_duration_seconds',
       'Head switch duration: how long new requests were paused while the gateway group moved to the next head.',

@@ -13,7 +13,7 @@ import {
   servedHead,
 } from '#gateway/head/machine/served-head.ts'
 import { type Entry, holdersOf, partOf } from '#gateway/head/machine/streams.ts'
-import { createFeedView, type FeedInput, type FeedView, reportStall } from '#gateway/head/feed-view.ts'
+import { createFeedView, type FeedInput, type FeedView } from '#gateway/head/feed-view.ts'
 import type { ServableFeed } from './codec.ts'
 import type { HeadDeps } from '#gateway/head/head.ts'
 import { FollowNode, type ReplicasView } from '#gateway/head/machine/follow-node.ts'
@@ -135,7 +135,7 @@ export class Feeds {
   reportStall(served: string | undefined): void {
     const feeds = served === undefined ? [...this.#feeds.keys()] : [served]
     const [held] = feeds.flatMap((feed) => this.#feeds.get(feed)?.view.held() ?? [])
-    reportStall(this.#deps, held)
+    this.#deps.conditions.set('gateway/head-stalled', held !== undefined, held)
   }
 
   hasReachedEnd(feed: string): boolean {

@@ -124,18 +124,6 @@ export function createFeedView(nonce: number, deps: FeedViewDeps, changed: () =>
 }
 
 /**
- * Sets or clears the condition and the metric for a stalled head.
- *
- * @param held the stall of the served feed; a dispute in another feed raises no alert
- */
-export function reportStall({ conditions, metrics }: FeedViewDeps, held: Stall | undefined): void {
-  const isHeld = held !== undefined
-  if (conditions.has('gateway/head-stalled') === isHeld) return
-  conditions.set('gateway/head-stalled', isHeld, held)
-  metrics.headStalled.set(Number(isHeld))
-}
-
-/**
  * Returns the function that executes one effect: it logs the effect, counts it and notifies the affected
  * components.
  */

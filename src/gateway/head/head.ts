@@ -10,7 +10,7 @@ import type { Logger } from '#io/logger.ts'
 import { type DecidedHead, isNodeHead, sameHead } from '#chain/block/decided-head.ts'
 import { hasLostHead, replicasHead } from '#gateway/head/machine/served-head.ts'
 import { type Entry, groupsOf, holdersOf } from '#gateway/head/machine/streams.ts'
-import { createFeedView, reportStall, type FeedInput, type FeedViewDeps } from './feed-view.ts'
+import { createFeedView, type FeedInput, type FeedViewDeps } from './feed-view.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { Outages } from './outages.ts'
 import { createWaitQueue, type WaitQueue } from './waits.ts'
@@ -115,7 +115,8 @@ export function createHead(nonce: number, deps: HeadDeps): Head {
     return head && known && !isNodeHead(head) ? next(known, replicas) : head
   }
   const refresh = (): void => {
-    reportStall(deps, view.held())
+    const held = view.held()
+    deps.conditions.set('gateway/head-stalled', held !== undefined, held)
     const nodes = deps.nodes()
     feed ??= nodes.feed
     follow.observe(nodes, chosen)

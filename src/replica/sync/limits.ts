@@ -24,6 +24,6 @@ export const syncLimits = {
     value: 5_000,
     unit: 'ms',
     what: 'time without a new block: five block times, but at least this',
-    over: 'the chain is logged as stalled, and `drover_replica_chain_stalled` is 1',
+    over: 'the replica reports the condition `chain/stalled`',
   },
 } as const satisfies LimitTable

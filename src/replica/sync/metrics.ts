@@ -82,10 +82,6 @@ export function createApplierMetrics(meter: Meter) {
       'drover_replica_head_lag_blocks',
       'Head lag: blocks between the highest head that a master announced and the head of this replica.',
     ),
-    chainStalled: meter.gauge(
-      'drover_replica_chain_stalled',
-      'Chain stalled: 1 while masters send heartbeats but none has had a new block for five block times.',
-    ),
     condition: conditionGauge(meter),
     feedLag: meter.gauge(
       'drover_replica_feed_lag_records',

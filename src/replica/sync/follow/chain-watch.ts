@@ -67,7 +67,6 @@ export function createChainWatch({ sharedStatus, clock, metrics, conditions, hea
       number: own,
       ageSeconds: Math.floor(ageMs / 1_000),
     })
-    metrics.chainStalled.set(isStalled ? 1 : 0)
     metrics.headLag.set(Math.max(0, number - own))
   }
 }
