@@ -1,5 +1,5 @@
 /**
- * `node tools/docs.ts` generates the reference pages for options, keys, ports, limits, metrics and methods from
+ * `node tools/docs.ts` generates the runbooks, and the reference pages for options, keys, ports, limits, metrics and methods from
  * the tables and declarations in the code. Error codes are documented by hand, but must match exactly the
  * codes that can be thrown.
  */
@@ -13,13 +13,14 @@ import { environmentName, resolveOptions } from '#options/parse.ts'
 import { formatQuantity } from '#options/format.ts'
 import type { OptionSpec } from '#lib/options.ts'
 import { SNAPSHOT_TIMEOUT_MS } from '#telemetry/metrics/thread-collector.ts'
-import { CONDITIONS } from '#telemetry/condition-table.ts'
+import { CONDITIONS, type ConditionCode } from '#telemetry/condition-table.ts'
 import { type Method, METHODS } from '#rpc/method-table.ts'
 import { type Signature, signatureOf, TYPES } from '#rpc/signature.ts'
 import { renderKeys, renderListeners } from './docs-cluster-file.ts'
 import { renderEffects, renderForwardedMethods } from './docs-pass-through.ts'
-import { alerts, runbookOf, SEVERITIES } from './monitoring/alerts.ts'
+import { CONDITION_ALERTS } from './monitoring/causes.ts'
 import { declaredMetrics, type Metric, rolesWith } from './monitoring/metrics.ts'
+import { renderRunbooks, runbookOf, RUNBOOKS } from './monitoring/runbooks.ts'
 import { SOURCES } from '#gateway/forward/origin.ts'
 import { FORWARD_REASONS } from '#rpc/forward-reasons.ts'
 import { RETRY_REASONS } from '#rpc/retry-reasons.ts'
@@ -133,11 +134,11 @@ export function renderMetrics(): string {
   )
   const conditions = Object.entries(CONDITIONS).map(([code, { message, remedy, ready }]) => {
     const roles = rolesWith(code).join(', ') || 'any'
-    return `| \`${code}\` | ${roles} | ${message} | ${ready === 'unready' ? '503' : '200'} | ${remedy} |`
+    return `| \`${code}\` | ${roles} | ${message} | ${ready === 'unready' ? '503' : '200'} | ${remedy} | ${alertLink(code as ConditionCode)} |`
   })
   return `# Metrics
 
-This page lists Drover's metrics, health conditions and alerts. It is generated from their declarations by
+This page lists Drover's metrics and health conditions. It is generated from their declarations by
 \`node tools/docs.ts\`.
 
 Each process serves its metrics at \`/metrics\`, in the Prometheus text format. A counter with one label starts at 0
@@ -178,20 +179,12 @@ A degraded process reports a health condition, which has the same code everywher
   \`drover_gossip_condition\` is 1 for that code;
 * the process logs one line when the condition starts and another when it clears;
 * \`/ready\` returns 503 with the reason, if traffic should go to other processes;
-* \`drover status\` shows it.
+* \`drover status\` shows it;
+* if it lasts, its [alert](../operations/monitoring.md#alerts) fires with that code.
 
-| code | role | meaning | \`/ready\` | remedy |
-|---|---|---|---|---|
+| code | role | meaning | \`/ready\` | remedy | alert |
+|---|---|---|---|---|---|
 ${conditions.join('\n')}
-
-## Alerts
-
-\`deploy/prometheus/drover.rules.yml\` defines these Prometheus alerts, each linked to its runbook. In the table, r1 stands for the instance
-and N for the current value.
-
-| alert | severity | summary | description |
-|---|---|---|---|
-${alertRows().join('\n')}
 `
 }
 
@@ -280,12 +273,9 @@ function servedBy({ where, forwarded }: Method): string {
   return forwarded ? 'replica, node' : 'replica'
 }
 
-function alertRows(): readonly string[] {
-  const example = { who: 'r1', head: 'block N', ahead: 'N blocks', serving: 'Routable replicas: N.' }
-  return alerts(example).map(
-    ({ name, level, title, text }) =>
-      `| [\`${name}\`](${runbookOf(name).replace('docs', '..')}) | ${SEVERITIES[level]} | ${title} | ${text} |`,
-  )
+function alertLink(code: ConditionCode): string {
+  const entry = CONDITION_ALERTS[code]
+  return entry === 'none' ? entry : `[${entry.alert}](${runbookOf(entry.alert).replace('docs', '..')})`
 }
 
 /** Formats a metric's labels and their values. Values that come from a table in the code are not listed. */
@@ -332,6 +322,7 @@ const GENERATED: Readonly<Record<string, (file: string) => string>> = {
   'docs/reference/retry-reasons.md': renderRetryReasons,
   'docs/reference/methods.md': renderRpc,
   'docs/reference/forwarded-methods.md': renderForwardedMethods,
+  [RUNBOOKS]: renderRunbooks,
 }
 
 /** Reports stale generated pages and mismatched error codes, for `npm run check`. */

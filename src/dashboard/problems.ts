@@ -1,18 +1,17 @@
 /**
  * The table of cluster problems and their texts, most severe first.
  *
- * The dashboard, `drover status` and the Prometheus alerts all read this table, so an operator sees the same
- * wording everywhere. Values are passed as strings, because an alert passes Prometheus templates in their
- * place. The level is that of the alert: a verdict's level follows from what callers get (verdict.ts).
+ * The dashboard and `drover status` both read this table, so an operator sees the same wording in each. A problem has
+ * no level: that follows from what callers get (verdict.ts).
  */
 import type { Source } from '#chain/block/frame.ts'
 import type { DisputeReport } from '#link/codec/master-status.ts'
 import { CONDITIONS } from '#telemetry/condition-table.ts'
-import type { Level, Verdict } from './contract.ts'
+import type { Verdict } from './contract.ts'
 import type { RulesReport } from './gateway-report.ts'
 import type { DifferenceReport } from '#link/self-check-report.ts'
 
-export interface ProblemValues {
+interface ProblemValues {
   /** The affected members: `r1 and r2`. */
   readonly who: string
   readonly isOne: boolean
@@ -39,21 +38,21 @@ export interface ProblemValues {
   readonly dispute?: DisputeReport | undefined
   readonly difference?: DifferenceReport | undefined
   readonly rules?: RulesReport | undefined
-  /** What callers get at each gateway: `g2 refuses reads. g1 and g3 are serving.` Absent in an alert. */
-  readonly callers?: string
-  /** How callers are affected, or that they are served. Absent in an alert. */
-  readonly outcome?: string
+  /** What callers get at each gateway: `g2 refuses reads. g1 and g3 are serving.` */
+  readonly callers: string
+  /** How callers are affected, or that they are served. */
+  readonly outcome: string
   /** True if a load balancer has a gateway to send callers to. */
-  readonly isAnyReady?: boolean
+  readonly isAnyReady: boolean
   /** True if the head follows the node, and no gateway that is ready fails its callers. */
-  readonly isServedByNode?: boolean
-  /** The first things that are unreachable, or else a gateway's own explanation. Absent in an alert. */
-  readonly cause?: string
+  readonly isServedByNode: boolean
+  /** The first things that are unreachable, or else a gateway's own explanation. */
+  readonly cause: string
   /** The title of a problem that is named after what was found: `g1 cannot reach r2`. */
-  readonly finding?: string
+  readonly finding: string
 }
 
-export type ProblemText = Omit<Verdict, 'since' | 'level'> & { readonly level: Exclude<Level, 'unknown'> }
+type ProblemText = Omit<Verdict, 'since' | 'level'>
 
 const CHECK_NETWORK =
   'Check that both ends are running, the network and firewall between them, and the advertised address.'
@@ -61,24 +60,19 @@ const CHECK_NETWORK =
 const FREE_SPACE =
   'Free disk space or, if no node shares the volume, lower --min-free-disk. Writing resumes automatically.'
 
-const UNLESS_FOLLOWING = 'Unless the gateways follow the node, reads are stale and receipts do not arrive.'
-
 export const PROBLEMS = {
-  isolated: ({ finding = '', callers = '' }) => ({
-    level: 'critical',
+  isolated: ({ finding, callers }) => ({
     title: finding,
     effect: sentences('The rest of the cluster may be serving.', callers),
     advice: 'Check this host’s own network first, and run drover status on another machine.',
   }),
   gatewaysUnheard: () => ({
-    level: 'critical',
     title: 'No gateway has reported',
     effect:
       'What callers get is unknown: a gateway that is busy, or unreachable from here, may be serving them.',
     advice: 'Check this machine’s network first, then request /ready through the load balancer.',
   }),
   gatewayDown: ({ isDev, isOne }) => ({
-    level: 'critical',
     title: isOne ? 'Gateway is down' : 'All gateways are down',
     effect: `Requests to ${isOne ? 'it' : 'them'} fail. The replicas still serve at their own addresses.`,
     advice: isOne
@@ -86,13 +80,11 @@ export const PROBLEMS = {
       : 'Restart them, and check their logs.',
   }),
   noBlockYet: () => ({
-    level: 'warning',
     title: 'Waiting for the first block',
     effect: 'Requests are served as soon as one replica has it.',
     advice: 'If this lasts, check the master’s log: it begins a feed only after its node has synced.',
   }),
-  noReplica: ({ head, callers = 'Reads go to a node if one has the served head, and otherwise fail.' }) => ({
-    level: 'critical',
+  noReplica: ({ head, callers }) => ({
     title: 'No replica is available',
     effect: callers,
     advice:
@@ -100,107 +92,90 @@ export const PROBLEMS = {
         ? 'Check the first replica’s log. In a new cluster, replicas wait until the node has synced.'
         : 'Check the first replica’s log: one cause often stops all replicas.',
   }),
-  gatewayRefuses: ({ isAnyReady, finding = '', cause = '', callers = '' }) => ({
-    level: 'critical',
+  gatewayRefuses: ({ isAnyReady, finding, cause, callers }) => ({
     title: finding,
     effect: sentences(cause, callers),
     advice: `${isAnyReady ? 'Send callers to the gateways that are ready, and' : 'No gateway reports that it is ready:'} restore what is unreachable. Gateways recover automatically.`,
   }),
   mastersDiffer: ({ head, dispute }) => ({
-    level: 'critical',
     title: 'Masters disagree about a block',
     effect: `The head stays at ${head}, whose state may be wrong. ${dispute?.text ?? 'The masters’ logs name both masters and a key'}.`,
     advice: `Check that key on a node that you trust, then fence the wrong master: drover fence MASTER --from ${dispute?.block ?? 'BLOCK'}.`,
   }),
   clientDown: ({ head, rejected }) => ({
-    level: 'critical',
     title: 'Node is down',
     effect: `Reads are served at ${head}. No new blocks arrive. ${rejected}`,
     advice: 'Restart the node. The masters resume automatically.',
   }),
   chainStalled: ({ head }) => ({
-    level: 'critical',
     title: 'Chain stalled',
     effect: `Reads are served at ${head}. Drover is working, but the node has no newer block.`,
     advice: 'Check the node and its consensus client.',
   }),
-  feedStalled: ({ finding, outcome = UNLESS_FOLLOWING }) => ({
-    level: 'critical',
+  feedStalled: ({ finding, outcome }) => ({
     title: finding || 'Feed stalled',
     effect: outcome,
     advice: finding
       ? FREE_SPACE
       : 'Check the feed host or the brokers: they may be down or out of disk space.',
   }),
-  noMaster: ({ finding, isOne, head, rejected, isServedByNode, callers = '' }) => ({
-    level: 'critical',
+  noMaster: ({ finding, isOne, head, rejected, isServedByNode, callers }) => ({
     title: finding || (isOne ? 'Master is down' : 'All masters are down'),
     effect: isServedByNode ? callers : `Reads are served at ${head}, which is falling behind. ${rejected}`,
     advice: finding
       ? 'If this lasts, check the masters’ logs.'
       : 'Start a master. It resumes from the end of the feed.',
   }),
-  allImpaired: ({ who, outcome = '', condition: { message, detail, remedy } }) => ({
-    level: 'critical',
+  allImpaired: ({ who, outcome, condition: { message, detail, remedy } }) => ({
     title: `${who}: ${message}`,
     effect: sentences(sentence(detail), outcome),
     advice: sentence(remedy),
   }),
-  mastersStalled: ({ isOne, outcome = UNLESS_FOLLOWING }) => ({
-    level: 'critical',
+  mastersStalled: ({ isOne, outcome }) => ({
     title: isOne ? 'Master stalled' : 'Masters stalled',
     effect: outcome,
     advice: 'A block may not match its header, or the feed is slow. Check the masters’ logs.',
   }),
-  mastersCatchUp: ({ ahead, left, outcome = UNLESS_FOLLOWING }) => ({
-    level: 'warning',
+  mastersCatchUp: ({ ahead, left, outcome }) => ({
     title: `Masters are catching up${timeLeft(left)}`,
     effect: `The node is ${ahead} ahead of the feed. ${outcome}`,
     advice: 'Wait. If the lag grows, the masters’ machine is too slow.',
   }),
   headBehind: ({ head }) => ({
-    level: 'critical',
     title: 'Served head is behind the node',
     effect: `Reads are served at ${head}, and eth_syncing reports the lag.`,
     advice: 'Check the feed, the masters and the replicas, in this order.',
   }),
-  gatewayLags: ({ finding = '', cause = '', callers = '' }) => ({
-    level: 'critical',
+  gatewayLags: ({ finding, cause, callers }) => ({
     title: finding,
     effect: sentences(cause, callers),
     advice: 'Send callers to the other gateways, and check this one’s connections to the replicas.',
   }),
   headStale: ({ head }) => ({
-    level: 'critical',
     title: 'Served head is old',
     effect: `Reads are served at ${head}, which is older than five block times.`,
     advice: 'Check that the node is synced and has a consensus client, and that the clocks are right.',
   }),
-  noMasterReachable: ({ who, isOne, rejected, cause = '' }) => ({
-    level: 'critical',
+  noMasterReachable: ({ who, isOne, rejected, cause }) => ({
     title: `${isOne ? 'Gateway' : 'Gateways'} ${who} cannot reach a master`,
     effect: sentences(cause, rejected),
     advice: CHECK_NETWORK,
   }),
   replicaDiffers: ({ difference }) => ({
-    level: 'critical',
     title: `${listNames(difference?.replicas ?? [])}: an answer differs from that of the node and the other replicas`,
     ...describeDifference(difference),
   }),
-  hostLost: ({ finding = '', cause = '', callers = '', failures }) => ({
-    level: 'warning',
+  hostLost: ({ finding, cause, callers, failures }) => ({
     title: finding,
     effect: sentences(callers, failures, cause),
     advice: 'Check the machine, its network, and that Drover is running on it.',
   }),
-  hostIdle: ({ finding = '', callers = '', failures }) => ({
-    level: 'warning',
+  hostIdle: ({ finding, callers, failures }) => ({
     title: finding,
     effect: sentences(callers, failures),
     advice: 'The host is up. If this lasts, start Drover there or check its log.',
   }),
-  noQuorum: ({ cause = '', callers = '' }) => ({
-    level: 'warning',
+  noQuorum: ({ cause, callers }) => ({
     title: 'Control store has no quorum',
     effect: sentences(
       callers,
@@ -209,34 +184,29 @@ export const PROBLEMS = {
     ),
     advice: 'Restore a majority of its members, and the network between them.',
   }),
-  oneGatewayDown: ({ finding = '', cause = '', callers = '', isDev }) => ({
-    level: 'warning',
+  oneGatewayDown: ({ finding, cause, callers, isDev }) => ({
     title: finding,
     effect: sentences(callers, cause),
     advice: isDev
       ? null
       : 'Check that it is running, and that the other members can reach its internal port.',
   }),
-  maintenance: ({ who, callers = '', failures }) => ({
-    level: 'warning',
+  maintenance: ({ who, callers, failures }) => ({
     title: `The node of ${who} is under maintenance`,
     effect: sentences(callers, failures),
     advice: 'Wait until it has ended. drover maintain --status shows the lease and its reason.',
   }),
-  oneClientDown: ({ finding = '', callers = '', failures }) => ({
-    level: 'warning',
+  oneClientDown: ({ finding, callers, failures }) => ({
     title: finding,
     effect: sentences(callers, failures),
     advice: 'Start the node, or run drover doctor on that machine. The master resumes automatically.',
   }),
-  unreachable: ({ who, finding = `${who} cannot reach another member`, callers = '', failures }) => ({
-    level: 'warning',
+  unreachable: ({ finding, callers, failures }) => ({
     title: finding,
-    effect: sentences(callers, failures) || 'Run drover status to see what is unreachable from where.',
+    effect: sentences(callers, failures),
     advice: CHECK_NETWORK,
   }),
   impaired: ({ who, failures, condition: { message, detail, remedy } }) => ({
-    level: 'warning',
     title: `${who}: ${message}`,
     effect: sentences(sentence(detail), failures),
     advice: sentence(remedy),
@@ -244,7 +214,6 @@ export const PROBLEMS = {
   replicaDown: ({ who, isOne, failures, serving, isDev }) => {
     const restart = isOne ? 'Restart it: it' : 'Restart them: each'
     return {
-      level: 'warning',
       title: isOne ? `Replica ${who} is down` : `Replicas ${who} are down`,
       effect: sentences(failures, serving),
       advice: isDev
@@ -253,31 +222,26 @@ export const PROBLEMS = {
     }
   },
   replicaCatchesUp: ({ who, isOne, failures, serving, left }) => ({
-    level: 'warning',
     title: `${isOne ? `Replica ${who} is` : `Replicas ${who} are`} catching up${timeLeft(left)}`,
     effect: sentences(failures, serving),
     advice: left === null ? 'Wait. If the lag grows, the disk or the CPU is too slow.' : null,
   }),
   oneMasterDown: ({ who, isOne, failures, isDev }) => ({
-    level: 'warning',
     title: isOne ? `Master ${who} is down` : `Masters ${who} are down`,
     effect: sentences(failures, 'Another master is publishing new blocks.'),
     advice: isDev ? 'No action needed: it restarts automatically.' : 'Restart it before the other one fails.',
   }),
   masterFenced: ({ who, isOne, failures }) => ({
-    level: 'warning',
     title: isOne ? `Master ${who} is fenced` : `Masters ${who} are fenced`,
     effect: sentences(failures, 'A fenced master exits at every start.'),
     advice: 'Repair the cause, then start the master with a new id and an empty data directory.',
   }),
   masterStarts: ({ who, isOne, failures }) => ({
-    level: 'warning',
     title: isOne ? `Master ${who} is starting` : `Masters ${who} are starting`,
     effect: sentences(failures, 'A master publishes blocks once it has read the feed.'),
     advice: 'If this lasts, check its log.',
   }),
   missing: ({ who, isOne, failures, serving }) => ({
-    level: 'warning',
     title: `${who} ${isOne ? 'is' : 'are'} missing`,
     effect: sentences(
       `The cluster file lists ${isOne ? 'it' : 'them'}, but no member has seen ${isOne ? 'it' : 'them'}.`,
@@ -286,43 +250,36 @@ export const PROBLEMS = {
     ),
     advice: 'Run drover doctor on that machine, and then drover run.',
   }),
-  gatewayDegraded: ({ finding = '', callers = '', cause = '', failures }) => ({
-    level: 'warning',
+  gatewayDegraded: ({ finding, callers, cause, failures }) => ({
     title: finding,
     effect: sentences(cause, callers, failures),
     advice: 'Check that gateway’s log, and the reasons in drover_rpc_retryable_errors_total.',
   }),
-  notReady: ({ who, isOne, cause = '', failures }) => ({
-    level: 'warning',
+  notReady: ({ who, isOne, cause, failures }) => ({
     title: `${who} ${isOne ? 'has' : 'have'} not reported ready`,
     effect: sentences(cause, failures),
     advice: 'If this lasts, check /ready and the log there.',
   }),
   damagedFiles: () => ({
-    level: 'warning',
     title: 'Files are damaged',
     effect: 'A process that needs them cannot start or catch up.',
     advice: 'Check the disk, and see the log of that process.',
   }),
   diskLow: () => ({
-    level: 'warning',
     title: 'Disk space is low',
     effect: 'Copies, caches and backfill are paused. Block writes stop at half of --min-free-disk.',
     advice: FREE_SPACE,
   }),
   jobFailing: () => ({
-    level: 'warning',
     title: 'A job keeps failing',
     effect: 'It runs in the background, so requests are still served.',
     advice: 'Read the warnings and errors in that machine’s log, and run drover doctor there.',
   }),
   differsFromNode: ({ difference }) => ({
-    level: 'warning',
     title: `${difference?.name} differs from the node`,
     ...describeDifference(difference),
   }),
   noRules: ({ rules }) => ({
-    level: 'warning',
     title: 'Following without rules',
     effect: sentences(
       'The node serves estimates, traces, fees, and the calls that it has not confirmed for replicas.',
@@ -331,7 +288,6 @@ export const PROBLEMS = {
     advice: sentence(rules?.remedy ?? CONDITIONS['fork/no-rules'].remedy),
   }),
   noStateSource: ({ who }) => ({
-    level: 'warning',
     title: `${who}: state sync has no source`,
     effect: 'Requests are served, but state that is read for the first time comes from the node.',
     advice: sentence(CONDITIONS['state-sync/no-source'].remedy),

@@ -67,6 +67,8 @@ export interface NetworkFacts extends Pick<Network, 'lostHosts' | 'feed' | 'cont
   })[]
 }
 
+const ORDER = Object.keys(PROBLEMS) as readonly Problem[]
+
 /** Detects one problem. Returns the affected members, or undefined if the problem is absent. */
 type Rule = (facts: Facts) => readonly (MemberSummary | undefined)[] | undefined
 
@@ -97,7 +99,7 @@ export function computeVerdict(
     replicas,
     serving: replicas.filter(({ active }) => active),
   }
-  const order = Object.keys(PROBLEMS) as Problem[]
+  const order = [...ORDER]
   if (preferred !== undefined) order.splice(order.indexOf('gatewayRefuses') + 1, 0, preferred)
   for (const problem of order) {
     const found = RULES[problem](facts)
@@ -337,7 +339,7 @@ function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Fac
     isServedByNode: harm.length === 0 && facts.gatewayMembers.some(followsNode),
     finding,
     cause,
-    ...(callers !== '' && { callers }),
+    callers,
     who: names(about),
     isOne: about.length === 1,
     isDev: dev !== null && !about.some(({ id }) => dev.stopped.includes(id)),
@@ -358,7 +360,7 @@ function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Fac
   )
   const more = [
     ...(isUneven ? [callers] : []),
-    ...(text.level === 'critical' && problem !== 'clientDown' ? [cause] : []),
+    ...(NAMES_CAUSE.includes(problem) ? [cause] : []),
     ...(DESCRIBES_HARM.includes(problem) ? [] : harm),
     ...facts.network.damage.slice(0, CAUSES_MAX),
     ...describeLowDisks(facts.network),
@@ -380,6 +382,10 @@ const UNSEEN_BY_GATEWAYS: readonly Problem[] = [
   'headStale',
 ]
 const DESCRIBES_HARM: readonly Problem[] = ['clientDown', 'noMaster', 'noMasterReachable']
+/** The problems that can stop reads or the head, apart from those whose cause is known. */
+const NAMES_CAUSE = ORDER.slice(0, ORDER.indexOf('hostLost')).filter(
+  (problem) => !['noBlockYet', 'clientDown', 'mastersCatchUp'].includes(problem),
+)
 
 /** Judges what callers get behind a load balancer, which uses the gateways that are ready. */
 function levelOf(problem: Problem, facts: Facts): Level {

@@ -2,7 +2,7 @@
  * The table of health conditions: named states in which a member of the cluster is degraded.
  *
  * This table is the only source of their texts. `/ready`, the gauge `drover_<role>_condition`, the log and
- * `drover status` all read it, so an operator sees the same name everywhere.
+ * `drover status` all read it, so an operator sees the same name everywhere. tools/monitoring/causes.ts assigns each to an alert.
  */
 import { assert } from '#lib/assert.ts'
 
@@ -14,7 +14,7 @@ export interface Condition {
   readonly remedy: string
   /** `unready` makes `/ready` return 503, so that load balancers route to other members. */
   readonly ready: 'ready' | 'unready'
-  /** The log level of `message`. An `info` condition may last for ever, and raises no alert. */
+  /** The log level of `message`. An `error` pages, and an `info` condition may last for ever. */
   readonly level: 'error' | 'warn' | 'info'
 }
 

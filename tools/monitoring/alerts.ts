@@ -1,319 +1,264 @@
 /**
- * Prometheus alert rules. Each problem that the dashboard reports (dashboard/problems.ts) and each health condition
- * (telemetry/condition-table.ts) that is a warning or an error has an alert with the same wording. A few more alerts cover
- * what neither shows.
+ * The Prometheus alerts: one for each action that an operator can take.
+ *
+ * An alert fires for any of its causes (causes.ts), and names the cause in the label `code` and the member in `instance`. The
+ * rules in deploy/ and the runbooks are generated from both tables. Add a cause to an existing alert unless it needs
+ * another action: a test allows at most 30 alerts.
  */
-import { CONDITIONS, type ConditionCode } from '#telemetry/condition-table.ts'
-import {
-  type ProblemValues,
-  describeRejectedRequests,
-  sentence,
-  type Problem,
-  PROBLEMS,
-  type ProblemText,
-} from '#dashboard/problems.ts'
-import { type Role, rolesWith } from './metrics.ts'
-
-/** Names of the scrape jobs (deploy/prometheus/prometheus.yml). */
-export const JOBS = {
-  gateway: 'drover-gateway',
-  master: 'drover-master',
-  replica: 'drover-replica',
-  snapshot: 'drover-snapshot',
-  feedHost: 'drover-feed-host',
-} as const
-
-export const SEVERITIES = { critical: 'critical', warning: 'warning', ok: 'info' } as const
-
-export const RUNBOOKS = 'docs/operations/runbooks.md'
-
-/** Returns the path of an alert's section in the runbooks, from the root of the package. */
-export function runbookOf(name: string): string {
-  return `${RUNBOOKS}#${name.toLowerCase()}`
-}
 
 export interface Alert {
-  readonly name: string
-  readonly expression: string
-  /** How long the expression must hold before the alert fires. */
-  readonly for: string
-  readonly level: ProblemText['level']
+  /** A critical alert pages. */
+  readonly severity: 'critical' | 'warning'
+  /** How long a cause must last before the alert fires. */
+  readonly forSeconds: number
   readonly title: string
-  readonly text: string
+  /** The effect on callers, in Markdown. It continues a sentence that begins with "Callers". */
+  readonly callers: string
+  /** What to do whatever the cause, in Markdown. Links are relative to the runbooks. */
+  readonly action: string
 }
 
-type Rule = Pick<Alert, 'name' | 'expression' | 'for'>
+const FOLLOWS = '[follows the node](../concepts/following-the-node.md)'
+const OLD_UNLESS_FOLLOWING = `get old data and no new receipts, unless the head ${FOLLOWS}. They can still send transactions.`
+const RESTART =
+  'Find the last error in its log, or an out-of-memory kill in `dmesg`. Follow [the error](../reference/errors.md), or [replace the machine](recovery.md#replace-a-machine). If `drover status` shows the process as up, only [its metrics port](monitoring.md#alerts) is closed.'
 
-const up = (job: keyof typeof JOBS): string => `up{job="${JOBS[job]}"}`
-const byCluster = (what: string, metric: string): string => `${what} by (cluster) (${metric})`
-const byTask = (metric: string): string => `max by (cluster, task) (${metric})`
-const condition = (role: Role, ...codes: readonly ConditionCode[]): string =>
-  `drover_${role}_condition{code${codes.length > 1 ? '=~' : '='}"${codes.join('|')}"}`
-const clientHead = byCluster('max', 'drover_master_client_head_block')
-const mastersHead = byCluster('max', 'drover_master_head_block')
-const published = byCluster('sum', 'increase(drover_master_frames_published_total[1m])')
-const noClient = `${byCluster('min', condition('master', 'master/client-unreachable'))} == 1`
-
-const RULES = {
-  gatewayDown: {
-    name: 'DroverGatewayDown',
-    expression: `${up('gateway')} == 0`,
-    for: '30s',
+export const ALERTS = {
+  DroverServiceDown: {
+    severity: 'critical',
+    forSeconds: 30,
+    title: 'A gateway or every master is down',
+    callers:
+      'lose their connections to a gateway that is down. Without a master they get reads at the last head, and cannot send transactions.',
+    action: `Start the process. ${RESTART}`,
   },
-  noBlockYet: {
-    name: 'DroverGatewayHasNoHead',
-    expression: `${up('gateway')} == 1 unless on (instance) drover_gateway_head_block`,
-    for: '1m',
+  DroverNoRoutableReplicas: {
+    severity: 'critical',
+    forSeconds: 15,
+    title: 'A gateway has no replica',
+    callers: 'are [served by the node](../concepts/life-of-a-request.md#without-replicas), more slowly.',
+    action:
+      "Bring back any one replica, and watch the node's load meanwhile. `drover status` shows whether the replicas are down, catching up or unreachable from that gateway.",
   },
-  noReplica: {
-    name: 'DroverNoRoutableReplicas',
-    expression: 'drover_gateway_routable_replicas == 0',
-    for: '15s',
+  DroverAllNodesDown: {
+    severity: 'critical',
+    forSeconds: 30,
+    title: 'No master reaches its node',
+    callers:
+      'get reads at the last head. Transactions are rejected, and so are reads that only a node can serve.',
+    action: 'Start a node. `drover doctor` on its machine says why the connection fails.',
   },
-  mastersDiffer: {
-    name: 'DroverMastersDisagree',
-    expression: `${byCluster('max', condition('replica', 'feed/disputed'))} == 1`,
-    for: '0s',
+  DroverChainStalled: {
+    severity: 'critical',
+    forSeconds: 15,
+    title: 'No node has a new block',
+    callers: 'get reads at the last head.',
+    action:
+      'Compare the head in `drover status` with a block explorer. If the chain has moved on, restart the consensus clients, or restore their peers. If the chain itself has halted, wait.',
   },
-  clientDown: {
-    name: 'DroverClientDown',
-    expression: noClient,
-    for: '30s',
+  DroverFeedStalled: {
+    severity: 'critical',
+    forSeconds: 30,
+    title: 'The feed delivers no blocks',
+    callers: `notice nothing if only one replica is affected. Otherwise they ${OLD_UNLESS_FOLLOWING}`,
+    action:
+      'Restore the feed host, or two of the three brokers. `drover doctor` checks each of them; also check their disks. If the data is lost, start [a new generation](standby.md#a-new-generation).',
   },
-  chainStalled: {
-    name: 'DroverChainStalled',
-    expression: `${byCluster('max', condition('replica', 'chain/stalled'))} == 1 unless on (cluster) ${noClient}`,
-    for: '15s',
+  DroverFeedCorrupt: {
+    severity: 'critical',
+    forSeconds: 15,
+    title: 'A record on the feed is damaged or wrong',
+    callers:
+      'notice a damaged record only once every replica is stuck at it. After a wrong record, the state on the replicas may be wrong.',
+    action:
+      'Replace the feed with [a new generation](standby.md#a-new-generation), by raising `feed.generation` in the cluster file, unless the table names a repair.',
   },
-  feedStalled: {
-    name: 'DroverFeedStalled',
-    expression: `${up('feedHost')} == 0 or ${byCluster('min', condition('master', 'feed/unreachable'))} == 1`,
-    for: '30s',
+  DroverMasterStopped: {
+    severity: 'critical',
+    forSeconds: 15,
+    title: 'A master runs, but publishes no blocks',
+    callers: `notice nothing while another master publishes. If all are affected, the head stops or ${FOLLOWS}.`,
+    action: "Remove the obstacle that the master's log and `drover status` name.",
   },
-  damagedFiles: { name: 'DroverFilesDamaged', expression: 'drover_datadir_damaged == 1', for: '1m' },
-  diskLow: {
-    name: 'DroverDiskLow',
-    expression: 'drover_datadir_spare_bytes < 0',
-    for: '1m',
+  DroverHeadStalled: {
+    severity: 'critical',
+    forSeconds: 60,
+    title: 'New blocks do not reach callers',
+    callers: OLD_UNLESS_FOLLOWING,
+    action:
+      'If another critical alert fires, follow that one. Otherwise follow [the path of a block](troubleshooting.md#the-head-has-stopped), and repair the first step that fails.',
   },
-  noMaster: {
-    name: 'DroverAllMastersDown',
-    expression: `${byCluster('max', up('master'))} == 0`,
-    for: '30s',
+  DroverReplicaFaulty: {
+    severity: 'critical',
+    forSeconds: 15,
+    title: 'A replica has wrong data',
+    callers:
+      'may get wrong values from a replica that has not detected the fault. The head stops if too few replicas agree on it.',
+    action:
+      "Compare the replicas' releases and options with `drover doctor`. If they are right, [rebuild the store](recovery.md#rebuild-a-store) of the faulty replica. If all replicas report the same fault, suspect the feed.",
   },
-  mastersStalled: {
-    name: 'DroverMastersStalled',
-    expression: `${clientHead} > ${mastersHead} and on (cluster) ${published} == 0 and on (cluster) ${byCluster('max', condition('master', 'feed/unreachable'))} == 0`,
-    for: '1m',
+  DroverGatewayGroupDown: {
+    severity: 'critical',
+    forSeconds: 15,
+    title: "A gateway cannot serve its group's head",
+    callers:
+      'get [only finalized blocks](../concepts/one-head.md#without-a-lease) from that gateway, or are served by the node.',
+    action:
+      'Bring back what the gateway has lost. Run `drover status` on its machine and on another, to see what is unreachable from each side.',
   },
-  mastersCatchUp: {
-    name: 'DroverMastersBehind',
-    expression: `${clientHead} - ${mastersHead} > 3 and on (cluster) ${published} > 0`,
-    for: '1m',
+  DroverDiskFull: {
+    severity: 'critical',
+    forSeconds: 15,
+    title: 'A full disk has paused block writes',
+    callers: `notice nothing while another replica serves. If all are affected, the head stops or ${FOLLOWS}.`,
+    action:
+      'Enlarge the disk, or see [what grows](troubleshooting.md#the-disk-keeps-filling) and free space. Never delete files inside a store.',
   },
-  headBehind: {
-    name: 'DroverServedHeadBehind',
-    // The second part also covers a gateway that has no link to a master. It uses an older head of the node, because a
-    // fast chain adds more than ten blocks between the scrapes of two targets.
-    expression: `${condition('gateway', 'gateway/head-behind')} == 1 or on (cluster) ${byCluster('max', 'drover_master_client_head_block offset 30s')} - on (cluster) ${byCluster('max', 'drover_gateway_head_block')} > 10`,
-    for: '1m',
+  DroverMemoryLow: {
+    severity: 'critical',
+    forSeconds: 15,
+    title: 'A process is short of memory',
+    callers: 'get slower responses, and eventually timeouts.',
+    action:
+      'Raise the memory limit, which the label `source` of `drover_memory_limit_bytes` names, or reduce the load.',
   },
-  headStale: {
-    name: 'DroverServedHeadOld',
-    expression: `${byCluster('min', condition('replica', 'head/stale'))} == 1 unless on (cluster) ${byCluster('max', condition('gateway', 'gateway/following-node'))} == 1 unless on (cluster) ${byCluster('max', condition('replica', 'chain/stalled'))} == 1`,
-    for: '1m',
+  DroverUpgradeOverdue: {
+    severity: 'critical',
+    forSeconds: 15,
+    title: "A replica's release is too old for the chain",
+    callers: 'are served by a node when this replica gets a call, or a read of transactions or receipts.',
+    action: "[Upgrade its machine](upgrade.md). `drover doctor` shows each process's release.",
   },
-  unreachable: {
-    name: 'DroverPeerUnreachable',
-    expression: 'sum by (cluster, job, instance) (drover_peers_unreachable) > 0',
-    for: '1m',
+  DroverMemberDown: {
+    severity: 'warning',
+    forSeconds: 30,
+    title: 'A replica or master is down',
+    callers: 'notice nothing while others take its load.',
+    action: `Start the process. ${RESTART}`,
   },
-  replicaDown: {
-    name: 'DroverReplicaDown',
-    expression: `${up('replica')} == 0`,
-    for: '30s',
+  DroverRedundancyLow: {
+    severity: 'warning',
+    forSeconds: 60,
+    title: 'Too few replicas or nodes are serving',
+    callers: 'may get slower responses, and errors from a gateway that has no head.',
+    action: 'Bring back another replica or node, and restart nothing else until then.',
   },
-  replicaCatchesUp: {
-    name: 'DroverReplicaBehind',
-    expression: `max by (cluster, instance) (${condition('replica', 'replica/catching-up', 'replica/behind')}) == 1`,
-    for: '2m',
+  DroverMemberBehind: {
+    severity: 'warning',
+    forSeconds: 120,
+    title: 'A replica or master is catching up',
+    callers: `notice nothing of one replica. While the masters lag, they get old data unless the head ${FOLLOWS}.`,
+    action:
+      'Wait if the `lag` in `drover status` shrinks, as it does after an outage or a restore. If it grows, give the machine more CPU, more memory or a local SSD.',
   },
-  oneMasterDown: {
-    name: 'DroverMasterDown',
-    expression: `${up('master')} == 0 and on (cluster) ${byCluster('max', up('master'))} == 1`,
-    for: '30s',
+  DroverNodeUnhealthy: {
+    severity: 'warning',
+    forSeconds: 300,
+    title: 'A node is out of service',
+    callers: 'notice nothing while another node serves.',
+    action:
+      'Repair the node or its consensus client before another one fails. `drover maintain --status` shows whether the outage is planned.',
   },
-  jobFailing: {
-    name: 'DroverJobFailing',
-    expression: 'drover_job_failing == 1',
+  DroverPeerUnreachable: {
+    severity: 'warning',
+    forSeconds: 60,
+    title: 'A network path is cut',
+    callers: 'notice nothing. Other alerts fire if too many paths are cut.',
+    action:
+      'Repair the network or [the firewall](../reference/ports.md). `drover status` lists what is unreachable from where, and `drover doctor` on that machine gives each error.',
+  },
+  DroverFeedDegraded: {
+    severity: 'warning',
+    forSeconds: 300,
+    title: 'Blocks do not reach a member through the feed',
+    callers: `notice nothing while other replicas keep up. Otherwise they ${OLD_UNLESS_FOLLOWING}`,
+    action:
+      'Compare the heads of the masters and the replicas in `drover status`, and restore the feed for the first that lags.',
+  },
+  DroverGatewayGroupDegraded: {
+    severity: 'warning',
+    forSeconds: 300,
+    title: 'A gateway is poorly connected to its group',
+    callers: 'are served, at worst with an extra round trip for each read.',
+    action:
+      "Repair the gateway's connection to the control store or the coordinator. `drover status` shows the reachable members and the round trips.",
+  },
+  DroverRequestsFailing: {
+    severity: 'warning',
+    forSeconds: 0,
+    title: 'Requests are failing',
+    callers: 'got `-32005` or a timeout, and can retry.',
+    action:
+      'Find the reason, and look up its remedy in [Retryable errors](../reference/retry-reasons.md). A few failures during the loss of a machine need nothing.',
+  },
+  DroverResultsDiffer: {
+    severity: 'warning',
+    forSeconds: 300,
+    title: 'Members or nodes give different results',
+    callers: "may get a result that is not the node's.",
+    action:
+      'Compare the releases of Drover and of the nodes, and upgrade the older. If the difference remains, [report it](troubleshooting.md#report-a-bug).',
+  },
+  DroverDiskLow: {
+    severity: 'warning',
+    forSeconds: 60,
+    title: 'Disk space is low',
+    callers: 'get `-32005` for large responses, and more of their reads may reach the node.',
+    action:
+      'Enlarge the disk, or see [what grows](troubleshooting.md#the-disk-keeps-filling) and free space, before block writes stop at half of [`minFreeDisk`](disk-space.md).',
+  },
+  DroverFilesDamaged: {
+    severity: 'warning',
+    forSeconds: 300,
+    title: 'Files are damaged',
+    callers: 'notice nothing while another copy of the data is intact.',
+    action:
+      'Look for disk and memory errors with `dmesg` and `smartctl -a`, and replace the hardware if it happens again. The log names the file.',
+  },
+  DroverSyncStalled: {
+    severity: 'warning',
+    forSeconds: 300,
+    title: 'A copy of the state or of old blocks is stalled',
+    callers: 'are served, but the node does more of the work.',
+    action:
+      'Restore the source or free disk space, as [the code in the log](../reference/errors.md#state-sync) says. The copy resumes where it stopped.',
+  },
+  DroverJobFailing: {
+    severity: 'warning',
     // A scheduled job is retried after ten minutes.
-    for: '15m',
+    forSeconds: 900,
+    title: 'A background job keeps failing',
+    callers: 'are served. [Background jobs](troubleshooting.md#a-job-keeps-failing) lists what is at risk.',
+    action:
+      "Read `journalctl -u 'drover*' -p warning` on that machine, and do what the error says. The label `task` names the job.",
   },
-  noRules: {
-    name: 'DroverFollowingWithoutRules',
-    // One alert for the cluster. A single block may lack rules because its witness was incomplete.
-    expression: `${byCluster('max', `${condition('master', 'fork/no-rules')} or ${condition('replica', 'fork/no-rules')}`)} == 1`,
-    for: '1m',
+  DroverMisconfigured: {
+    severity: 'warning',
+    forSeconds: 300,
+    title: 'An option does not fit the cluster',
+    callers: 'are served by the node where it can stand in, and otherwise get errors.',
+    action:
+      'Correct the option that the table names, and [apply the change](upgrade.md#change-the-cluster-file).',
   },
-  noStateSource: {
-    name: 'DroverStateSyncNoSource',
-    expression: `${condition('replica', 'state-sync/no-source')} == 1`,
-    for: '5m',
+  DroverUpgradeNeeded: {
+    severity: 'warning',
+    forSeconds: 300,
+    title: 'Drover or a node is not ready for a fork',
+    callers: 'notice nothing until the fork.',
+    action:
+      '[Upgrade Drover](upgrade.md) or [the node](restart-node.md) before the fork. `drover status` shows its name and date.',
   },
-} as const satisfies Readonly<Record<Exclude<Problem, CoveredProblem>, Rule>>
+  DroverFollowingWithoutRules: {
+    severity: 'warning',
+    forSeconds: 60,
+    title: 'The head has no trusted rules',
+    callers:
+      'get [portable calls](../concepts/verification.md#portable-calls) from replicas. The nodes serve the other calls, and all estimates, traces and fees.',
+    action:
+      "[Trust the nearest rules](hard-fork.md#trust-the-nearest-rules), or [upgrade Drover](upgrade.md). Watch the nodes' load meanwhile.",
+  },
+} as const satisfies Readonly<Record<string, Alert>>
 
-/** The alerts for conditions, for one gateway and for unreachable peers already fire with these problems. */
-type CoveredProblem =
-  | 'impaired'
-  | 'replicaDiffers'
-  | 'differsFromNode'
-  | 'allImpaired'
-  | 'gatewayRefuses'
-  | 'gatewayDegraded'
-  | 'oneGatewayDown'
-  | 'oneClientDown'
-  | 'maintenance'
-  | 'noMasterReachable'
-  | 'isolated'
-  | 'gatewaysUnheard'
-  | 'hostIdle'
-  | 'notReady'
-  | 'hostLost'
-  | 'noQuorum'
-  | 'gatewayLags'
-  | 'masterFenced'
-  | 'masterStarts'
-  | 'missing'
+export type AlertName = keyof typeof ALERTS
 
-/** Other alerts already cover these conditions. */
-const COVERED: readonly ConditionCode[] = [
-  'replica/catching-up',
-  'replica/behind',
-  'chain/stalled',
-  'head/stale',
-  'gateway/head-behind',
-  'state-sync/no-source',
-  'master/block-rejected',
-  'feed/disputed',
-  'fork/no-rules',
-]
-const CONDITION_FOR = { error: '15s', warn: '5m' } as const
-
-const NUMBER = '{{ . | first | value | printf "%.0f" }}'
-
-/** In an alert, figures are templates that Prometheus fills in. */
-const TEMPLATES: ProblemValues = {
-  who: '{{ $labels.instance }}',
-  isOne: true,
-  isDev: false,
-  left: null,
-  failures: '',
-  // Prometheus does not know whether the cluster is attached to a running node.
-  rejected: `${describeRejectedRequests(false)} If attached to a running node: ${describeRejectedRequests(true)}`,
-
-  condition: { message: '', detail: '', remedy: '' },
-  head: `{{ with ${queryOf('max(drover_gateway_head_block{cluster=%q})')} }}block ${NUMBER}{{ else }}the latest block of the replicas{{ end }}`,
-  ahead: '{{ $value }} blocks',
-  serving: `Routable replicas: {{ with ${queryOf('max(drover_gateway_routable_replicas{cluster=%q})')} }}${NUMBER}{{ else }}none{{ end }}.`,
-}
-
-function queryOf(expression: string): string {
-  return `printf ${JSON.stringify(expression)} $labels.cluster | query`
-}
-
-/** Lists all alerts. @param figures example values that replace Prometheus templates, for documentation */
-export function alerts(figures: Partial<ProblemValues> = {}): readonly Alert[] {
-  const all = { ...TEMPLATES, ...figures }
-  const problemAlerts = Object.entries(RULES).map(([problem, rule]): Alert => {
-    const isOne = problem !== 'noMaster' && problem !== 'mastersStalled'
-    const { level, title, effect, advice } = PROBLEMS[problem as Problem]({ ...all, isOne })
-    return { ...rule, level, title, text: [effect, advice ?? ''].join(' ').trim() }
-  })
-  return [...problemAlerts, ...conditionAlerts(all.who), ...otherAlerts(all)]
-}
-
-function conditionAlerts(who: string): readonly Alert[] {
-  const codes = (Object.keys(CONDITIONS) as ConditionCode[]).filter((code) => !COVERED.includes(code))
-  return codes.flatMap((code): Alert | [] => {
-    const { message, remedy, level } = CONDITIONS[code]
-    if (level === 'info') return []
-    const expressions = rolesWith(code).map((role) => `${condition(role, code)} == 1`)
-    return {
-      name: alertName(code),
-      // Every process reports memory shortage in a separate gauge, not in its role's condition gauge.
-      expression: code === 'memory/low' ? 'drover_memory_pressure == 1' : expressions.join(' or '),
-      for: CONDITION_FOR[level],
-      level: level === 'error' ? 'critical' : 'warning',
-      title: `${who}: ${message}`,
-      text: sentence(remedy),
-    }
-  })
-}
-
-function otherAlerts({ who }: ProblemValues): readonly Alert[] {
-  return [
-    {
-      name: 'DroverSingleReplicaLeft',
-      expression: `drover_gateway_routable_replicas == 1 and on (cluster) ${byCluster('count', up('replica'))} > 1`,
-      for: '1m',
-      level: 'warning',
-      title: 'Only one replica is routable',
-      text: 'Requests will fail if it goes down. Run drover status to see the state of the other replicas.',
-    },
-    {
-      name: 'DroverRequestsFailing',
-      expression: `${byCluster('sum', 'increase(drover_gateway_requests_total{outcome!="served"}[5m])')} > 0`,
-      for: '0s',
-      level: 'warning',
-      title: 'Requests are failing',
-      text: 'A gateway was overloaded, or could not reach the member that a request needed. The metric drover_rpc_retryable_errors_total shows the reason.',
-    },
-    {
-      name: 'DroverHeadMismatch',
-      expression: 'increase(drover_gateway_head_mismatches_total[10m]) > 0',
-      for: '0s',
-      level: 'warning',
-      title: 'A replica or master reported a different head than the majority',
-      text: 'The gateway has stopped routing requests to it, and has logged its address.',
-    },
-    {
-      name: 'DroverBlockRejected',
-      expression: 'increase(drover_master_blocks_rejected_total[10m]) > 0',
-      for: '0s',
-      level: 'critical',
-      title: `${who} rejected a block`,
-      text: 'The block failed verification against its header. The master has logged the block and the mismatching field.',
-    },
-    {
-      name: 'DroverSnapshotJobOverdue',
-      // By its last success, so that a job which hangs counts too. A snapshot is dated at its start, and
-      // the time allows for two runs on mainnet.
-      expression: `time() - ${byTask('drover_snapshot_task_last_success_timestamp_seconds')} > 2 * ${byTask('drover_snapshot_task_interval_seconds')} + 36 * 3600`,
-      for: '5m',
-      level: 'warning',
-      title: 'drover snapshot {{ $labels.task }} has not succeeded recently on any machine',
-      text: 'New replicas take longer to start, and the feed keeps growing. Search the log for "scheduled run".',
-    },
-    {
-      name: 'DroverSnapshotJobDown',
-      expression: `${up('snapshot')} == 0`,
-      for: '5m',
-      level: 'warning',
-      title: `${who}: a snapshot job is down`,
-      text: 'Other machines take over its runs if they can. Its log says why it exits.',
-    },
-    {
-      name: 'DroverMaintenanceTooFewClients',
-      expression: 'increase(drover_master_maintenance_alarms_total{reason="too_few_clients"}[1h]) > 0',
-      for: '0s',
-      level: 'warning',
-      title: 'Too few nodes are serving during maintenance',
-      text: 'Start the other nodes or end the maintenance. Run drover maintain --status to see who holds the lease.',
-    },
-  ]
-}
-
-/** Converts a condition code to an alert name: `store/disk-low` becomes `DroverStoreDiskLow`. */
-function alertName(code: ConditionCode): string {
-  return `Drover${code.replaceAll(/(?:^|[/-])([a-z])/g, (_, initial: string) => initial.toUpperCase())}`
-}
+export const ALERT_NAMES = Object.keys(ALERTS) as readonly AlertName[]

@@ -1,8 +1,10 @@
 /** Generates the Prometheus and Grafana files in deploy/, and checks their queries against the declared metrics. */
 import { renderYaml } from '#tools/yaml.ts'
-import { alerts, JOBS, runbookOf, SEVERITIES } from './alerts.ts'
+import { ALERT_NAMES, ALERTS } from './alerts.ts'
+import { type Cause, causesOf, JOBS } from './causes.ts'
 import { expressionsOf, grafanaDashboard } from './grafana.ts'
 import { declaredMetrics, type Metric, unknownNames } from './metrics.ts'
+import { remedyText, renderRunbooks, runbookOf } from './runbooks.ts'
 
 const RULES_FILE = 'drover.rules.yml'
 const DASHBOARD_FILE = 'drover.json'
@@ -21,10 +23,10 @@ export function monitoringFiles(
   const metrics = declaredMetrics()
   const dashboard = grafanaDashboard(metrics)
   check(`grafana/${DASHBOARD_FILE}`, expressionsOf(dashboard.panels), metrics)
-  const texts = alerts().flatMap(({ expression, title, text }) => [expression, title, text])
-  check(`prometheus/${RULES_FILE}`, texts, metrics)
+  const expressions = ALERT_NAMES.flatMap(causesOf).map(({ expression }) => expression)
+  check(`prometheus/${RULES_FILE}`, [...expressions, renderRunbooks()], metrics)
   return {
-    [`prometheus/${RULES_FILE}`]: `${HEADER} The alerts use the same wording as drover dashboard.\n${yaml(rules())}`,
+    [`prometheus/${RULES_FILE}`]: `${HEADER} In an alert, the label code names the cause, and instance the member.\n${yaml(rules())}`,
     'prometheus/prometheus.yml': `${HEADER} Adapt the targets, but keep the job names: the rules refer to them. Scrape a feed host as ${JOBS.feedHost}.\n${yaml(scrapes(cluster, targets))}`,
     [`grafana/${DASHBOARD_FILE}`]: `${JSON.stringify(dashboard, null, 1)}\n`,
   }
@@ -40,14 +42,28 @@ function yaml(value: unknown): string {
 }
 
 function rules(): unknown {
-  const all = alerts().map(({ name, expression, for: held, level, title, text }) => ({
-    alert: name,
-    expr: expression,
-    for: held,
-    labels: { severity: SEVERITIES[level] },
-    annotations: { summary: title, description: text, runbook: runbookOf(name) },
-  }))
+  const all = ALERT_NAMES.map((name) => {
+    const causes = causesOf(name)
+    return {
+      alert: name,
+      expr: causes.map(({ expression }) => expression).join('\nor '),
+      for: `${ALERTS[name].forSeconds}s`,
+      labels: { severity: ALERTS[name].severity },
+      annotations: {
+        summary: byCode(causes, ({ code, message }) => `{{ $labels.instance }}: ${message} (${code})`),
+        description: byCode(causes, ({ remedy }) => remedyText(remedy)),
+        runbook: runbookOf(name),
+      },
+    }
+  })
   return { groups: [{ name: 'drover', rules: all }] }
+}
+
+/** Returns a Prometheus template that expands to the text of the cause that has fired. */
+function byCode(causes: readonly Cause[], textOf: (cause: Cause) => string): string {
+  return causes
+    .map((cause) => `{{- if eq $labels.code "${cause.code}" }}${textOf(cause)}{{ end }}`)
+    .join('\n')
 }
 
 function scrapes(cluster: string, targets: Readonly<Record<string, readonly string[]>>): unknown {

@@ -2,7 +2,7 @@
  * Generates the Grafana dashboard. An overview comes first, followed by a collapsed row for each subsystem with a
  * panel for each of its metrics. A panel's title is the first clause of its metric's help text.
  */
-import { alerts } from './alerts.ts'
+import { ALERTS } from './alerts.ts'
 import type { Metric } from './metrics.ts'
 
 const COLUMNS = 24
@@ -112,15 +112,12 @@ const VARIABLES = [
   })),
 ]
 
-/** Builds the table of firing alerts, which shows each alert's summary in place of its name. */
+/** Builds the table of firing alerts, which shows each alert's title in place of its name. */
 function firingAlerts(): Panel {
   const expr = 'ALERTS{alertname=~"Drover.+", alertstate="firing"}'
   const hidden = { Time: true, Value: true, __name__: true, alertstate: true }
-  const summaries = alerts({ who: 'Instance', ahead: 'far' }).map(({ name, title }) => [
-    name,
-    { text: title },
-  ])
-  const mappings = { id: 'mappings', value: [{ type: 'value', options: Object.fromEntries(summaries) }] }
+  const titles = Object.entries(ALERTS).map(([name, { title }]) => [name, { text: title }])
+  const mappings = { id: 'mappings', value: [{ type: 'value', options: Object.fromEntries(titles) }] }
   return {
     type: 'table',
     title: 'Firing alerts',

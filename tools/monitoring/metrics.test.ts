@@ -1,7 +1,5 @@
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
 import test from 'node:test'
-import { alerts, RUNBOOKS } from './alerts.ts'
 import { declaredMetrics, unknownNames } from './metrics.ts'
 
 const metrics = declaredMetrics()
@@ -36,26 +34,5 @@ test('metric names and help texts follow the Prometheus conventions', () => {
       `${name}: histograms measure durations`,
     )
     assert.match(help, /^[A-Z].*\.$/, `${name}: the help text is capitalised and ends with a full stop`)
-  }
-})
-
-test('alert names are unique', () => {
-  const names = alerts().map(({ name }) => name)
-  assert.deepEqual(names, [...new Set(names)])
-})
-
-test('every alert has one complete runbook, and every runbook an alert', () => {
-  const page = readFileSync(new URL(`../../${RUNBOOKS}`, import.meta.url), 'utf8')
-  const sections = page.split(/^### /m).slice(1)
-  const headingOf = (section: string): string => section.slice(0, section.indexOf('\n'))
-  assert.deepEqual(
-    sections.map(headingOf).sort(),
-    alerts()
-      .map(({ name }) => name)
-      .sort(),
-  )
-  for (const section of sections) {
-    const parts = [...section.matchAll(/^\* \*\*(\w+)/gm)].map(([, part]) => part)
-    assert.deepEqual(parts, ['Callers', 'Diagnose', 'Fix'], headingOf(section))
   }
 })

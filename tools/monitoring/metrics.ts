@@ -14,7 +14,7 @@ export interface Metric {
   readonly labels: Readonly<Record<string, readonly string[]>>
 }
 
-export type Role = 'replica' | 'master' | 'gateway' | 'gossip'
+type Role = 'replica' | 'master' | 'gateway' | 'gossip'
 
 const ROLE_CONDITIONS: Readonly<Record<Role, readonly ConditionCode[]>> = {
   replica: REPLICA_CONDITIONS,

@@ -56,7 +56,7 @@ function writeConfig(dir: string, addresses: Record<string, readonly string[]>):
   const rules = readFileSync(join(deploy, 'drover.rules.yml'), 'utf8')
   writeFileSync(
     join(dir, 'drover.rules.yml'),
-    rules.replace(/(?<=DroverClientDown\n.*\n *for: )30s/, sized('2s', '$&')),
+    rules.replace(/(?<=DroverAllNodesDown\n.*\n *for: )30s/, sized('2s', '$&')),
   )
   return file
 }
@@ -108,13 +108,18 @@ test('Prometheus fires no alert for a healthy cluster, and fires one when the no
     assert.deepEqual(early, [])
 
     await anvil.stop()
-    const { annotations } = await waitFor('the alert', ALERT_TIMEOUT_MS, async () =>
+    const { labels: fired, annotations } = await waitFor('the alert', ALERT_TIMEOUT_MS, async () =>
       (await watching.alerts()).find(
-        ({ state, labels }) => state === 'firing' && labels['alertname'] === 'DroverClientDown',
+        ({ state, labels }) => state === 'firing' && labels['alertname'] === 'DroverAllNodesDown',
       ),
     )
-    assert.equal(annotations['summary'], 'Node is down')
-    assert.match(annotations['description'] ?? '', /^Reads are served at block \d+\. No new blocks arrive/)
+    const [master] = addressesIn(dev.log)['drover-master'] ?? []
+    assert.deepEqual([fired['code'], fired['instance']], ['master/client-unreachable', master])
+    assert.equal(
+      annotations['summary'],
+      `${master}: no master can reach its node (master/client-unreachable)`,
+    )
+    assert.match(annotations['description'] ?? '', /^Start the node/)
   } finally {
     await prometheus?.stop()
     await dev.stop()
