@@ -85,7 +85,12 @@ export const nodeFolders: readonly string[] = [
 ]
 
 /** Packages that deterministic code may import. */
-export const deterministicPackages: readonly string[] = ['@bufbuild/protobuf', 'lru-cache', 'valibot']
+export const deterministicPackages: readonly string[] = [
+  '@bufbuild/protobuf',
+  'ipaddr.js',
+  'lru-cache',
+  'valibot',
+]
 
 /** Folders whose direct children must not import each other in a cycle (folder-cycles.ts). */
 export const acyclicFolders: readonly string[] = [

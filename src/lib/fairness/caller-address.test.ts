@@ -6,6 +6,8 @@ test('callerAddress maps all addresses of an IPv6 /64 to one caller', () => {
   const same = [
     ['2001:db8:1:2::1', '2001:db8:1:2:ffff::9'],
     ['2001:db8::1', '2001:db8:0:0:1:2:3:4'],
+    ['2001:DB8:01:2::1', '2001:db8:1:2::2'],
+    ['::ffff:192.0.2.1', '192.0.2.1'],
     ['fe80::1%eth0', 'fe80::2%eth1'],
   ] as const
   for (const [one, other] of same) assert.equal(callerAddress(one), callerAddress(other))
