@@ -17,7 +17,6 @@ export const SLOW_UNIT_FILES: readonly string[] = [
   'src/gateway/self-check/self-check.test.ts',
   'src/gossip/member.sim.test.ts',
   'src/io/node/http/exchange.port.test.ts',
-  'src/io/node/http/fuzz.test.ts',
   'src/io/node/http/server.port.test.ts',
   'src/io/node/memory/memory.test.ts',
   'src/io/node/net/transport.test.ts',

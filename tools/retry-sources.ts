@@ -26,7 +26,7 @@ const RULES: readonly (readonly [pattern: RegExp, allowed: readonly string[]])[]
     /\b503\b/,
     [
       'src/rpc/http.ts', // `/ready`, and responses whose errors are from the table
-      'src/io/node/http/message/', // the gate supplies the body
+      'src/io/node/http/exchange.ts', // the gate supplies the body
       // These serve operators and other members, not JSON-RPC callers.
       'src/cli/',
       'src/dev/',

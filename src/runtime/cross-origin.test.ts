@@ -95,11 +95,15 @@ test('only httpServerFor creates an HTTP server, so no listener can skip the che
   const creators = globSync('**/*.ts', { cwd, exclude: ['**/*.test.ts', '**/testing/**'] }).filter((path) => {
     const source = readFileSync(join(cwd, path), 'utf8')
     return (
-      /createOwnHttpServer/.test(source) ||
+      /createHttpServer/.test(source) ||
       (/'node:http[s2]?'/.test(source) && /create(Secure)?Server/.test(source))
     )
   })
-  assert.deepEqual(creators.sort(), ['io/node/http/own-server.ts', 'runtime/http.ts'])
+  assert.deepEqual(creators.sort(), [
+    'io/node/http/http1/parser.ts',
+    'io/node/http/server.ts',
+    'runtime/http.ts',
+  ])
 })
 
 test('every command with an HTTP port takes --vhosts, and only a public port has --cors-origins', async () => {

@@ -4,7 +4,7 @@ import { httpLimits } from '#io/node/http/limits.ts'
 import { openFilesMax } from '#io/node/process/usage.ts'
 import { compressResponses } from '#io/net/content-coding.ts'
 import type { HttpServer } from '#io/net/http.ts'
-import { type ConnectionSource, createOwnHttpServer } from '#io/node/http/own-server.ts'
+import { type ConnectionSource, createHttpServer } from '#io/node/http/server.ts'
 import { protectListener } from './cross-origin.ts'
 
 /**
@@ -33,7 +33,7 @@ export function httpServerFor({
   // Keep some file descriptors free. Without them, the OS drops new connections and no link to a member can
   // be opened.
   const connectionsMax = Math.min(shareOf(httpConnectionsMax), Math.floor(0.9 * openFilesMax()))
-  const server = createOwnHttpServer(
+  const server = createHttpServer(
     {
       connectionsMax,
       newConnectionsMax: shareOf(httpLimits.newConnectionsMax.value),

@@ -67,7 +67,6 @@ export function stagesOf({ day, seed, isFull }: Night): Stage[] {
           ...modes.map((mode) => `differential.ts ${mode} ${requests}`),
           'differential.ts --second-node',
           `consistency.ts --cycles ${isFull ? 10_000 : 1_000}`,
-          'fuzz-http.ts',
         ]),
       ],
     },

@@ -137,7 +137,8 @@ const httpWithoutFetch: Plugin = {
   setup(plugin) {
     plugin.onResolve({ filter: /^node:http$/ }, ({ path }) => ({ path, namespace: 'builtin' }))
     plugin.onLoad({ filter: /./, namespace: 'builtin' }, () => ({
-      contents: "export const { Agent, createServer, request } = process.getBuiltinModule('node:http')",
+      contents:
+        "export const { Agent, createServer, request, STATUS_CODES } = process.getBuiltinModule('node:http')",
     }))
   },
 }

@@ -36,11 +36,7 @@ interface Running {
 
 const UPGRADE_HEADERS = { connection: 'Upgrade', upgrade: 'echo' }
 
-export function httpExchangeContract(
-  name: string,
-  create: () => ExchangeRig,
-  upgrades: 'upgrades' | 'no upgrades' = 'upgrades',
-): void {
+export function httpExchangeContract(name: string, create: () => ExchangeRig): void {
   const scenario = (title: string, handler: Handler, run: (running: Running) => Promise<void>): void => {
     test(`${name}: ${title}`, async () => {
       const rig = create()
@@ -59,11 +55,7 @@ export function httpExchangeContract(
     })
   }
   streams(scenario)
-  if (upgrades === 'upgrades') upgraded(scenario)
-  else
-    scenario('an upgrade response is replaced by 501', upgradeTo(echo), async ({ request }) => {
-      assert.equal((await request({ headers: { 'x-forced': 'yes' } })).status, 501)
-    })
+  upgraded(scenario)
 }
 
 type Scenario = (title: string, handler: Handler, run: (running: Running) => Promise<void>) => void

@@ -1,7 +1,4 @@
-/**
- * Contract tests for every HttpServer: requests and responses. They run against Drover's own server and
- * node:http. The additional input that Drover's server rejects is covered in `attack.e2e.test.ts`.
- */
+/** Contract tests for every HttpServer: requests and responses. `attack.e2e.test.ts` covers malformed input. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { utf8 } from '#lib/bytes.ts'

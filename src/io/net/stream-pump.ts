@@ -4,7 +4,7 @@ import type { ByteParts } from '#lib/bytes.ts'
 
 /** The destination of a stream: one client's response. */
 export interface StreamSink {
-  /** Called before the first bytes or the end. Until then, the server can still send a different response. */
+  /** Called before the first bytes or the end. Until then, the server can still send a different response, and cancel. */
   begin(): void
   /**
    * Writes parts.
@@ -55,6 +55,7 @@ export class StreamPump {
   readonly #send = (parts: ByteParts | undefined): void => {
     if (this.#isDone) return
     if (!this.#hasStarted) this.#sink.begin()
+    if (this.#isDone) return
     this.#hasStarted = true
     if (parts !== undefined) return this.#sink.send(parts, this.pull)
     this.#finish()

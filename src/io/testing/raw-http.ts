@@ -24,7 +24,6 @@ export interface RawConnection {
 }
 
 const WAIT_MS = scaled(60_000)
-const EMPTY_CHUNKS = '0\r\n\r\n'
 
 /**
  * Opens a raw connection to a local port.
@@ -87,9 +86,7 @@ export function parseResponses(text: string, bodiless = false): readonly RawResp
         field.slice(field.indexOf(':') + 1).trim(),
       ]),
     )
-    // Node rejects a request with an empty chunked body. That is the only chunked body parsed here.
-    const chunked = headers['transfer-encoding'] === 'chunked'
-    const length = bodiless ? 0 : chunked ? EMPTY_CHUNKS.length : Number(headers['content-length'] ?? 0)
+    const length = bodiless ? 0 : Number(headers['content-length'] ?? 0)
     const body = text.slice(end + 4, end + 4 + length)
     if (body.length < length) return responses
     responses.push({ status: Number(line.split(' ')[1]), headers, body })

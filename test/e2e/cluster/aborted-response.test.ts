@@ -9,7 +9,7 @@ import '#test/support/wasm.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'
-import { createOwnHttpServer } from '#io/node/http/own-server.ts'
+import { createHttpServer } from '#io/node/http/server.ts'
 import { createDirectory } from '#link/directory.ts'
 import { silent } from '#io/logger.ts'
 import { mailboxPair } from '#io/testing/mailbox-pair.ts'
@@ -42,7 +42,7 @@ async function receive(
   clock: VirtualClock,
 ): Promise<string> {
   const serverOptions = { host: '127.0.0.1', port: 0, bodyBytesMax: BODY_BYTES_MAX }
-  const listener = await createOwnHttpServer().listen({ ...serverOptions, gate, onBroken }, handle)
+  const listener = await createHttpServer().listen({ ...serverOptions, gate, onBroken }, handle)
   const client = connectRaw(listener.port)
   client.send(REQUEST)
   const received = client.text()

@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { test, type TestContext } from 'node:test'
 import { loadAddon } from '#runtime/wasm.ts'
-import { ResponseSender } from '#io/node/http/connection/response-sender.ts'
+import { SocketWriter } from '#io/node/http/connection/socket-writer.ts'
 import { batchShortWrites } from '#io/node/net/direct/short-writes.ts'
 import { waitFor } from '#test/support/wait.ts'
 
@@ -22,7 +22,7 @@ async function openPeers(t: TestContext, count: number) {
     const [near] = (await once(server, 'connection')) as [Socket]
     t.after(() => void [near.destroy(), far.destroy()])
     const peer = { near, far, sent: '', got: '', unreadBytes: 0, send }
-    const sender = new ResponseSender(near, (changeBytes) => (peer.unreadBytes += changeBytes))
+    const sender = new SocketWriter(near, (changeBytes) => (peer.unreadBytes += changeBytes))
     near.on('drain', () => sender.drained())
     far.on('data', (text) => (peer.got += text))
     function send(text: string): void {

@@ -3,7 +3,7 @@ import { after, before, test } from 'node:test'
 import { gunzipSync, zstdDecompressSync } from 'node:zlib'
 import type { ByteStream } from '#lib/byte-stream.ts'
 import type { ByteParts } from '#lib/bytes.ts'
-import { createOwnHttpServer } from '#io/node/http/own-server.ts'
+import { createHttpServer } from '#io/node/http/server.ts'
 import { compressResponses } from '#io/net/content-coding.ts'
 import type { HttpListener, HttpResponse } from '#io/net/http.ts'
 import { connectRaw } from '#io/testing/raw-http.ts'
@@ -21,7 +21,7 @@ const broken: unknown[] = []
 
 before(async () => {
   const compressing = { coder: createContentCoder(), bytesMin: BYTES_MIN, concurrencyMax: WHOLE_MAX }
-  listener = await createOwnHttpServer().listen(
+  listener = await createHttpServer().listen(
     { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000, onBroken: (cause) => broken.push(cause) },
     compressResponses(({ target }) => responses[target.slice(1)]?.() ?? assert.fail(target), compressing),
   )

@@ -94,16 +94,10 @@ const TUNING = {
   stalledTimeMinMs: 5_000,
   /** New connections per half second from a caller above `silentConnectionsMax`; more are closed. */
   silentOpeningsMax: 4,
-  /** Chunks in one request body; more are rejected with 413. */
-  chunksMax: 16_384,
-  /** Chunk extensions and trailers of one body; more are rejected with 413. */
-  chunkTextBytesMax: 16_384,
+  /** Sizes, extensions and trailers of one chunked body, enough for 16,384 chunks; more are rejected with 413. */
+  chunkFramingBytesMax: 128 * 1024,
   /** Pipelined requests read ahead of a pending response; then reading pauses. */
   pipelinedBytesMax: 16_384,
-  /** Connections whose requests are read in one batch before any is handled. */
-  batchConnectionsMax: 32,
-  /** Time that a small response waits for the rest of its batch, plus at most one request. */
-  batchDelayMaxMs: 1,
   /** How long input is discarded after a rejection, so that the caller can receive the response. */
   lingerTimeMaxMs: 30_000,
   /** Input discarded after rejections per 30 s, across all connections; then they are closed unread. */

@@ -1,4 +1,4 @@
-/** Binds an HTTP server to its port and turns bind errors into Faults. Both server implementations use it. */
+/** Binds an HTTP server to its port and turns bind errors into Faults. */
 import type { Server } from 'node:net'
 import type { PortKind } from '#io/net/ports.ts'
 import { listenFault } from '#io/node/net/listen-fault.ts'

@@ -2,18 +2,15 @@ import { afterEach } from 'node:test'
 import { httpServerContract } from '#io/net/http.contract.ts'
 import type { HttpListener, HttpServer } from '#io/net/http.ts'
 import { httpLifetimeContract } from '#io/net/http-lifetime.contract.ts'
-import { createOwnHttpServer } from './own-server.ts'
-import { createNodeHttpServer } from './testing/node-server.ts'
+import { createHttpServer } from './server.ts'
 
 const opened: HttpListener[] = []
 
 // A test that fails leaves its listeners open, and they would keep the process alive.
 afterEach(() => Promise.all(opened.splice(0).map((listener) => listener.close({ graceMs: 0 }))))
 
-for (const contract of [httpServerContract, httpLifetimeContract]) {
-  contract('own', () => tracked(createOwnHttpServer()))
-  contract('node:http', () => tracked(createNodeHttpServer()))
-}
+for (const contract of [httpServerContract, httpLifetimeContract])
+  contract('node:http', () => tracked(createHttpServer()))
 
 function tracked(server: HttpServer): HttpServer {
   return {

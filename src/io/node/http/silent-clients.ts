@@ -8,7 +8,6 @@
 import { BlockList } from 'node:net'
 import { callerAddress } from '#lib/fairness/caller-address.ts'
 import type { HttpLimits } from './limits.ts'
-import { unmapAddress } from './connection/connection.ts'
 import type { Connections } from './connection/connections.ts'
 
 const EXEMPT_MS = 60_000
@@ -36,7 +35,7 @@ export class SilentClients extends BlockList {
 
   /** True if a new connection from this address must be closed. */
   override check(address: unknown): boolean {
-    const client = callerAddress(unmapAddress(String(address)))
+    const client = callerAddress(String(address))
     const silent = this.#newConnections.countOf(client)
     if (silent < this.#limits.silentConnectionsMax || silent < this.#all.countOf(client)) return false
     if (this.#exemptUntilMs.has(client)) return false

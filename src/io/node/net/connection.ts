@@ -3,6 +3,7 @@ import type { Socket } from 'node:net'
 import { Fault } from '#lib/fault.ts'
 import { type Connection, guardHandler, MESSAGE_BYTES_MAX, messageTooLong } from '#io/net/transport.ts'
 import { identityHeaders, type PortKind, PORTS } from '#io/net/ports.ts'
+import { lastResponse } from './last-response.ts'
 import { MessageOutbox } from './message-outbox.ts'
 import { MessageStream } from './message-stream.ts'
 
@@ -31,9 +32,7 @@ export function wrapAccepted(socket: Socket, kind?: PortKind): Connection {
 /** Returns the response to an HTTP request that arrives at a port for messages. */
 export function notHttpResponse(kind: PortKind | undefined): string {
   const body = `This is ${kind === undefined ? 'an internal port' : PORTS[kind].name} of Drover, not an HTTP port.\n`
-  const headers = { ...identityHeaders({ kind }), connection: 'close', 'content-length': body.length }
-  const lines = Object.entries(headers).map(([name, value]) => `${name}: ${value}\r\n`)
-  return `HTTP/1.1 400 Bad Request\r\n${lines.join('')}\r\n${body}`
+  return lastResponse(400, identityHeaders({ kind }), body)
 }
 
 /** Creates the Fault net/http-caller, with which such a connection is lost. */

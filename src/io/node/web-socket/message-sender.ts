@@ -7,8 +7,7 @@
  */
 import type { ByteStream } from '#lib/byte-stream.ts'
 import type { ByteParts } from '#lib/bytes.ts'
-import { lengthOf } from '#io/node/http/connection/response-sender.ts'
-import { coalesceParts } from '#io/node/net/direct/pieces.ts'
+import { coalesceParts, lengthOf } from '#io/node/net/direct/pieces.ts'
 import type { UpgradedSocket } from '#io/net/upgraded-socket.ts'
 
 const PIECE_BYTES = 32 * 1024

@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { once } from 'node:events'
 import { WebSocket } from 'ws'
 import type { ServedWebSocket } from '#io/net/web-socket.ts'
-import { createOwnHttpServer } from '#io/node/http/own-server.ts'
+import { createHttpServer } from '#io/node/http/server.ts'
 import type { HttpListener } from '#io/net/http.ts'
 import type { UpgradedSocket } from '#io/net/upgraded-socket.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
@@ -25,15 +25,13 @@ const client = createWebSocketClient()
 let listener: HttpListener
 
 before(async () => {
-  listener = await createOwnHttpServer().listen(
-    { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000 },
-    (request) =>
-      server.accept(request, (connection) => {
-        connection.onMessage((message) => {
-          if (fromUtf8(message) === 'leave') connection.close(1013, 'come back later')
-          else connection.send(['echo ', message])
-        })
-      }),
+  listener = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1_000 }, (request) =>
+    server.accept(request, (connection) => {
+      connection.onMessage((message) => {
+        if (fromUtf8(message) === 'leave') connection.close(1013, 'come back later')
+        else connection.send(['echo ', message])
+      })
+    }),
   )
 })
 after(() => listener.close({ graceMs: 0 }))
@@ -62,7 +60,7 @@ test('a WebSocket client exchanges messages with a handler of the HTTP server', 
 test('a WebSocket with a large backlog is not read until the backlog has shrunk', async (t) => {
   const first = Promise.withResolvers<ServedWebSocket>()
   let received = 0
-  const own = await createOwnHttpServer().listen(
+  const own = await createHttpServer().listen(
     { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000 },
     (request) =>
       server.accept(request, (served) =>
@@ -102,7 +100,7 @@ test('an oversized message closes only its own connection', async () => {
 
 test('the connection with the most incomplete message data is closed at the memory limit', async () => {
   const small = createWebSocketServer({ messageBytesMax: 200_000, unfinishedBytesMax: 150_000 })
-  const own = await createOwnHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
+  const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
     small.accept(request, (connection) => connection.onMessage(() => connection.send(['whole']))),
   )
   const [greedy, other] = [
@@ -130,7 +128,7 @@ async function openStalled(t: TestContext, count: number, unsentBytesMax: number
   const own = createWebSocketServer({ messageBytesMax: 1, unsentBytesMax })
   let served: ServedWebSocket | undefined
   // The HTTP server would close a connection that was handed a whole message at once.
-  const http = await createOwnHttpServer({ unreadBytesMax: 500_000 }).listen(
+  const http = await createHttpServer({ unreadBytesMax: 500_000 }).listen(
     { host: '127.0.0.1', port: 0, bodyBytesMax: 1 },
     (request) => own.accept(request, (connection) => (served = connection)),
   )
@@ -191,7 +189,7 @@ test('a streamed message is sent in order, and its failure closes the connection
 
 test('a fragmented message is charged the overhead of each fragment', async (t) => {
   const small = createWebSocketServer({ messageBytesMax: 200_000, unfinishedBytesMax: 2_000 })
-  const own = await createOwnHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
+  const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
     small.accept(request, () => {}),
   )
   t.after(() => own.close({ graceMs: 0 }))
@@ -208,7 +206,7 @@ test('a fragmented message is charged the overhead of each fragment', async (t) 
 
 test('pings between the fragments of a message do not reduce its charge', async (t) => {
   const small = createWebSocketServer({ messageBytesMax: 200_000, unfinishedBytesMax: 4_000 })
-  const own = await createOwnHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
+  const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
     small.accept(request, (connection) => connection.onMessage(() => connection.send(['whole']))),
   )
   t.after(() => own.close({ graceMs: 0 }))
@@ -254,7 +252,7 @@ test('accept rejects a non-WebSocket request and names the supported version', a
 })
 
 test('a draining listener closes clients with Going Away', async () => {
-  const own = await createOwnHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
+  const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
     server.accept(request, (connection) => connection.onMessage(() => {})),
   )
   const connection = await client.connect(`ws://127.0.0.1:${own.port}`, limits)
@@ -266,7 +264,7 @@ test('a draining listener closes clients with Going Away', async () => {
 })
 
 test('an owner with a drain handler closes the connection when it is ready', async () => {
-  const own = await createOwnHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
+  const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
     server.accept(request, (connection) => {
       connection.onMessage(() => {})
       connection.onDraining(() => {

@@ -8,7 +8,6 @@
 import { createServer, type Server, type Socket } from 'node:net'
 import type { Clock } from '#io/clock.ts'
 import type { PortKind } from '#io/net/ports.ts'
-import { unmapAddress } from '#io/node/http/connection/connection.ts'
 import { listenAt } from '#io/node/http/listening.ts'
 import { openFilesMax } from '#io/node/process/usage.ts'
 import { callerAddress } from '#lib/fairness/caller-address.ts'
@@ -47,7 +46,7 @@ export class Acceptor {
    */
   listen(kind: PortKind, host: string, port: number): Promise<number> {
     const server = createServer({ noDelay: true, pauseOnConnect: true }, (socket) => {
-      const caller = toCallerKey(callerAddress(unmapAddress(socket.remoteAddress ?? '')))
+      const caller = toCallerKey(callerAddress(socket.remoteAddress ?? ''))
       this.#enqueue({ socket, port: kind, caller })
     })
     this.#servers.push(server)

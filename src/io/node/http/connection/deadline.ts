@@ -8,11 +8,10 @@ const LINGER_MS = 2_000
 
 export class Deadline {
   readonly #host: ConnectionHost
-  #atMs = 0
+  #atMs = Number.POSITIVE_INFINITY
 
   constructor(host: ConnectionHost) {
     this.#host = host
-    this.forHead()
   }
 
   get isExpired(): boolean {

@@ -9,7 +9,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { fromUtf8 } from '#lib/bytes.ts'
 import { type HttpGate, type HttpHandler, type HttpHead, plain } from '#io/net/http.ts'
 import type { HttpLimits } from '#io/node/http/limits.ts'
-import { createOwnHttpServer } from '#io/node/http/own-server.ts'
+import { createHttpServer } from '#io/node/http/server.ts'
 import { identityOf, makeAuthority } from '#test/support/certificates.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
@@ -39,7 +39,7 @@ async function open(t: TestContext, handler: HttpHandler, limits: Partial<HttpLi
     left: (head) => assert.ok(admitted.delete(head)),
   }
   const options = { host: '127.0.0.1', port: 0, bodyBytesMax: BODY_BYTES_MAX, gate }
-  const listener = await createOwnHttpServer(limits).listen(options, handler)
+  const listener = await createHttpServer(limits).listen(options, handler)
   t.after(() => listener.close({ graceMs: 0 }))
   const session = connect(`http://127.0.0.1:${listener.port}`).on('error', () => {})
   t.after(() => session.destroy())
@@ -207,7 +207,7 @@ test('a TLS listener offers HTTP/2 in its handshake', needs('openssl'), async (t
   t.after(() => rmSync(dir, { recursive: true }))
   const { cert, key, ca } = identityOf(makeAuthority(dir, 'authority').issue('server'))
   const options = { host: '127.0.0.1', port: 0, bodyBytesMax: BODY_BYTES_MAX, certificate: { cert, key } }
-  const listener = await createOwnHttpServer().listen(options, echo)
+  const listener = await createHttpServer().listen(options, echo)
   t.after(() => listener.close({ graceMs: 0 }))
   const session = connect(`https://127.0.0.1:${listener.port}`, { ca, checkServerIdentity: () => undefined })
   t.after(() => session.destroy())

@@ -8,15 +8,16 @@ import { performServerHandshake, type ServerHttp2Session } from 'node:http2'
 import { Duplex } from 'node:stream'
 import { Deadline } from '#io/node/http/connection/deadline.ts'
 import type { ConnectionHost } from '#io/node/http/connection/host.ts'
+import type { ExchangeOwner } from '#io/node/http/exchange.ts'
 import type { SocketOwner, UpgradedSocket } from '#io/net/upgraded-socket.ts'
-import { type ExchangeOwner, Http2Exchange } from './exchange.ts'
+import { Http2Stream, type StreamOwner } from './stream.ts'
 
 /** Lets several request bodies arrive at once. Each stream keeps the default window of 64 KiB. */
 const CONNECTION_WINDOW_BYTES = 1024 * 1024
 /** Above this, Node rejects new streams. It is more than all streams of a connection can buffer. */
 const SESSION_MEMORY_MB = 64
 
-export class Http2Connection implements SocketOwner, ExchangeOwner {
+export class Http2Connection implements SocketOwner, StreamOwner {
   /** The request bytes of all streams that no handler has received yet. */
   heldBytes = 0
   /** The response bytes of all streams that wait for the client. */
@@ -24,25 +25,27 @@ export class Http2Connection implements SocketOwner, ExchangeOwner {
   readonly remote: string
   readonly host: ConnectionHost
   readonly #socket: UpgradedSocket
-  readonly #stream: Duplex
+  readonly #duplex: Duplex
   readonly #session: ServerHttp2Session
-  readonly #exchanges = new Set<Http2Exchange>()
+  readonly #streams = new Set<Http2Stream>()
   /** Applies while there are no streams. */
   readonly #deadline: Deadline
-  #onFirstRequest: (() => void) | undefined
+  readonly onAdmitted: () => void
   #onWritten: (() => void) | undefined
 
-  constructor(socket: UpgradedSocket, host: ConnectionHost, onFirstRequest: () => void) {
+  constructor(socket: UpgradedSocket, connection: ExchangeOwner) {
+    const { host } = connection
     this.remote = socket.remote
     this.host = host
     this.#socket = socket
-    this.#onFirstRequest = onFirstRequest
+    this.onAdmitted = () => connection.onAdmitted()
     this.#deadline = new Deadline(host)
+    this.#deadline.forHead()
     const end = (done: () => void): void => {
       socket.end()
       done()
     }
-    this.#stream = new Duplex({
+    this.#duplex = new Duplex({
       read: () => socket.resume(),
       writev: (chunks, done) => {
         if (socket.write(chunks.map(({ chunk }) => chunk as Uint8Array))) done()
@@ -52,42 +55,37 @@ export class Http2Connection implements SocketOwner, ExchangeOwner {
       destroy: (_error, done) => end(() => done(null)),
     })
     const { streamsMax, headBytesMax, headersMax } = host.limits
-    this.#session = performServerHandshake(this.#stream, {
+    this.#session = performServerHandshake(this.#duplex, {
       settings: { maxConcurrentStreams: streamsMax, maxHeaderListSize: headBytesMax },
       maxHeaderListPairs: headersMax,
       maxSessionMemory: SESSION_MEMORY_MB,
     })
     this.#session.setLocalWindowSize(CONNECTION_WINDOW_BYTES)
     this.#session.on('error', () => {}) // a protocol error; the session closes itself
-    this.#session.on('stream', (stream, headers) => {
-      const exchange = new Http2Exchange(stream, headers, this)
-      this.#exchanges.add(exchange)
-      exchange.start()
+    this.#session.on('stream', (raw, headers) => {
+      const stream = new Http2Stream(raw, headers, this)
+      this.#streams.add(stream)
+      stream.start()
     })
   }
 
   /** True while a handler works on one of the streams. */
   get isBusy(): boolean {
-    return [...this.#exchanges].some(({ isHandling }) => isHandling)
+    return [...this.#streams].some(({ exchange }) => exchange.isServersTurn)
   }
 
   /** Enforces the deadlines of the streams, and closes a connection that has had none for too long. */
   sweep(): void {
-    for (const exchange of this.#exchanges) exchange.sweep()
-    if (this.#exchanges.size === 0 && this.#deadline.isExpired) this.#session.destroy()
+    for (const stream of this.#streams) stream.sweep()
+    if (this.#streams.size === 0 && this.#deadline.isExpired) this.#session.destroy()
   }
 
   /** Ends the stream that holds the most, because all connections together use too much memory. */
   shed(of: 'heldBytes' | 'unreadBytes'): void {
-    let largest: Http2Exchange | undefined
-    for (const exchange of this.#exchanges) if (exchange[of] > (largest?.[of] ?? 0)) largest = exchange
+    let largest: Http2Stream | undefined
+    for (const stream of this.#streams) if (stream[of] > (largest?.[of] ?? 0)) largest = stream
     if (largest === undefined) this.#socket.cut()
     else largest.shed()
-  }
-
-  onAdmitted(): void {
-    this.#onFirstRequest?.()
-    this.#onFirstRequest = undefined
   }
 
   onHeld(changeBytes: number): void {
@@ -100,13 +98,13 @@ export class Http2Connection implements SocketOwner, ExchangeOwner {
     this.host.onUnread(changeBytes)
   }
 
-  onEnded(exchange: Http2Exchange): void {
-    this.#exchanges.delete(exchange)
+  onEnded(stream: Http2Stream): void {
+    this.#streams.delete(stream)
     this.#deadline.forClient()
   }
 
   onBytes(bytes: Uint8Array): void {
-    if (!this.#stream.push(bytes)) this.#socket.pause()
+    if (!this.#duplex.push(bytes)) this.#socket.pause()
   }
 
   onWritable(): void {
@@ -121,9 +119,9 @@ export class Http2Connection implements SocketOwner, ExchangeOwner {
   }
 
   onClosed(): void {
-    for (const exchange of this.#exchanges) exchange.abort()
+    for (const stream of this.#streams) stream.abort()
     this.onWritable()
     this.#session.destroy()
-    this.#stream.destroy()
+    this.#duplex.destroy()
   }
 }

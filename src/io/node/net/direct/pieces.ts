@@ -24,6 +24,13 @@ export function coalesceParts(parts: ByteParts): Buffer[] {
   return pieces
 }
 
+/** Returns the length of the parts in bytes. */
+export function lengthOf(parts: ByteParts): number {
+  let bytes = 0
+  for (const part of parts) bytes += typeof part === 'string' ? Buffer.byteLength(part) : part.length
+  return bytes
+}
+
 export function bufferOf(bytes: Uint8Array): Buffer {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
 }

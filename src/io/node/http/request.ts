@@ -1,38 +1,32 @@
-/** The HttpRequest that a handler receives. Rarely used properties are created lazily. */
+/** The HttpRequest that a handler receives. Its signal is created lazily, because few handlers use it. */
 import { Fault } from '#lib/fault.ts'
 import type { HttpRequest } from '#io/net/http.ts'
-import type { RequestHead } from './request-head.ts'
 
 const NOTHING = new Uint8Array(0)
 
-type Head = Pick<RequestHead, 'method' | 'target' | 'headers'>
+export interface RequestHead extends Pick<HttpRequest, 'method' | 'target' | 'headers'> {
+  /** The length of the body, or undefined if the request does not declare it. */
+  readonly length: number | undefined
+}
 
 export class Request implements HttpRequest {
-  readonly #head: Head
-  readonly #peer: Peer
+  readonly method: string
+  readonly target: string
+  readonly headers: HttpRequest['headers']
+  readonly remote: string
   /** Set when the body has arrived. A gate sees the request before that. */
   body: Uint8Array = NOTHING
   waitedMs = 0
   #controller: AbortController | undefined
   #aborted = false
 
-  constructor(head: Head, peer: Peer) {
-    this.#head = head
-    this.#peer = peer
+  constructor({ method, target, headers }: RequestHead, remote: string) {
+    this.method = method
+    this.target = target
+    this.headers = headers
+    this.remote = remote
   }
 
-  get method(): string {
-    return this.#head.method
-  }
-  get target(): string {
-    return this.#head.target
-  }
-  get headers(): Readonly<Record<string, string | undefined>> {
-    return this.#head.headers
-  }
-  get remote(): string {
-    return this.#peer.remote
-  }
   get signal(): AbortSignal {
     if (this.#controller === undefined) {
       this.#controller = new AbortController()
@@ -49,9 +43,4 @@ export class Request implements HttpRequest {
 
 function clientDisconnected(): Fault {
   return new Fault('net/client-disconnected', 'client disconnected')
-}
-
-/** The remote end of the connection. */
-export interface Peer {
-  readonly remote: string
 }

@@ -10,15 +10,8 @@ const RELEASED_BYTES_MIN = 16_384
 
 /** Returns `bytes`, or a copy if they would keep a much larger buffer alive. */
 export function retain(bytes: Buffer): Buffer {
-  return bytes.buffer.byteLength <= 2 * bytes.length + SPARE_BYTES_MAX ? bytes : copyUnpooled(bytes)
-}
-
-/**
- * Copies bytes to the start of a new buffer of `capacity` bytes. Buffer.from would use a slice of Node's pool, which
- * counts as more memory.
- */
-export function copyUnpooled(bytes: Buffer, capacity = bytes.length): Buffer {
-  const copy = Buffer.allocUnsafeSlow(capacity)
+  if (bytes.buffer.byteLength <= 2 * bytes.length + SPARE_BYTES_MAX) return bytes
+  const copy = Buffer.allocUnsafeSlow(bytes.length) // a slice of Node's pool would keep the pool alive
   bytes.copy(copy)
   return copy
 }

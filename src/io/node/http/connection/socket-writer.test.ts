@@ -2,9 +2,9 @@ import assert from 'node:assert/strict'
 import type { Socket } from 'node:net'
 import { Writable } from 'node:stream'
 import { test } from 'node:test'
-import { ResponseSender } from './response-sender.ts'
+import { SocketWriter } from './socket-writer.ts'
 
-test('ResponseSender coalesces thousands of small messages for a slow client into a few buffers', () => {
+test('SocketWriter coalesces thousands of small messages for a slow client into a few buffers', () => {
   const written: Buffer[] = []
   const socket = {
     cork() {},
@@ -12,21 +12,21 @@ test('ResponseSender coalesces thousands of small messages for a slow client int
     writableLength: 1,
     write: (bytes: Buffer) => void written.push(bytes), // a falsy result signals backpressure
   }
-  const outbox = new ResponseSender(socket as unknown as Socket, () => {})
+  const outbox = new SocketWriter(socket as unknown as Socket, () => {})
   const messages = Array.from({ length: 10_000 }, (_, i) => `message ${i};`)
   for (const message of messages) outbox.send([message])
-  while (!outbox.written) outbox.drained()
+  while (outbox.unreadBytes > socket.writableLength) outbox.drained()
   assert.ok(written.length < 20, `${written.length} pieces`)
   assert.equal(Buffer.concat(written).toString(), messages.join(''))
 })
 
-test('ResponseSender does not overwrite a queued short message with the next one', async () => {
+test('SocketWriter does not overwrite a queued short message with the next one', async () => {
   const held: { bytes: Buffer; done: () => void }[] = []
   const senders = ['één', 'two'].map((text) => {
     const slow = new Writable({
       write: (bytes, _, done) => (bytes.length > 0 ? held.push({ bytes, done }) : done()),
     })
-    const sender = new ResponseSender(slow as Socket, () => {})
+    const sender = new SocketWriter(slow as Socket, () => {})
     sender.send([text, Uint8Array.of(0x21)])
     return sender
   })
@@ -37,17 +37,4 @@ test('ResponseSender does not overwrite a queued short message with the next one
     senders.map(({ unreadBytes }) => unreadBytes),
     [0, 4],
   )
-})
-
-test('ResponseSender reports a queued short response as sent once the OS accepts it', async () => {
-  const sender = new ResponseSender(
-    new Writable({ write: (_, __, done) => setImmediate(done) }) as Socket,
-    () => {},
-  )
-  const sent = Promise.withResolvers<void>()
-  sender.put('head', { body: 'body', sent: sent.resolve }, 4)
-  sender.flush()
-  assert.equal(sender.unreadBytes, 8)
-  await sent.promise
-  assert.equal(sender.unreadBytes, 0)
 })

@@ -1,22 +1,21 @@
 /**
- * Drover's own HttpServer, on node:net with a custom parser. It is stricter and cheaper than node:http. One
- * periodic sweep enforces the deadlines of all connections, so none needs a timer.
+ * The HttpServer. node:http and node:http2 parse and frame the messages, while the listener keeps the sockets, so that
+ * the same limits hold for every protocol (decision 104). One periodic sweep enforces the deadlines of all
+ * connections, so none needs a timer.
  */
 import { constants } from 'node:crypto'
 import { createServer, type Socket } from 'node:net'
 import { createSecureContext, type SecureContext, TLSSocket } from 'node:tls'
 import { identityHeaders } from '#io/net/ports.ts'
-import { RequestBatcher } from './message/request-batcher.ts'
 import type { HttpListener, HttpServer, ServerCertificate } from '#io/net/http.ts'
 import type { ConnectionHost } from './connection/host.ts'
 import { HttpConnection } from './connection/connection.ts'
 import { Connections } from './connection/connections.ts'
-import { createHeadReader } from './message/head-reader.ts'
+import { createParserServer } from './http1/parser.ts'
 import { type HttpLimits, limitValues } from './limits.ts'
 import { SilentClients } from './silent-clients.ts'
 import { createSweeper } from '#io/node/clock/sweeper.ts'
 import { type ListenAddress, listenAt } from './listening.ts'
-import { createResponseHeadWriter } from './message/response-head.ts'
 import { everyTick } from '#io/node/clock/clock.ts'
 
 const SWEEP_MS = 500
@@ -30,12 +29,12 @@ const PROTOCOLS = ['h2', 'http/1.1', 'http/1.0']
 export type ConnectionSource = (address: ListenAddress, take: (socket: Socket) => void) => number
 
 /**
- * Creates Drover's own HttpServer.
+ * Creates an HttpServer.
  *
  * @param limits overrides of the default limits
  * @param source replaces the server's own listening socket
  */
-export function createOwnHttpServer(limits: Partial<HttpLimits> = {}, source?: ConnectionSource): HttpServer {
+export function createHttpServer(limits: Partial<HttpLimits> = {}, source?: ConnectionSource): HttpServer {
   const all = { ...limitValues(), ...limits }
   return {
     async listen(
@@ -50,13 +49,10 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}, source?: C
         handler,
         gate,
         cors: cors ?? ((headers) => headers),
-        batcher: new RequestBatcher(all),
         limits: { ...all, bodyBytesMax },
         identityHeaders: identityHeaders({ kind, link }),
-        readHead: createHeadReader(all),
-        writeHead: createResponseHeadWriter(),
+        parserServer: createParserServer(all),
         nowMs: performance.now(),
-        dateSeconds: Math.floor(Date.now() / 1_000),
         draining: false,
         droppableBytes: all.droppedBytesMax,
         onBroken: onBroken ?? (() => {}),
@@ -106,7 +102,6 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}, source?: C
       const sweepAll = createSweeper(connections.all, (connection) => connection.sweep())
       const sweep = everyTick(SWEEP_MS, () => {
         sharedState.nowMs = performance.now()
-        sharedState.dateSeconds = Math.floor(Date.now() / 1_000)
         sharedState.droppableBytes = Math.min(
           all.droppedBytesMax,
           Math.max(0, sharedState.droppableBytes) + all.droppedBytesMax / REFILL_SWEEPS,

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { once } from 'node:events'
 import { connect } from 'node:http2'
 import { createConnection } from 'node:net'
@@ -13,7 +14,7 @@ import type { SocketOwner } from '#io/net/upgraded-socket.ts'
 import { connectRaw, type RawConnection } from '#io/testing/raw-http.ts'
 import { runFor } from '#io/testing/running-time.ts'
 import type { HttpLimits } from './limits.ts'
-import { createOwnHttpServer } from './own-server.ts'
+import { createHttpServer } from './server.ts'
 
 const POST = 'POST / HTTP/1.1\r\nHost: x\r\n'
 
@@ -24,7 +25,7 @@ async function using(
   gate?: HttpGate,
 ): Promise<void> {
   const listenOptions = { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000_000, ...(gate && { gate }) }
-  const listener = await createOwnHttpServer(limits).listen(listenOptions, handler)
+  const listener = await createHttpServer(limits).listen(listenOptions, handler)
   try {
     await run(listener)
   } finally {
@@ -102,11 +103,69 @@ test('at the memory limit, a pending request still gets its response, with Conne
 })
 
 test('a body with too many chunks is rejected, however small they are', () =>
-  using({ chunksMax: 100 }, small, async ({ port }) => {
+  using({ chunkFramingBytesMax: 500 }, small, async ({ port }) => {
     const client = connectRaw(port)
     client.send(`${POST}Transfer-Encoding: chunked\r\n\r\n${'1\r\nx\r\n'.repeat(200)}`)
     assert.equal((await client.ended())[0]?.status, 413)
   }))
+
+test('a request that the gate rejects leaves the connection open only if its body has arrived', () =>
+  using(
+    {},
+    small,
+    async ({ port }) => {
+      const client = connectRaw(port)
+      client.send(`${POST}Content-Length: 2\r\n\r\nhi${POST}Content-Length: 2\r\n\r\nh`)
+      assert.deepEqual(
+        (await client.ended()).map(({ status, headers }) => `${status} ${headers['connection']}`),
+        ['429 keep-alive', '429 close'],
+      )
+    },
+    { enter: () => ({ status: 429, headers: {}, body: '' }), left: () => assert.fail() },
+  ))
+
+test('node:http gets one pipelined request at a time, and a new parser after an offer to upgrade', (t) => {
+  const parsers: unknown[] = []
+  const onRequest = (message: unknown): void => void parsers.push((message as { socket: unknown }).socket)
+  subscribe('http.server.request.start', onRequest)
+  t.after(() => unsubscribe('http.server.request.start', onRequest))
+  return using(
+    {},
+    () => ({ status: 200, headers: {}, body: `${parsers.length} by ${new Set(parsers).size}` }),
+    async ({ port }) => {
+      const client = connectRaw(port)
+      client.send(`${POST}\r\n${POST}Connection: upgrade\r\nUpgrade: h2c\r\n\r\n${POST}\r\n`)
+      assert.deepEqual(
+        (await client.responses(3)).map(({ body }) => body),
+        ['1 by 1', '2 by 1', '3 by 2'],
+      )
+      client.close()
+    },
+  )
+})
+
+test('pipelined bodies stay intact, however the reads fall', () =>
+  using(
+    {},
+    async ({ body }) => {
+      await runFor(2)
+      return { status: 200, headers: {}, body }
+    },
+    async ({ port }) => {
+      const bodies = [60_000, 0, 20_000, 3, 200_000].map((length, i) => `${i}`.repeat(length))
+      const all = bodies.map((body) => `${POST}Content-Length: ${body.length}\r\n\r\n${body}`).join('')
+      for (const length of [5_000, 20_000, all.length]) {
+        const client = connectRaw(port)
+        for (let at = 0; at < all.length; at += length, await runFor(1))
+          client.send(all.slice(at, at + length))
+        assert.deepEqual(
+          (await client.responses(bodies.length)).map(({ body }) => body),
+          bodies,
+        )
+        client.close()
+      }
+    },
+  ))
 
 test('a connection without a request is closed without a response', () =>
   using({ idleTimeMaxMs: 200 }, small, async ({ port }) => {
@@ -298,7 +357,7 @@ test('requests pipelined behind a streamed response wait until it ends', () =>
     const text = await client.text()
     assert.match(
       text,
-      /transfer-encoding: chunked\r\n\r\n3\r\none\r\n3\r\ntwo\r\n0\r\n\r\nHTTP.1.1 200 OK\r\n[^]*\r\n\r\nx$/,
+      /transfer-encoding: chunked\r\n\r\n3\r\none\r\n3\r\ntwo\r\n0\r\n\r\nHTTP.1.1 200 OK\r\n[^]*\r\n\r\nx$/i,
     )
   }))
 
@@ -308,7 +367,7 @@ test('an HTTP/1.0 stream ends with a close on success and a reset on failure', (
     whole.send('GET /stream HTTP/1.0\r\nConnection: keep-alive\r\n\r\n')
     const text = await whole.text()
     assert.match(text, /\r\n\r\nonetwo$/)
-    assert.doesNotMatch(text, /transfer-encoding|keep-alive/)
+    assert.doesNotMatch(text, /transfer-encoding|keep-alive/i)
     const broken = connectRaw(port)
     const reset = Promise.withResolvers<Error>()
     broken.socket.on('error', reset.resolve)
