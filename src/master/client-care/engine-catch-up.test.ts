@@ -27,7 +27,13 @@ const branchOf = (hash: string): number => Number(hash[2])
 function createWorld(lag = 100) {
   const clock = createVirtualClock()
   const scope = openScope('masters')
-  const feed = { head: START + lag, branch: 0, leases: [] as { client: string }[] }
+  const feed = {
+    head: START + lag,
+    branch: 0,
+    oldest: 1,
+    trimmedBelow: 0,
+    leases: [] as { client: string }[],
+  }
   const node = {
     head: refAt(START),
     finalized: refAt(0),
@@ -68,11 +74,17 @@ function createWorld(lag = 100) {
   const deps = {
     blockTime: createBlockTime(),
     frames: {
-      at: async (at: number) => ({ block: refAt(at, feed.branch), parent: refAt(at - 1, feed.branch).hash }),
+      async at(at: number) {
+        if (at < feed.trimmedBelow) throw new Fault('feed/too-old', 'trimmed')
+        return { block: refAt(at, feed.branch), parent: refAt(at - 1, feed.branch).hash }
+      },
     },
     readBack: {
       heads: () => ({ head: refAt(feed.head, feed.branch), safe: refAt(START), finalized: refAt(START) }),
-      index: { above: ({ number }: BlockRef) => (number < feed.head ? [number + 1] : []) },
+      index: {
+        oldest: () => feed.oldest,
+        above: ({ number }: BlockRef) => (number < feed.head ? [number + 1] : []),
+      },
       leases: { open: () => feed.leases },
     },
   } as unknown as EngineCatchUpDeps
@@ -246,3 +258,17 @@ for (const [debug, head, warning] of [
     assert.equal(world.node.head.number, head)
     assert.match(world.warnings.join('\n'), warning)
   })
+
+test('engine catch-up says what to do about a node whose next block is trimmed or no longer indexed', async () => {
+  for (const limit of ['trimmedBelow', 'oldest'] as const) {
+    await using world = createWorld(5)
+    world.feed[limit] = START + 2
+    world.startMaster()
+    await world.clock.advance(CATCH_UP_MS)
+    assert.deepEqual(world.changes, [])
+    assert.match(world.warnings.join('\n'), /^stopped: the node is too far behind.*restore a backup.*$/)
+    world.feed[limit] = START + 1
+    await world.clock.advance(CATCH_UP_MS)
+    assert.equal(world.node.head.number, START + 5)
+  }
+})

@@ -40,6 +40,9 @@ const STATES = {
     `waiting: another program has moved the node's head back; no block is sent until the node has been idle for ${idleMs / 60_000} minutes, or this master restarts`,
 } satisfies Record<Exclude<CatchUpStep, 'send'>, (idleMs: number) => string>
 
+const TOO_OLD =
+  "stopped: the node is too far behind to catch up from the feed: let its consensus client sync it, or restore a backup that the feed's retention covers (docs/operations/restart-node.md#back-up-a-node)"
+
 export interface EngineCatchUpDeps {
   readonly readBack: ReadBack
   readonly frames: FrameReader
@@ -77,11 +80,10 @@ class EngineCatchUp {
         const head = await this.#movableHead()
         problem = head && (await this.#deps.blockTime.pauseDuring(() => this.#sendBlocks(head, signal)))
       } catch (error) {
-        const isRetryable =
-          isTransientClientError(error) || isTransient(error) || faultCode(error) === 'feed/too-old'
-        if (signal.aborted || !isRetryable) throw error
+        const isTrimmed = faultCode(error) === 'feed/too-old'
+        if (signal.aborted || !(isTrimmed || isTransientClientError(error) || isTransient(error))) throw error
         // An unreachable node has its own condition.
-        if (client.connected()) problem = `failing: ${messageOf(error)}`
+        if (client.connected()) problem = isTrimmed ? TOO_OLD : `failing: ${messageOf(error)}`
       }
       if (problem === undefined) backoff.reset()
       else this.#session.clientCare.report('engine catch-up', problem, 'warn')
@@ -140,10 +142,10 @@ class EngineCatchUp {
   /** Moves the head to the feed's next block. Returns that block, a problem, or undefined if the policy objects. */
   async #sendNext(head: BlockRef): Promise<BlockRef | string | undefined> {
     const { client, executor } = this.#session.deps
-    const { engine } = this.#deps
+    const { engine, readBack } = this.#deps
+    if (head.number + 1 < readBack.index.oldest()) return TOO_OLD
     const frame = await this.#nextFrame(head)
-    if (frame === undefined)
-      return 'waiting: the node is on a branch that is not on the feed, or is behind the start of the feed'
+    if (frame === undefined) return 'waiting: the node is on a branch that is not on the feed'
     const { block } = frame
     const call = await executor.request('payload', frame)
     if ('reason' in call) return `stopped below block ${block.number}: ${call.reason}`

@@ -132,6 +132,11 @@ export class FeedIndex {
     return this.#settledTo
   }
 
+  /** Returns the number of the oldest block whose position is known. */
+  oldest(): number {
+    return this.#settledTo - this.#settled.length + 1
+  }
+
   /**
    * Returns the positions of up to `count` canonical frames above `from`, oldest first. The list is empty
    * unless `from` is known to be below the head on that chain. The caller must check that the first frame's
@@ -141,9 +146,8 @@ export class FeedIndex {
     if (this.#base === undefined || from.number >= (this.#head?.number ?? 0)) return []
     const near = this.#walk(Math.max(from.number, this.#settledTo) + 1).reverse()
     if (from.number > this.#settledTo && near[0]?.parent !== from.hash) return []
-    const first = this.#settledTo - this.#settled.length + 1
-    if (from.number + 1 < first) return []
-    const skipped = from.number + 1 - first
+    const skipped = from.number + 1 - this.oldest()
+    if (skipped < 0) return []
     const far = this.#settled.slice(skipped, skipped + count)
     return [...far, ...near.map(({ position }) => position)].slice(0, count)
   }
@@ -172,7 +176,7 @@ export class FeedIndex {
     const blocks = this.#walk(this.#settledTo + 1)
       .reverse()
       .filter(({ block }) => block.number <= to)
-    // Not `push(...blocks)`: an import can finalize more blocks in one step than a call can take arguments.
+    // Not `push(...blocks)`: more blocks can be finalized in one step than a call can take arguments.
     this.#settled = [...this.#settled, ...blocks.map(({ position }) => position)].slice(-INDEXED_BLOCKS_MAX)
     this.#settledTo = blocks.at(-1)?.block.number ?? this.#settledTo
     for (const [hash, { block }] of this.#recent)
