@@ -1,5 +1,5 @@
 /**
- * Follows the procedures of docs/operations on two machines beside a real geth, while a caller reads. The control store
+ * Follows the procedures of docs/operations on two machines beside a real geth, while callers read. The control store
  * of two gateways has one voter, so it is down whenever the first gateway restarts.
  */
 import assert from 'node:assert/strict'
@@ -19,31 +19,41 @@ import { waitFor } from '#test/support/wait.ts'
 const WAIT_MS = 120_000
 const BLOCK_MS = 2_000
 
-/** Starts the cluster, calls `work`, and asserts that no read has failed or stepped back meanwhile. */
-async function whileReading(work: (cluster: Awaited<ReturnType<typeof startCluster>>) => Promise<void>) {
+/**
+ * Starts the cluster, calls `work`, and asserts that no read has failed or stepped back meanwhile.
+ *
+ * @param gateways if they restart, a caller tries the other one, as a load balancer would
+ */
+async function whileReading(
+  gateways: 'restart' | 'stay',
+  work: (cluster: Awaited<ReturnType<typeof startCluster>>) => Promise<void>,
+) {
   await using stack = new AsyncDisposableStack()
   const cluster = await startCluster(stack)
   let hasPassed = false
   stack.defer(() => void (hasPassed || console.error(cluster.machines.map(({ log }) => log).join('\n'))))
   for (const i of cluster.hosts.keys()) await cluster.untilServing(i)
   const failures: unknown[] = []
-  let [highest, reads, isDone] = [0, 0, false]
+  let [highest, isDone] = [0, false]
   const read = async (host: string): Promise<void> => {
-    const number = Number(await result(`http://${host}:8545`, 'eth_blockNumber'))
-    if (number < highest) failures.push(`block ${number} after ${highest}`)
-    highest = number
-    await result(`http://${host}:8545`, 'eth_getBalance', [`0x${'0'.repeat(40)}`, 'latest'])
+    const url = `http://${host}:8545`
+    const seen = highest
+    const head = await result(url, 'eth_blockNumber')
+    if (Number(head) < seen) failures.push(`block ${Number(head)} after ${seen}`)
+    highest = Math.max(highest, Number(head))
+    await result(url, 'eth_getBalance', [`0x${'0'.repeat(40)}`, 'latest'])
+    for (const number of [head, '0x1'])
+      if ((await result(url, 'eth_getBlockByNumber', [number, false])) === null)
+        failures.push(`block ${Number(number)} is unknown`)
   }
-  const reading = (async () => {
-    for (; !isDone; await sleep(200)) {
-      const [first = '', second = ''] = ++reads % 2 ? cluster.hosts : cluster.hosts.toReversed()
-      await read(first)
-        .catch(() => read(second))
+  const callers = [cluster.hosts, cluster.hosts.toReversed()].map(async ([own = '', other = '']) => {
+    for (; !isDone; await sleep(gateways === 'stay' ? 20 : 400))
+      await read(own)
+        .catch((error) => (gateways === 'stay' ? Promise.reject(error) : read(other)))
         .catch((error) => failures.push(`${new Date().toISOString()} ${error}`))
-    }
-  })()
+  })
   await work(cluster).finally(() => (isDone = true))
-  await reading
+  await Promise.all(callers)
   assert.deepEqual(failures, [])
   hasPassed = true
 }
@@ -128,7 +138,7 @@ test(
   'a rejected file fails the reload, and keeps neither a role nor the status from running',
   needs('geth'),
   () =>
-    whileReading(async ({ machines, edit, argsOf, untilServing }) => {
+    whileReading('restart', async ({ machines, edit, argsOf, untilServing }) => {
       const machine = machines[1] as DroverProcess
       assert.equal((await DroverProcess.run('run', '--dry-run', ...argsOf(1))).code, 0)
       edit('rpcThreads', 'rpcThraeds')
@@ -148,7 +158,7 @@ test(
 )
 
 test('the secret, the certificate and the CA are replaced in three rounds', needs('geth'), () =>
-  whileReading(async ({ hosts, credentials: old, write, reload }) => {
+  whileReading('restart', async ({ hosts, credentials: old, write, reload }) => {
     const secret = 'the second secret of the cluster'
     const { ca, ...identity } = await createCertificates('test', hosts)
     for (const round of [
@@ -163,7 +173,7 @@ test('the secret, the certificate and the CA are replaced in three rounds', need
 )
 
 test('a new generation replaces the feed on the same machine, and then on another', needs('geth'), () =>
-  whileReading(async ({ hosts, edit, reload }) => {
+  whileReading('stay', async ({ hosts, edit, reload }) => {
     for (const [from, to, order] of [
       ['embedded: n1', 'embedded: n1, generation: 2', [0, 1]],
       ['embedded: n1, generation: 2', 'embedded: n2, generation: 3', [1, 0]],
