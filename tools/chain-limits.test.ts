@@ -27,7 +27,7 @@ const ON_CHAIN_DATA = {
   'state of a side chain': 'sideChainBlocksMax',
   'genesis file': 'genesisBytesMax genesisEntriesMax genesis:GENESIS_CHARACTERS_MAX',
   'struct logs from a node': 'nodeTraceBytesMax',
-  'section of a frame': 'section:SECTION_BYTES_MAX client-json:BYTES_MAX chain-file:BLOCK_BYTES_MAX',
+  'section of a frame': 'section:SECTION_BYTES_MAX client-json:BYTES_MAX',
   'one transaction or receipt': 'instance:INPUT_BYTES_MAX',
   'trie difference of a block without rules': 'diff-states:LIMITS',
   'forwarded transaction or receipt by hash': 'response:COLLECTED_BYTES_MAX',
@@ -52,7 +52,7 @@ const OTHERS = {
     suspendedBytesMax pausedScanBytesMax waitingBatchBytesMax filterRecordsBytesMax stalledReadsMax
     trackedTransactionsMax trackedTransactionsBytesMax pendingTransactionsMax upstreamCallsMax
     linkCallsMax linkTransactionsMax auditQueueBytesMax links:QUEUED_BYTES_MAX
-    segmented-log:PENDING_BYTES_MAX caller:OUTBOX_BYTES_MAX importer:AHEAD_BYTES_MAX
+    segmented-log:PENDING_BYTES_MAX caller:OUTBOX_BYTES_MAX
     confirmer:WAITING request-slots:LATE_BYTES_MAX inbox:WINDOW_BYTES socket-session:BUFFERED_BYTES_MAX`,
   caches: `sentTransactionsMax sentTransactionsPerCallerMax historyCacheBytesMax fetchedStateBytesMax
     host:EMPTY filter-cache:CHARACTERS_MAX recent-transactions:CHARACTERS_MAX

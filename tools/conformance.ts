@@ -1,7 +1,7 @@
 /**
  * `npm run conformance -- --suite DIR [--url URL]`: replays recorded JSON-RPC exchanges against a node, and
  * prints a line for each file whose responses differ (docs/internals/conformance.md). Without --url it starts a cluster
- * that follows a geth with the suite's chain, or that imports the chain if geth is not installed.
+ * that follows a geth with the suite's chain, or a replica to which it publishes the chain if geth is not installed.
  *
  *   --schema DIR       the OpenRPC description, for files that only check the shape of a result
  *                      (default: execution-apis-schema next to the suite)

@@ -12,7 +12,6 @@ const sources = globSync('**/*.ts', { cwd: SRC })
 /** The files that use the file system directly in a way that could write, by the reason why they may. */
 const DIRECT = {
   'they enforce the floor of their caller': [
-    'service/snapshot/client-files.ts',
     'io/node/disk/disk.ts',
     'io/node/disk/spools.ts',
     'snapshot/storage/directory.ts',
@@ -47,7 +46,6 @@ const DIRECT = {
     'io/node/disk/readable-file.ts',
     'store/lmdb/data-file.ts',
     'store/lmdb/key-value.ts',
-    'store/lmdb/add-checksums.ts',
     'store/lmdb/page-loader.ts',
   ],
 }

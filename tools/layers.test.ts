@@ -50,7 +50,6 @@ const WITHOUT_CHANNEL = {
     'runtime/service',
     'runtime/worker',
     'runtime/worker-entry',
-    'service/master/import',
     'service/repair/open-refillable',
     'service/snapshot/forked-run',
     'service/snapshot/scheduled-run',

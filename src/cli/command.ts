@@ -1,7 +1,7 @@
 /** A subcommand of `drover`: its help, its option table, and the function that runs it. */
 import { existsSync } from 'node:fs'
 import type { Invocation } from '#cluster-file/machine.ts'
-import { parseCommandLine, readsDefaultFile, REMOVED_FLAGS, removedFlag } from '#options/flags.ts'
+import { parseCommandLine, readsDefaultFile } from '#options/flags.ts'
 import type { CommandHelp } from './help.ts'
 import { nearest } from '#options/nearest.ts'
 import {
@@ -18,7 +18,6 @@ import type { OptionTable } from '#lib/options.ts'
 import { setMapSize } from '#io/node/memory/address-space.ts'
 import { checkAddresses } from '#options/check-addresses.ts'
 import { loggerFor } from '#runtime/logging.ts'
-import type { ProcessPort } from '#runtime/port.ts'
 import { requireOwner } from '#runtime/owner.ts'
 
 export const DEFAULT_CLUSTER_FILE = '/etc/drover/drover.yaml'
@@ -28,13 +27,6 @@ export interface Command extends CommandHelp {
   readonly limits?: LimitTable
   /** Runs the command with the arguments that follow its name. */
   run(args: readonly string[], registry: Registry): Promise<void>
-  /** Returns the flags and values that the command would take from the control store. */
-  stored?(sources: OptionSources): Promise<Readonly<Record<string, string>>>
-}
-
-export interface DefinedCommand extends Command {
-  /** Runs the command with options that were already parsed, from its table or a superset of it. */
-  start(parsed: Invocation<OptionTable>, port?: ProcessPort): Promise<void>
 }
 
 /** What is known about a command before its code is loaded. */
@@ -47,37 +39,26 @@ export interface CommandEntry {
 
 export type Registry = readonly CommandEntry[]
 
-const WRITES_FOR_A_ROLE = [
-  'check',
-  'import',
-  'state import',
-  'snapshot create',
-  'snapshot restore',
-  'snapshot retain',
-]
+const WRITES_FOR_A_ROLE = ['check', 'state import', 'snapshot create', 'snapshot restore', 'snapshot retain']
 
 /** Defines a command whose `run` receives typed values for its option table. */
 export function defineCommand<const T extends OptionTable>(
   definition: CommandHelp & {
     readonly options: T
     readonly limits?: LimitTable
-    /** @param port the process's internal port, if an embedded control store member has opened it already */
-    run(parsed: Invocation<T>, port?: ProcessPort): Promise<void>
+    run(parsed: Invocation<T>): Promise<void>
   },
-): DefinedCommand {
-  const start: DefinedCommand['start'] = async (parsed, port) => {
-    const settings = { logLevel: 'warn', logFormat: 'auto', ...parsed.values }
-    await checkAddresses(definition.options, parsed, loggerFor(definition.name, settings))
-    if (WRITES_FOR_A_ROLE.includes(definition.name)) requireOwner(String(parsed.values['dataPath']))
-    if (parsed.values['mapBytes'] !== undefined) setMapSize(Number(parsed.values['mapBytes']))
-    return definition.run(parsed as ParsedOptions<T>, port)
-  }
+): Command {
   return {
     ...definition,
-    start,
     async run(args, registry) {
       const sources = await readSources(definition, { args }, registry)
-      await start({ ...parseOptions<OptionTable>(definition.options, sources), cluster: sources.cluster })
+      const parsed = { ...parseOptions<OptionTable>(definition.options, sources), cluster: sources.cluster }
+      const settings = { logLevel: 'warn', logFormat: 'auto', ...parsed.values }
+      await checkAddresses(definition.options, parsed, loggerFor(definition.name, settings))
+      if (WRITES_FOR_A_ROLE.includes(definition.name)) requireOwner(String(parsed.values['dataPath']))
+      if (parsed.values['mapBytes'] !== undefined) setMapSize(Number(parsed.values['mapBytes']))
+      await definition.run(parsed as ParsedOptions<T>)
     },
   }
 }
@@ -178,8 +159,6 @@ async function rejectUnknownVariables(
     const knownVariables = ['config', 'machine', ...known].map(environmentName)
     const name = variables.find((one) => !knownVariables.includes(one))
     if (name === undefined) return
-    const removed = Object.keys(REMOVED_FLAGS).find((flag) => environmentName(flag) === name)
-    if (removed !== undefined) throw removedFlag(name, removed)
     const next = pending.shift()
     if (next === undefined) {
       const similar = nearest(name, knownVariables)

@@ -1,5 +1,5 @@
 /** The registry of commands, in the order of the help. A command's code is loaded only when it is needed. */
-import type { Command, DefinedCommand, Registry } from './command.ts'
+import type { Registry } from './command.ts'
 
 export const registry: Registry = [
   {
@@ -30,17 +30,17 @@ export const registry: Registry = [
   {
     name: 'master',
     summary: "Run a master: verify a node's blocks and publish them",
-    load: async () => asRole((await import('./master/master.ts')).masterCommand),
+    load: async () => (await import('./master/master.ts')).masterCommand,
   },
   {
     name: 'replica',
     summary: 'Run a replica: apply the feed and serve JSON-RPC',
-    load: async () => asRole((await import('./replica/replica.ts')).replicaCommand),
+    load: async () => (await import('./replica/replica.ts')).replicaCommand,
   },
   {
     name: 'gateway',
     summary: 'Run a gateway: a JSON-RPC load balancer with a monotonic head',
-    load: async () => asRole((await import('./gateway/gateway.ts')).gatewayCommand, { embedsMember: true }),
+    load: async () => (await import('./gateway/gateway.ts')).gatewayCommand,
   },
   {
     name: 'dashboard',
@@ -64,7 +64,7 @@ export const registry: Registry = [
   },
   {
     name: 'snapshot list',
-    summary: 'List snapshots and node backups',
+    summary: 'List snapshots',
     load: async () => (await import('./snapshot/repository.ts')).listCommand,
   },
   {
@@ -88,11 +88,6 @@ export const registry: Registry = [
     load: async () => (await import('./snapshot/retain.ts')).retainCommand,
   },
   {
-    name: 'snapshot client',
-    summary: "Back up a node's data directory",
-    load: async () => (await import('./snapshot/client.ts')).clientCommand,
-  },
-  {
     name: 'state import',
     summary: 'Give a replica the full state from a verified dump',
     load: async () => (await import('./replica/state-import.ts')).stateImportCommand,
@@ -110,7 +105,7 @@ export const registry: Registry = [
   {
     name: 'feed serve',
     summary: 'Run a feed host: the embedded alternative to Kafka',
-    load: async () => asRole((await import('./feed/feed.ts')).feedServeCommand),
+    load: async () => (await import('./feed/feed.ts')).feedServeCommand,
   },
   {
     name: 'feed inspect',
@@ -125,12 +120,7 @@ export const registry: Registry = [
   {
     name: 'feed verify',
     summary: 'Verify every record of a feed against the block headers',
-    load: async () => (await import('./feed/feed-tools.ts')).feedVerifyCommand,
-  },
-  {
-    name: 'feed copy',
-    summary: 'Copy or mirror a feed to another feed host or to Kafka',
-    load: async () => (await import('./feed/feed-tools.ts')).feedCopyCommand,
+    load: async () => (await import('./feed/feed-verify.ts')).feedVerifyCommand,
   },
   {
     name: 'control serve',
@@ -178,11 +168,6 @@ export const registry: Registry = [
     load: async () => (await import('./control/membership.ts')).moveLeaderCommand,
   },
   {
-    name: 'control generation',
-    summary: "Manage the cluster's generations and their feeds",
-    load: async () => (await import('./control/cluster-config.ts')).generationCommand,
-  },
-  {
     name: 'maintain',
     summary: 'Run a command on a node while another node serves',
     load: async () => (await import('./master/maintain.ts')).maintainCommand,
@@ -198,19 +183,9 @@ export const registry: Registry = [
     load: async () => (await import('./feed/fence.ts')).fenceCommand,
   },
   {
-    name: 'import',
-    summary: 'Import and verify blocks from an RLP file',
-    load: async () => (await import('./master/import.ts')).importCommand,
-  },
-  {
     name: 'check',
     summary: "Recompute a store's state root from its flat state",
     load: async () => (await import('./replica/check.ts')).checkCommand,
-  },
-  {
-    name: 'refresh',
-    summary: 'Start a new generation and switch the gateways to it',
-    load: async () => (await import('./snapshot/refresh.ts')).refreshCommand,
   },
   {
     name: 'plan',
@@ -223,7 +198,3 @@ export const registry: Registry = [
     load: async () => (await import('./completion.ts')).completionCommand,
   },
 ]
-
-async function asRole(role: DefinedCommand, options?: { embedsMember: boolean }): Promise<Command> {
-  return (await import('./control/with-control.ts')).withControl(role, options)
-}

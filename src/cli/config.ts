@@ -95,7 +95,7 @@ async function showCommands(args: readonly string[], registry: Registry): Promis
   const { entry, args: own } = requireCommand(args.slice(nameAt), registry)
   const command = await entry.load()
   const sources = await readSources(command, { args: [...args.slice(0, nameAt), ...own] }, registry)
-  return [showConfig(command, { ...sources, stored: await command.stored?.(sources) })]
+  return [showConfig(command, sources)]
 }
 
 /** Resolves a command's options and limits for display. @throws Fault options/unknown, options/invalid */

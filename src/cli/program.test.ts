@@ -1,14 +1,13 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { OptionSpec } from '#lib/options.ts'
-import { keyOf, MACHINE_KEYS, SECTIONS, TOP_KEYS } from '#cluster-file/layout.ts'
+import { MACHINE_KEYS, SECTIONS, TOP_KEYS } from '#cluster-file/layout.ts'
 import { registry } from './commands.ts'
 import { helpOrVersion, requireCommand } from './program.ts'
 import { loadCommands, readSources } from './command.ts'
-import { configOption, machineOption, readsDefaultFile, REMOVED_FLAGS } from '#options/flags.ts'
-import { environmentName, parseOptions, resolveOptions } from '#options/parse.ts'
+import { configOption, machineOption, readsDefaultFile } from '#options/flags.ts'
+import { parseOptions, resolveOptions } from '#options/parse.ts'
 import { describeCommit, ownBuild } from '#runtime/release.ts'
-import { readDocument } from '#cluster-file/document.ts'
 import { defaultsOf } from '#lib/testing/option-defaults.ts'
 
 const commands = await loadCommands(registry)
@@ -60,7 +59,7 @@ test('every command shows examples and at most 15 options, and the rest with --h
   }
 })
 
-test('there are at most 44 commands, and at most 180 options apart from limits', () => {
+test('there are at most 39 commands, and at most 168 options apart from limits', () => {
   // An option counts once, whichever commands take it and whatever its key in the cluster file is.
   const tables = [
     ...commands.map(({ options }) => options),
@@ -75,13 +74,13 @@ test('there are at most 44 commands, and at most 180 options apart from limits',
   ]
   const limits = specs.flatMap(({ flag, over }) => (over === undefined ? [] : flag))
   const { size } = new Set(specs.map(({ flag }) => flag).filter((flag) => !limits.includes(flag)))
-  assert.ok(size <= 180, `${size} options: derive the new one, make it a constant, or remove another`)
-  assert.ok(registry.length <= 44, `${registry.length} commands: extend an existing one, or remove another`)
+  assert.ok(size <= 168, `${size} options: derive the new one, make it a constant, or remove another`)
+  assert.ok(registry.length <= 39, `${registry.length} commands: extend an existing one, or remove another`)
 })
 
 test('a command reads the default cluster file unless it starts a member or needs no cluster', () => {
   assert.deepEqual(registry.flatMap(({ name }) => (readsDefaultFile(name) ? [] : name)).sort(), [
-    ...['completion', 'config show', 'control serve', 'dashboard', 'dev', 'feed serve', 'gateway', 'import'],
+    ...['completion', 'config show', 'control serve', 'dashboard', 'dev', 'feed serve', 'gateway'],
     ...['init', 'master', 'replica'],
   ])
 })
@@ -125,32 +124,6 @@ test('a mistyped command gets a suggestion, whatever follows it', () => {
     ['--secret=hunter2 replica', "unknown option '--secret'; see --help"],
   ] as const)
     assert.throws(() => requireCommand(line.split(' '), registry), { code: 'options/unknown', message })
-})
-
-test('a removed command names its replacement, also when its help is requested', async () => {
-  for (const line of ['feed trim --before 1', 'export chain.rlp', 'control setting']) {
-    assert.throws(() => requireCommand(line.split(' '), registry), /has been removed: \w+/)
-    await assert.rejects(output(`help ${line}`), /has been removed: \w+/)
-  }
-})
-
-test('a removed option names its replacement as a flag, a variable and a key', async () => {
-  for (const [flag, advice] of Object.entries(REMOVED_FLAGS)) {
-    const isExplained = ({ message }: { message: string }) => message.endsWith(`has been removed: ${advice}`)
-    for (const command of commands)
-      for (const sources of [
-        { args: [`--${flag}=1`], environment: {} },
-        { args: [`--no-${flag}`], environment: {} },
-        { args: [], environment: { [environmentName(flag)]: '1' } },
-      ])
-        await assert.rejects(readSources(command, sources, []), isExplained, `${command.name} --${flag}`)
-    if (flag in SECTIONS) continue
-    const reported: { message: string }[] = []
-    readDocument(`replica: { ${keyOf(flag)}: 1 }`, { path: 'drover.yaml', environment: {} }, (_, message) =>
-      reported.push({ message }),
-    )
-    assert.ok(reported.some(isExplained), flag)
-  }
 })
 
 test('every option of a role has a key in the cluster file, or is derived from the file', () => {

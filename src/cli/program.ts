@@ -19,17 +19,8 @@ const GROUP_SUMMARIES: Readonly<Record<string, string>> = {
   snapshot: 'Create, list, verify and restore snapshots',
   state: 'Import the full state from a dump',
   config: 'Print the effective configuration',
-  feed: 'Host, inspect, verify and copy the feed',
+  feed: 'Host, inspect and verify the feed',
   control: 'Run and manage the control store',
-}
-
-/** Commands that no longer exist, with what replaces each. */
-const REMOVED_COMMANDS: Readonly<Record<string, string>> = {
-  'feed trim':
-    "use drover snapshot retain, the feed host's --retention-size, or the retention of the Kafka topic (docs/operations/snapshots.md)",
-  export: "use the node's own export, such as geth export",
-  'control setting':
-    "set the option in the role's section of the cluster file (docs/reference/cluster-file.md)",
 }
 
 const HELP_FLAGS = ['-h', '--help', '--help-all']
@@ -75,9 +66,6 @@ export function requireCommand(
 ): { readonly entry: CommandEntry; readonly args: readonly string[] } {
   const found = findCommand(argv, registry)
   if (found !== undefined) return found
-  for (const [name, advice] of Object.entries(REMOVED_COMMANDS))
-    if (name.split(' ').every((word, i) => argv[i] === word))
-      throw new Fault('options/unknown', `drover ${name} has been removed: ${advice}`)
   // Only the names: the other arguments may be secrets, or make commander print something.
   const names = argv.slice(0, 2).map((word) => word.replace(/=.*/s, ''))
   withFaults(() => createProgram(registry).parse(names, { from: 'user' }))

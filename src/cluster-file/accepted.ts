@@ -18,7 +18,7 @@ import { withoutOverridden } from './overrides.ts'
 import { type Member, STOP_ORDER } from './processes.ts'
 import { ACCEPTED_CREDENTIALS, loadedCredentials } from '#runtime/accepted-credentials.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
-import { readCheckedFile, upgradeFile, writeCheckedFile } from '#io/node/disk/small-file.ts'
+import { readCheckedFile, writeCheckedFile } from '#io/node/disk/small-file.ts'
 
 /** Where the systemd units keep their copies. */
 const [UNIT_CACHES, UNIT_RUNTIME_DIRECTORIES] = ['/var/cache/drover*', '/run/drover*']
@@ -72,7 +72,6 @@ export async function openClusterFor(
     [...(own ? [own] : []), ...globSync(ofUnits).filter(isTrusted).sort()]
       .flatMap((dir) => readCheckedFile(copyIn(dir, path), log) ?? [])
       .at(0)
-  upgradeFile(join(cacheOf(environment), acceptedName(path)), copyIn(cacheOf(environment), path), log)
   const text = readCopy(cacheOf(environment), UNIT_CACHES)
   const credentials = readCopy(environment['RUNTIME_DIRECTORY']?.split(':')[0], UNIT_RUNTIME_DIRECTORIES)
   try {

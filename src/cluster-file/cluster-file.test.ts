@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { X509Certificate } from 'node:crypto'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempDisposableSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
@@ -130,18 +130,26 @@ test('operator commands get the addresses and credentials of the cluster, on its
 })
 
 test('drover maintain takes no lease for the node of another machine', async () => {
-  const file = read(FILE)
-  const parsed = (machine: string | undefined) => {
-    const cluster = { file, machine: file.machines.find(({ name }) => name === machine) }
-    const master = { text: 'http://127.0.0.1:1', source: 'derived' }
-    return {
-      ...parseOptions(maintainCommand.options, { args: ['--', 'true'], environment: {}, file: { master } }),
-      cluster,
-    }
-  }
-  await assert.rejects(maintainCommand.start(parsed('c')), /c runs no master: .* a or b/)
-  await assert.rejects(maintainCommand.start(parsed(undefined)), /this machine runs no master/)
-  await assert.rejects(maintainCommand.start(parsed('a')), /cannot reach master/)
+  using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-maintain-'))
+  const path = join(dir.path, 'drover.yaml')
+  writeFileSync(
+    path,
+    `cluster: eu
+chain: mainnet
+secret: a secret that is long enough
+machines:
+  a: { address: 127.0.9.1, roles: [master] }
+  b: { address: 127.0.9.2, roles: [master] }
+  c: { address: 127.0.9.3, roles: [replica, gateway] }
+feed: { embedded: c }
+master: { client: geth.ipc, port: 1 }
+`,
+  )
+  const maintain = (...args: string[]) =>
+    maintainCommand.run(['--config', path, ...args, '--', 'true'], registry)
+  await assert.rejects(maintain('--machine=c'), /c runs no master: .* a or b/)
+  await assert.rejects(maintain(), /this machine runs no master/)
+  await assert.rejects(maintain('--machine=a'), /cannot reach master/)
 })
 
 test('drover key names the gateways that would ignore its keys', () => {
@@ -220,7 +228,6 @@ test('each kind of mistake is reported with its line, whichever machine it conce
       'stateHistroy',
       /^11: unknown key "stateHistroy" in replica; did you mean "stateHistory"\?$/,
     ],
-    ['stateHistory', 'proofLevel', /^11: "proofLevel" has been removed: leave it out/],
     ['stateHistory: 256', 'serve: verified', /^11: .*no longer accepts "verified": use all/],
     ['stateHistory', 'state-history', /^11: .*did you mean "stateHistory"/],
     ['stateHistory: 256', 'stateHistory:256', /^11: "stateHistory:" needs a space/],
@@ -572,10 +579,9 @@ test("no command keeps fewer snapshots than the file's keep, however its reposit
   }
 })
 
-test("commands that work beside the node take the master's disk floor", () => {
+test("drover doctor takes the master's disk floor", () => {
   const text = FILE.replace('geth.ipc', 'geth.ipc, minFreeDisk: 20GiB')
-  for (const command of ['snapshot client', 'doctor'])
-    assert.equal(optionsOf(command, 'a', text)['min-free-disk'], '20GiB')
+  assert.equal(optionsOf('doctor', 'a', text)['min-free-disk'], '20GiB')
 })
 
 test('each generation has its own feed and stores, and keeps the data of the gateways', () => {

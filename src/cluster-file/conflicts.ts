@@ -48,7 +48,6 @@ const NEEDS = [
   ['kafka-user', 'kafka-sasl'],
   ['kafka-user', 'kafka-password'],
   ['kafka-password', 'kafka-user'],
-  ['client-datadir', 'snapshots'],
 ] as const
 /** The values with which a needed key counts as absent. */
 const OFF: Readonly<Record<string, string>> = { 'kafka-tls': 'false', 'kafka-sasl': 'none' }

@@ -6,7 +6,6 @@
  */
 import { dirname, resolve } from 'node:path'
 import { type Document, isAlias, isMap, isScalar, isSeq, LineCounter, type Node, parseDocument } from 'yaml'
-import { REMOVED_FLAGS, removedFlag } from '#options/flags.ts'
 import { nearest } from '#options/nearest.ts'
 import { type Environment, type FileOption, type FileOptions, parseValue } from '#options/parse.ts'
 import { Fault } from '#lib/fault.ts'
@@ -234,8 +233,6 @@ function describeUnknown(
   const homes = known.includes(camel) ? [] : homesOf(camel)
   if (word === key && homes.length > 0)
     return `"${key}" does not belong ${where.trim() || 'at the top level'}: set it ${homes.join(' or ')}`
-  const removed = Object.keys(REMOVED_FLAGS).find((flag) => keyOf(flag) === key)
-  if (removed !== undefined) return removedFlag(`"${key}"`, removed).message
   const similar = word === key ? nearest(camel, known) : undefined
   if (similar !== undefined) return `unknown key "${key}"${where}; did you mean "${similar}"?`
   if (word !== key || isBare)

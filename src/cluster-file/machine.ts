@@ -141,7 +141,7 @@ export function optionsFor(command: string, cluster: ClusterContext): FileOption
     ...pick(optionsIn(file.document, 'gateway'), /^group$/),
     ...local('gateway', /^group$/),
     ...local('master', /^(client(-.*)?|genesis)$/),
-    ...(['snapshot client', 'doctor'].includes(command) && local('master', /^min-free-disk$/)),
+    ...(command === 'doctor' && local('master', /^min-free-disk$/)),
     ...(ON_REPLICA.includes(command) &&
       local('replica', /^(datadir|base-datadir|trie|min-free-disk|map-size)$/)),
     ...(command === 'snapshot prune' && pick(snapshotOptions(file, undefined, 'snapshot'), /^keep$/)),

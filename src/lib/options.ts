@@ -64,7 +64,7 @@ export type AddressKind =
   // HOST:PORT or unix:PATH of a Drover port. `control-members` are ID=ADDRESS; `snapshots` may be peer:ADDRESS.
   | ('feed' | 'link' | 'gossip' | 'control' | 'control-members' | 'snapshots')
   // The URL of a Drover process. `gateway-rpc` may be a WebSocket; `metrics` are NAME=URL.
-  | ('master' | 'replica' | 'gateway' | 'gateway-rpc')
+  | ('master' | 'gateway' | 'gateway-rpc')
   // The URL of a node, a JSON-RPC provider or another service.
   | ('client' | 'json-rpc' | 'http-service')
 

@@ -19,7 +19,6 @@ const URL_KINDS: { readonly [Kind in AddressKind]?: typeof HTTP } = {
     forms: 'HOST:PORT, or an http(s):// or ws(s):// URL',
   },
   master: HTTP,
-  replica: HTTP,
   'json-rpc': HTTP,
   'http-service': HTTP,
 }

@@ -74,7 +74,6 @@ const CASES: Record<AddressKind, readonly [prefix: string, accepted: readonly Po
   control: ['', ['control', 'group'], "not a control store member's internal port.*--listen"],
   'control-members': ['1=', ['control', 'group'], "not a control store member's internal port"],
   master: ['http://', ['master'], "not a master's HTTP port"],
-  replica: ['http://', ['replica'], "not a replica's HTTP port"],
   gateway: ['http://', ['gateway', 'gateway-admin'], "not a gateway's HTTP port"],
   'gateway-rpc': ['http://', ['gateway', 'gateway-admin', 'replica'], "not a gateway's HTTP port"],
 

@@ -47,7 +47,6 @@ const EXPECTATIONS: Readonly<Record<AddressKind, Expectation>> = {
   control: drover('control', 'group'),
   'control-members': drover('control', 'group'),
   master: drover('master'),
-  replica: drover('replica'),
   gateway: drover('gateway', 'gateway-admin'),
   'gateway-rpc': drover('gateway', 'gateway-admin', 'replica'),
   client: CLIENT,

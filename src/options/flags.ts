@@ -62,8 +62,6 @@ export function parseCommandLine(table: OptionTable, args: readonly string[]): C
     }
     if (specs.some(({ flag }) => name === `--${flag}`))
       throw new Fault('options/invalid', `${name} takes no value: use ${name} or --no-${name.slice(2)}`)
-    const positive = name.replace(/^--(no-)?/, '')
-    if (Object.hasOwn(REMOVED_FLAGS, positive)) throw removedFlag(name, positive)
     if (/^--control-(id|initial-cluster)$/.test(name) && specs.some(({ flag }) => flag === 'control-datadir'))
       throw new Fault(
         'options/unknown',
@@ -81,63 +79,13 @@ export function readsClusterFile(command: string): boolean {
 
 /**
  * Returns true for the commands that read /etc/drover/drover.yaml unless `--config` names another file, which are those
- * that operate the cluster. One that starts a role or publishes blocks must not join that cluster unasked.
+ * that operate the cluster. One that starts a role must not join that cluster unasked.
  */
 export function readsDefaultFile(command: string): boolean {
-  const startsMember = [
-    'master',
-    'replica',
-    'gateway',
-    'dashboard',
-    'feed serve',
-    'control serve',
-    'import',
-  ].includes(command)
+  const startsMember = ['master', 'replica', 'gateway', 'dashboard', 'feed serve', 'control serve'].includes(
+    command,
+  )
   return readsClusterFile(command) && !startsMember && !['config show', 'completion'].includes(command)
-}
-
-const ONE_PORT = 'a process has one internal port, which --listen sets (docs/reference/ports.md)'
-const NO_SIZES = 'drover plan estimates only availability; for sizes, see docs/production/requirements.md'
-const FIXED_LIMIT = 'leave it out, because the limit is fixed (docs/reference/limits.md)'
-
-/** Flags that no longer exist, with what replaces each. */
-export const REMOVED_FLAGS: Readonly<Record<string, string>> = {
-  link: ONE_PORT,
-  dashboard:
-    'drover status reads the same status from any member, with --join, --gateway or the cluster file',
-  'query-timeout': 'drover status waits a few seconds for each member',
-  'state-above': 'drover status --members lists each snapshot with its block and generation',
-  'state-generation': 'drover status --members lists each snapshot with its block and generation',
-  'gossip-listen': ONE_PORT,
-  'group-listen': ONE_PORT,
-  'control-listen': ONE_PORT,
-  'control-election-timeout':
-    'the timeout follows the measured round trips (docs/operations/control-store.md#timeouts)',
-  'lease-duration':
-    "a gateway group's timers follow its measured round trips (docs/concepts/one-head.md#how-it-works)",
-  'proof-level':
-    'leave it out, because a replica serves blocks of every level (docs/concepts/verification.md#levels)',
-  'state-sync': 'use --state sync, or the key state (docs/operations/full-state.md)',
-  'skip-state-sync': 'use --state on-demand or from-node, or the key state (docs/operations/full-state.md)',
-  'segment-size': 'leave it out, because the size of a segment follows that of the feed',
-  'control-max-size': FIXED_LIMIT,
-  'control-timeout': FIXED_LIMIT,
-  'max-queued': FIXED_LIMIT,
-  'otlp-sample-ratio': 'set the variable OTEL_TRACES_SAMPLER_ARG',
-  metrics: "leave it out, because the status is made from the members' reports",
-  'replicas-per-cluster': NO_SIZES,
-  'client-size': NO_SIZES,
-  'snapshot-size': NO_SIZES,
-  'feed-size': NO_SIZES,
-  'machine-cost': NO_SIZES,
-  'terabyte-cost': NO_SIZES,
-  'members-file':
-    'a gateway discovers its members with --join, which the cluster file sets (docs/reference/cluster-file.md)',
-}
-
-/** Creates the error for one of `REMOVED_FLAGS`. `written` is the flag or variable as the user wrote it. */
-export function removedFlag(written: string, flag: string): Fault {
-  return new Fault('options/unknown', `${written} has been removed: ${REMOVED_FLAGS[flag]}`)
 }
 
 /** Returns the name under which commander stores the option's value. */

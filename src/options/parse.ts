@@ -1,6 +1,6 @@
 /**
  * Resolves an option table to typed values, and records the origin of each. In order of precedence, the sources are
- * flags, the environment, the cluster file, the control store and the default.
+ * flags, the environment, the cluster file and the default.
  */
 import { Fault } from '#lib/fault.ts'
 import type { OptionSpec, OptionTable, OptionValues } from '#lib/options.ts'
@@ -9,7 +9,7 @@ import { formatValue } from './format.ts'
 import { parseBytes, parseDuration, parseHorizon } from '#lib/units.ts'
 import { normalizeAddress } from './address.ts'
 
-export type Origin = 'flag' | 'environment' | 'cluster file' | 'control store' | 'default' | 'absent'
+export type Origin = 'flag' | 'environment' | 'cluster file' | 'default' | 'absent'
 
 export type Environment = Readonly<Record<string, string | undefined>>
 
@@ -32,8 +32,6 @@ export interface OptionSources {
   readonly environment: Environment
   /** What the cluster file gives this command. */
   readonly file?: FileOptions
-  /** Flag names and values from the control store. */
-  readonly stored?: Readonly<Record<string, string>> | undefined
 }
 
 export interface ParsedOptions<T extends OptionTable> {
@@ -91,8 +89,6 @@ function lookUp(
   if (entry?.unset !== undefined)
     throw new Fault('options/config-file', `${entry.source}: the variable ${entry.unset} is not set`)
   if (entry !== undefined) return { text: entry.text, origin: 'cluster file' }
-  const stored = sources.stored?.[spec.flag]
-  if (stored !== undefined) return { text: stored, origin: 'control store' }
   return spec.default === undefined
     ? { text: undefined, origin: 'absent' }
     : { text: spec.default, origin: 'default' }

@@ -184,20 +184,9 @@ export function resolveChainId({
   return readChainId(chain)
 }
 
-/**
- * Returns the generation number for a new feed: the configured one, else the one in the address, else 1.
- */
-export function resolveGeneration({
-  feed,
-  controlGeneration,
-}: {
-  readonly feed: string
-  readonly controlGeneration?: number | undefined
-}): number {
-  return (
-    controlGeneration ??
-    (isKafkaAddress(feed) ? parseKafkaAddress(feed).generation : Number(GENERATION.exec(feed)?.[1] ?? 1))
-  )
+/** Returns the generation in a feed's address, or 1 if it names none. */
+export function resolveGeneration({ feed }: { readonly feed: string }): number {
+  return isKafkaAddress(feed) ? parseKafkaAddress(feed).generation : Number(GENERATION.exec(feed)?.[1] ?? 1)
 }
 
 /** Names an embedded feed in the handshake, because its generations follow each other at one address. */

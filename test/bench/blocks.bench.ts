@@ -13,10 +13,8 @@ import '#test/support/wasm.ts'
 import { addressKey, wordKey } from '#chain/codec/map-key.ts'
 import { Lookup, type StateView } from '#chain/state-view.ts'
 import { NO_ROWS } from '#chain/trie/state-trie.ts'
-import { createSenderPool } from '#service/master/sender-pool.ts'
 import { executeBlock } from '#evm/block/execute-block.ts'
 import { toHex } from '#lib/bytes.ts'
-import { openScope } from '#lib/scope.ts'
 import { needs, testData } from '#test/support/prerequisites.ts'
 import {
   blockFiles,
@@ -77,7 +75,7 @@ export const bench: Bench = {
     const sum = (figure: 'us' | 'geth_us'): number => rows.reduce((all, row) => all + row[figure], 0)
     const all = rowOf(`${rows.length} blocks`, sum('us'), sum('geth_us'))
     return {
-      rows: [...rows, all, await measureSenderRecovery(blocks)],
+      rows: [...rows, all],
       more: { ratio: all.ratio, worst: Math.max(...rows.map(({ ratio }) => ratio)) },
     }
   },
@@ -167,27 +165,6 @@ function copyRow(row: Uint8Array | undefined, out: Uint8Array): Lookup {
 }
 
 type Texts = Record<string, string>
-
-/**
- * Measures sender recovery as `drover import` does it: in a pool thread, which decodes each transaction
- * again.
- */
-async function measureSenderRecovery(blocks: readonly RecordedBlock[]): Promise<BenchRow> {
-  await using scope = openScope('senders')
-  const pool = createSenderPool(1, scope)
-  const recoverAll = async (): Promise<void> => {
-    for (const { block, rules } of blocks) {
-      const found = await pool.recover(block.transactions, rules.fork)
-      assert.equal(found?.length, 20 * block.transactions.length)
-    }
-  }
-  await recoverAll() // warms up the thread's code
-  const before = process.cpuUsage()
-  await recoverAll()
-  const { user, system } = process.cpuUsage(before)
-  const count = blocks.reduce((sum, { block }) => sum + block.transactions.length, 0)
-  return { what: 'sender recovery during import', server: 'drover', us: (user + system) / count }
-}
 
 /**
  * Alternates between both sides, and returns their medians. The first round is a warm-up and is not counted.

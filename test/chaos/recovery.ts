@@ -1,7 +1,8 @@
 /**
  * Disaster recovery of a cluster that runs from genesis on two geth nodes, with snapshots on
  * S3. Snapshot commands are killed and repeated, and the feed is trimmed. Then a master and its node
- * both lose their data directories, and one command restores both without a consensus client.
+ * both lose their data directories. The master restores a snapshot, and catches the node's backup up without a
+ * consensus client.
  */
 import assert from 'node:assert/strict'
 import { existsSync, globSync, rmSync } from 'node:fs'
@@ -10,10 +11,10 @@ import { compareChains, compareStates } from '#test/e2e/geth/compare.ts'
 import type { DrivenClient } from '#test/e2e/geth/driven-client.ts'
 import { TRIM_SECRET } from '#test/e2e/geth/attached/pool.ts'
 import { Network } from '#test/e2e/geth/network.ts'
-import { drover, killedWhen, shellCommandFor, untilLogged, WAIT_MS } from '#test/e2e/snapshot/commands.ts'
+import { backUpNode, drover, killedWhen, untilLogged, WAIT_MS } from '#test/e2e/snapshot/commands.ts'
 import { startS3 } from '#test/e2e/snapshot/s3-server.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
-import { commandLine, DroverProcess } from '#test/support/drover-process.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { makeBrokers } from '#test/support/kafka-broker.ts'
 import { waitFor } from '#test/support/wait.ts'
@@ -125,48 +126,24 @@ async function snapshotAndTrim({ network, cluster, locationArgs, log }: Scene): 
   return kills.filter(Boolean).length
 }
 
-async function replaceMaster({ network, cluster, locationArgs, ends, log }: Scene, blocks: number) {
+async function replaceMaster({ network, cluster, locationArgs, ends }: Scene, blocks: number) {
   const [client, old, port] = [
     network.clients[0] as DrivenClient,
     cluster.masters[1] as DroverProcess,
     `${cluster.operators[1]}`,
   ]
   const { node } = client
-  const folder = [...locationArgs, '--client-datadir', node.settings.dir]
-  const start = ['--client-start', await shellCommandFor(() => node.start(), ends)]
-  const stop = [
-    '--client',
-    `ipc:${node.ipc}`,
-    '--client-stop',
-    await shellCommandFor(() => node.stop(), ends),
-  ]
-  assert.match((await DroverProcess.run('snapshot', 'client', ...folder)).output, /stop the node first/)
   client.hold()
-  log(
-    await drover(
-      'maintain',
-      '--master',
-      port,
-      '--wait',
-      '1m',
-      '--',
-      process.execPath,
-      ...commandLine([]),
-      'snapshot',
-      'client',
-      ...folder,
-      ...stop,
-      ...start,
-    ),
-  )
+  const restoreNode = await backUpNode(node, port, ends)
   await Promise.all([old.kill('SIGKILL'), node.stop('SIGKILL')])
-  for (const path of [node.settings.dir, join(cluster.dir, 'm2')]) rmSync(path, { recursive: true })
+  rmSync(join(cluster.dir, 'm2'), { recursive: true })
   for (let i = 0; i < blocks; i++) await network.block()
 
   const engine = ['--engine', `http://127.0.0.1:${node.ports.auth}`, '--engine-jwt', node.settings.jwtFile]
-  const master = new DroverProcess(...old.args, ...folder, ...start, ...engine)
+  const master = new DroverProcess(...old.args, ...locationArgs, ...engine)
   ends.defer(() => master.stop())
   const startedMs = performance.now()
+  await restoreNode()
   await master.start()
   await untilAtHead(node.http, network).catch(() => assert.fail(master.log))
   const clientMs = Math.round(performance.now() - startedMs)

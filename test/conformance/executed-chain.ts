@@ -27,7 +27,7 @@ export interface ExecutedChain {
   /** The key-value database behind the store. */
   readonly kv: KeyValue
   /** Executes a block. @param isFinal marks it safe and finalized immediately; otherwise no block is */
-  add(block: RlpItem, isFinal: boolean): void
+  add(block: RlpItem, isFinal: boolean): Frame
   /** Takes the newest blocks off the chain. */
   undo(blocks: number): void
   /** Creates an RPC handler at the current head. */
@@ -74,6 +74,7 @@ export function createExecutedChain(genesisText: string): ExecutedChain {
         writer.apply(frame)
         writer.setFinality({ safe: final, finalized: final, verified: head })
       })
+      return frame
     },
     undo(blocks) {
       store.commit((writer) => {

@@ -1,7 +1,6 @@
 /** Samples of the control store: its protocol, a member's files, and the values that it or etcd holds. */
 import assert from 'node:assert/strict'
 import { addApiKey, type ApiKey, listApiKeys } from '#control/client/api-keys.ts'
-import { addGeneration, CONFIG, parseGenerations } from '#control/client/cluster-config.ts'
 import {
   checkRequest,
   type Command,
@@ -246,7 +245,6 @@ export const API_KEY: Required<ApiKey> = {
   digest: hashOf(1), rate: 2, burst: 3, allow: ['eth_*'], deny: ['eth_sign'], forwardMethods: ['eth_call'], denyMethods: ['eth_getLogs'],
   sockets: 4, batchCalls: 5, rangeBlocks: 6, origins: ['https://example.com'], lane: 'private',
 } // biome-ignore format: fields
-const PLAN = { feed: 'kafka://a:1/b', agree: 2 }
 const ORDER = { cluster: 'c', generation: 1, isForced: true, lease: '2', response: 'switched' }
 
 /** A control store whose items are the parts of a sample. It has no revisions, and so ignores guards. */
@@ -269,7 +267,6 @@ const values: Sample = {
     const parts = {}
     const control = controlOver(parts)
     await addApiKey(control, 'shop', API_KEY)
-    await addGeneration(control, PLAN)
     const group = await readGroup(control, 'main')
     await Promise.all([group.writeRecord(HEAD_RECORD), group.writeOrder(ORDER)])
     return parts
@@ -277,7 +274,6 @@ const values: Sample = {
   async check(parts) {
     const control = controlOver(parts)
     assertSame(await listApiKeys(control, assert.fail), [['shop', API_KEY]])
-    assertSame(parseGenerations((await control.list(CONFIG)).items), { current: 1, plans: [[1, PLAN]] })
     const { record, order } = await readGroup(control, 'main')
     assertSame([record, order], [HEAD_RECORD, ORDER])
   },

@@ -71,7 +71,7 @@ const cacheIn = (controlCachePath: string) =>
     silent,
   )
 const controlCache = files('controlCache', {
-  rows: ['cached options and API keys'],
+  rows: ['cached control store members and API keys'],
   write: (dir) => cacheIn(dir).write(CACHED),
   check: (dir) => assertSame(cacheIn(dir).read(), CACHED),
 })

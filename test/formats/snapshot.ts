@@ -1,13 +1,12 @@
 /** Samples of a snapshot repository. A directory and a bucket hold the same objects under the same names. */
 import assert from 'node:assert/strict'
-import { readFileSync, rmSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { refOf } from '#chain/block/frame.ts'
 import { ACCOUNT_BYTES } from '#chain/state-view.ts'
 import { checksum } from '#io/node/checksum/crc32c.ts'
 import { sha256 } from '#io/node/checksum/sha256.ts'
 import { KEYS, viewOf } from '#replica/state-sync/testing/changing-chain.ts'
-import { backUpClient, restoreClient } from '#service/snapshot/client-files.ts'
 import { lastTestRestore, TEST_RESTORE_KEY, type TestRestore } from '#service/snapshot/test-restore.ts'
 import { chunksOf, framesOf, putSegment } from '#snapshot/repository/history.ts'
 import { lockRepository } from '#snapshot/repository/lock.ts'
@@ -24,7 +23,7 @@ import { asJson } from './connections.ts'
 import { diskDeps } from './files.ts'
 import { assertSame, blockOf, bytesOf, constantOf, files, type Format, type Sample } from './sample.ts'
 
-const OBJECTS = 'snapshot chunks, manifests and history; node backups'
+const OBJECTS = 'snapshot chunks, manifests and history'
 const repositoryIn = (dir: string) =>
   new Repository([openDirectoryStorage(dir)], { sha256, checksum, chunkBytesMax: 20_000 })
 
@@ -41,7 +40,7 @@ const state: Sample = {
     const { repository, objects, blocks, grow } = await liveStore(1)
     for (let i = 0; i < 4; i++) await grow()
     for (const [name, bytes] of Object.entries(parts)) await objects.put(name, bytes)
-    const { found, faults } = await repository.list('manifests')
+    const { found, faults } = await repository.list()
     assertSame([found.map(({ layers }) => layers.length).sort((a, b) => a - b), faults], [[1, 2], []])
     for (const manifest of found) {
       const [kv, block] = [memoryKeyValue(), blocks[manifest.block.number] ?? assert.fail()]
@@ -85,27 +84,6 @@ const history = files('history', {
   },
 })
 
-const backup = files('nodeBackup', {
-  rows: ["a node's restored files, and their marker"],
-  isReproducible: false, // it has the times of the files
-  async write(dir) {
-    const [repository, node] = [repositoryIn(dir), join(dir, 'node')]
-    await diskDeps(node).disk.replace('data', bytesOf(1))
-    await repository.publish('clients', {
-      name: 'geth',
-      takenAtMs: 2,
-      files: await backUpClient(node, { repository, step }),
-    })
-    rmSync(node, { recursive: true })
-  },
-  async check(dir) {
-    const [repository, node] = [repositoryIn(dir), join(dir, 'node')]
-    const find = async () => (await repository.list('clients')).found
-    await restoreClient(node, { find, start: step }, { repository, step })
-    assertSame(readFileSync(join(node, 'data')), bytesOf(1))
-  },
-})
-
 const lock = files('lock', {
   rows: ['snapshot locks; the owner of local chunks'],
   async write(dir) {
@@ -127,5 +105,5 @@ const testRestore = files('testRestore', {
 export const SNAPSHOT: Format = {
   name: 'snapshot',
   version: constantOf('store/chunks/manifest.ts', 'SCHEMA'),
-  samples: [state, history, backup, lock, testRestore],
+  samples: [state, history, lock, testRestore],
 }

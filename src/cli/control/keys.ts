@@ -17,7 +17,7 @@ const ifRevision = {
 export const getCommand = clientCommand({
   name: 'control get',
   description: 'Prints the value of a key, and fails if the key does not exist.',
-  examples: ['drover control get colour --json', 'drover control get config/ --prefix'],
+  examples: ['drover control get colour --json', 'drover control get keys/ --prefix'],
   forms: ['KEY'],
   options: {
     isPrefix: {
@@ -69,7 +69,7 @@ export const deleteCommand = clientCommand({
 export const watchCommand = clientCommand({
   name: 'control watch',
   description: 'Prints the current keys and then every change, one JSON object per line.',
-  examples: ['drover control watch config/'],
+  examples: ['drover control watch groups/'],
   forms: ['', 'PREFIX'],
   options: {
     after: {

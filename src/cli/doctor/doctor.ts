@@ -4,7 +4,7 @@
  */
 import { resolve } from 'node:path'
 import type { ClusterContext } from '#cluster-file/machine.ts'
-import { type DefinedCommand, defineCommand } from '#cli/command.ts'
+import { type Command, defineCommand } from '#cli/command.ts'
 import { readExpectedChain } from '#runtime/expected-chain.ts'
 import { readGenesisBlock } from '#runtime/genesis-file.ts'
 import { parseCommandLine } from '#options/flags.ts'
@@ -100,7 +100,7 @@ const command = defineCommand({
 })
 
 /** A mistake in the cluster file is found before the command runs, and is reported like any other finding. */
-export const doctorCommand: DefinedCommand = {
+export const doctorCommand: Command = {
   ...command,
   run: (args, registry) =>
     command.run(args, registry).catch((error: unknown) => {

@@ -8,6 +8,9 @@ import { accessLimits } from '#gateway/auth/limits.ts'
 import { routingLimits } from '#gateway/routing/limits.ts'
 import { gossipLimits } from '#gossip/limits.ts'
 import { rpcLimits } from '#rpc/limits.ts'
+import { embeddedMemberOptions } from '#control/server/options.ts'
+import { openScope } from '#lib/scope.ts'
+import { controlOptions } from '#options/roles/control.ts'
 import { commandOptions } from '#options/roles/gateway.ts'
 import { processLimits } from '#service/gateway/processes/limits.ts'
 import { defineCommand } from '#cli/command.ts'
@@ -40,7 +43,7 @@ export const gatewayCommand = defineCommand({
     'max-lag',
     'control',
   ],
-  options: commandOptions,
+  options: { ...commandOptions, ...controlOptions, ...embeddedMemberOptions },
   limits: {
     ...httpLimits,
     ...webSocketLimits,
@@ -53,5 +56,13 @@ export const gatewayCommand = defineCommand({
     ...accessLimits,
     ...processLimits,
   },
-  run: runGateway,
+  async run(invocation) {
+    if (invocation.values.controlDataPath === undefined) return runGateway(invocation)
+    // The embedded member starts first, because the store may need it for a quorum.
+    await using scope = openScope('embedded member')
+    const { startEmbeddedMember } = await import('#service/control/embedded-member.ts')
+    const member = await startEmbeddedMember(invocation.values, scope)
+    await member.untilJoined()
+    await runGateway(invocation, member.port)
+  },
 })

@@ -10,8 +10,6 @@ import { openRepository } from '#service/snapshot/locations.ts'
 import { printLine, formatDuration } from '#service/snapshot/progress.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { openScope } from '#lib/scope.ts'
-import { blobsOfClient } from '#snapshot/repository/prune.ts'
-import { blobsOf, bytesOf } from '#store/chunks/manifest.ts'
 import { lastTestRestore } from '#service/snapshot/test-restore.ts'
 import { repositoryOptions } from '#snapshot/options.ts'
 import { secretOptions } from '#runtime/secret.ts'
@@ -131,26 +129,9 @@ async function measure(values: OptionValues<typeof options>): Promise<Partial<Pl
   const status = gatewayUrl === undefined ? undefined : await fetchStatus(gatewayUrl)
   const clusters = status?.masters.length || undefined
   const repository = await openRepository(values, scope.signal)
-  const [
-    {
-      found: [snapshot],
-      faults: [fault],
-    },
-    {
-      found: [client],
-    },
-  ] = [await repository.list('manifests'), await repository.list('clients')]
-  if (fault !== undefined) throw fault
-  const [snapshotBytes, clientBytes] = [
-    snapshot && bytesOf(blobsOf(snapshot)),
-    client && bytesOf(blobsOfClient(client)),
-  ]
-  const testRestore = snapshot && (await lastTestRestore(repository))
-  return {
-    ...(clusters && { clusters }),
-    // Assumes that a node backup restores at the rate of the last test restore. The time to detect a
-    // failure is unknown, and so not included.
-    ...(testRestore &&
-      snapshotBytes && { mttrMs: testRestore.restoreMs * Math.max(1, (clientBytes ?? 0) / snapshotBytes) }),
-  }
+  const { faults } = await repository.list()
+  if (faults[0] !== undefined) throw faults[0]
+  const testRestore = await lastTestRestore(repository)
+  // The time to detect a failure is unknown, and so not included.
+  return { ...(clusters && { clusters }), ...(testRestore && { mttrMs: testRestore.restoreMs }) }
 }

@@ -7,7 +7,6 @@ import { printLine, formatSize, formatDuration } from '#service/snapshot/progres
 import { Fault } from '#lib/fault.ts'
 import { joinCheckFromRecords } from '#snapshot/repository/feed-coverage.ts'
 import { countBlocks } from '#snapshot/repository/history.ts'
-import { blobsOfClient } from '#snapshot/repository/prune.ts'
 import { verifyHistory, verifySnapshot } from '#snapshot/repository/verify.ts'
 import { allBlobsOf, bytesOf, type Manifest } from '#store/chunks/manifest.ts'
 import {
@@ -19,7 +18,6 @@ import {
   shortId,
   feedAndScheduleOptions,
 } from '#service/snapshot/task.ts'
-import { verifyClientBackup } from '#service/snapshot/client-backup.ts'
 
 export const listCommand = defineCommand({
   name: 'snapshot list',
@@ -32,10 +30,7 @@ export const listCommand = defineCommand({
   },
   run: ({ values }) =>
     runOnce(values, async ({ repository, scope }) => {
-      const [{ found, faults }, backups] = [
-        await repository.list('manifests'),
-        await repository.list('clients'),
-      ]
+      const { found, faults } = await repository.list()
       const { feed } = values
       requireDirectory(repository.first.address)
       const rejectionReason =
@@ -43,19 +38,12 @@ export const listCommand = defineCommand({
           ? await joinCheckFromRecords(await openFeed({ ...values, feed }, found[0], scope), found)
           : undefined
       const snapshots = found.map((one) => ({ ...summaryOf(one), rejectionReason: rejectionReason?.(one) }))
-      const clients = backups.found.map(({ files, ...backup }) => ({
-        ...backup,
-        bytes: bytesOf(blobsOfClient({ files })),
-      }))
-      const cells = (one: (typeof clients | typeof snapshots)[number]) => [
-        shortId(one),
-        formatDuration(Date.now() - one.takenAtMs),
-        formatSize(one.bytes),
-      ]
       const rows = [
         ['snapshot', 'age', 'size', 'generation', 'block', 'position', 'layers', 'history', 'restores'],
         ...snapshots.map((one) => [
-          ...cells(one),
+          shortId(one),
+          formatDuration(Date.now() - one.takenAtMs),
+          formatSize(one.bytes),
           ...[one.generation, one.block.number, one.position, one.layers].map(String),
           one.history.blocks === 0 ? 'none' : `${one.history.blocks} blocks from ${one.history.from}`,
           one.rejectionReason
@@ -64,13 +52,9 @@ export const listCommand = defineCommand({
               ? 'replicas and masters'
               : 'replicas',
         ]),
-        ...clients.map((one) => [...cells(one), '', '', '', '', '', `node "${one.name}"`]),
       ]
-      printLine(
-        values.json ? JSON.stringify({ snapshots, clients }, null, 2) : formatColumns(rows).join('\n'),
-      )
-      const [fault] = [...faults, ...backups.faults]
-      if (fault !== undefined) throw fault
+      printLine(values.json ? JSON.stringify({ snapshots }, null, 2) : formatColumns(rows).join('\n'))
+      if (faults[0] !== undefined) throw faults[0]
     }),
 })
 
@@ -95,18 +79,13 @@ function summaryOf(snapshot: Manifest) {
 
 export const verifyCommand = defineCommand({
   name: 'snapshot verify',
-  description: 'Takes an ID prefix of a snapshot or of a node backup, and defaults to the newest snapshot.',
+  description: 'Takes an ID prefix, and defaults to the newest snapshot.',
   operands: '[id]',
   examples: ['drover snapshot verify --snapshots ./snapshots 3fa9c1'],
   options: commonOptions,
   run: ({ values, operands: [id] }) =>
     runOnce(values, async (task) => {
       const { repository } = task
-      const backup = id && (await repository.list('clients')).found.find((one) => one.id.startsWith(id))
-      if (backup)
-        return verifyClientBackup(backup, task).then(() =>
-          printLine(`verified node backup ${shortId(backup)}: all ${backup.files.length} files are intact`),
-        )
       const snapshot = await chooseSnapshot(repository, id)
       const { accounts, slots, codes } = await verifySnapshot(snapshot, task)
       // A replica has the history in its store, and keeps no chunks of it.
@@ -126,17 +105,7 @@ export const pruneCommand = defineCommand({
     'For each feed, keeps the newest complete snapshots, and as many that can start a master. It never deletes the last snapshot from which a feed can be joined.',
   examples: ['drover snapshot prune --snapshots ./snapshots --keep 3'],
   options: {
-    keep: {
-      ...keepOption,
-      default: '2',
-      help: 'Number of snapshots to keep per feed, and of backups per node',
-    },
-    dropClient: {
-      flag: 'drop-client',
-      type: 'text',
-      value: 'name',
-      help: 'Delete all node backups with this name',
-    },
+    keep: { ...keepOption, default: '2', help: 'Number of snapshots to keep per feed' },
     dropGeneration: {
       flag: 'drop-generation',
       type: 'integer',

@@ -21,10 +21,7 @@ export async function snapshotStatusLines(
 ): Promise<string[]> {
   await using scope = openScope('status')
   const repository = await openRepository(values, scope.signal)
-  const [{ found, faults }, testRestore] = [
-    await repository.list('manifests'),
-    await lastTestRestore(repository),
-  ]
+  const [{ found, faults }, testRestore] = [await repository.list(), await lastTestRestore(repository)]
   const [[newest], { feed }] = [found, values]
   const ago = (atMs: number): string => `${formatDuration(Date.now() - atMs)} ago`
   const joining =

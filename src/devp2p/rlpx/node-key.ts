@@ -1,7 +1,7 @@
 /** A process's devp2p node key. It is kept on disk because a node identifies trusted peers by key. */
 import { randomBytes } from 'node:crypto'
 import { silent } from '#io/logger.ts'
-import { readCheckedFile, upgradeFile, writeCheckedFile } from '#io/node/disk/small-file.ts'
+import { readCheckedFile, writeCheckedFile } from '#io/node/disk/small-file.ts'
 
 const KEY_BYTES = 32
 
@@ -10,7 +10,6 @@ const KEY_BYTES = 32
  */
 export function loadOrCreateNodeKey(stem: string, log = silent): Uint8Array {
   const path = `${stem}.checked`
-  upgradeFile(stem, path, log, 'hex')
   const stored = readCheckedFile(path, log)
   if (stored?.length === 2 * KEY_BYTES) return Buffer.from(stored, 'hex')
   const key = randomBytes(KEY_BYTES)

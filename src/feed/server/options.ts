@@ -12,6 +12,14 @@ export const feedHostOptions = {
     value: 'dir',
     help: 'Data directory for the log segments',
   },
+  generation: {
+    flag: 'generation',
+    type: 'integer',
+    min: 1,
+    default: '1',
+    value: 'n',
+    help: 'Generation of the feed. Members name one above 1 in its address, as in HOST:PORT?generation=2',
+  },
   ...floorOptions,
   ...metricsOptions,
   retainBytes: {

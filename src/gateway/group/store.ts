@@ -9,7 +9,6 @@ import type { Clock } from '#io/clock.ts'
 import type { Control, Item } from '#control/control.ts'
 import { boundedString, integer, type Schema } from '#lib/schema.ts'
 import { type HeadRecord, headRecordShape } from './codec.ts'
-import { CONFIG, parseGenerations, useGeneration } from '#control/client/cluster-config.ts'
 
 const POLL_INTERVAL_MS = 100
 /** TTL of an order, so that it expires if its command is killed. */
@@ -104,9 +103,7 @@ export interface SwitchDeps {
 }
 
 /**
- * Orders the gateways to serve another feed, and resolves once none binds requests to the old one. The
- * generation then becomes the current one in the control store, if the store has its plan. The call is
- * idempotent.
+ * Orders the gateways to serve another feed, and resolves once none binds requests to the old one. The call is idempotent.
  *
  * @returns a head of the new feed that the gateways have reached
  * @throws Fault switch/no-group, switch/timeout, control/*
@@ -135,10 +132,7 @@ export async function switchFeed(
         )
       if (order === undefined) await writeOrder({ cluster, generation, isForced, lease })
       const response = order && order.lease !== lease ? 'another switch is in progress' : order?.response
-      if (response === SWITCHED) {
-        await makeCurrent(control, generation)
-        return found.floor
-      }
+      if (response === SWITCHED) return found.floor
       if (response !== undefined && response !== reason) onWaiting?.(response)
       reason = response ?? reason
     }
@@ -146,9 +140,4 @@ export async function switchFeed(
   } finally {
     await control.revoke(lease)
   }
-}
-
-async function makeCurrent(control: Control, generation: number | undefined): Promise<void> {
-  if (generation !== undefined && parseGenerations((await control.list(CONFIG)).items).plans.has(generation))
-    await useGeneration(control, generation)
 }

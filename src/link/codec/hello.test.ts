@@ -3,7 +3,6 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { Fault } from '#lib/fault.ts'
-import { LinkWriter } from './bytes.ts'
 import { STREAMS_MAX } from './link.ts'
 import { decodeMember, encodeMember, MEMBER_ROLES } from './hello.ts'
 
@@ -28,15 +27,6 @@ const member = fc.record(
 
 test('encodeMember and decodeMember round-trip', () => {
   fc.assert(fc.property(member, (words) => assert.deepEqual(decodeMember(encodeMember(words)), words)))
-})
-
-test('decodeMember accepts a replica of 0.1.0 unless it runs with --serve verified', () => {
-  const hello = (serve: string) => {
-    const out = new LinkWriter().u8(0).u64(1).raw(new Uint8Array(32)).u32(1).u32(1).u32(2)
-    return out.u8(1).text('serve').text(serve).done()
-  }
-  assert.equal(decodeMember(hello('all')).role, 'replica')
-  assert.throws(() => decodeMember(hello('verified')), /restart the replica without it/)
 })
 
 test('decodeMember either decodes arbitrary bytes or throws link/malformed', () => {

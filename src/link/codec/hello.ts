@@ -79,10 +79,7 @@ export function decodeMember(bytes: Uint8Array): MemberInfo {
   return member
 }
 
-function parseOptions({ holds: value, trie, feed, client, serve }: Readonly<Record<string, string>>) {
-  // Such a replica of 0.1.0 reports older heads than the feed has decided, so its votes would be misread.
-  if (serve === 'verified')
-    throw malformed('--serve verified has been removed: restart the replica without it')
+function parseOptions({ holds: value, trie, feed, client }: Readonly<Record<string, string>>) {
   const holds = PARTS.find((part) => part === value)
   if (holds !== value) throw malformed('member stores an unknown part of the chain')
   return {

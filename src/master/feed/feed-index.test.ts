@@ -142,7 +142,7 @@ test('FeedIndex returns the positions of finalized blocks, followed by those tha
   assert.deepEqual(numbers(await feed.above(refOf((frames[1_290] as Frame).block.header), 2)), [1_292, 1_293])
 })
 
-test('FeedIndex handles 200,000 blocks that are finalized in one step, as in an import', () => {
+test('FeedIndex handles 200,000 blocks that are finalized in one step', () => {
   const index = new FeedIndex()
   const ref = (number: number) => ({ number, hash: hash(number) })
   const base = ref(0)

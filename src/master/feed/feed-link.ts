@@ -218,7 +218,7 @@ export class FeedLink {
     if (found !== this.#identity)
       throw new Fault(
         'feed/replaced',
-        'a different feed is now at this address: check --feed and --generation, and if they are correct, restart with an empty data directory',
+        'a different feed is now at this address: check --feed, and if it is correct, restart with an empty data directory',
         {
           identity: this.#identity,
           found,

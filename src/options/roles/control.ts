@@ -28,7 +28,7 @@ export const controlOptions = {
     type: 'text',
     value: 'dir',
     group: 'Control store',
-    help: "Cache of the control store's members, generations and API keys, and a gateway's served head and its state in its group (default: $STATE_DIRECTORY or ~/.local/state/drover)",
+    help: "Cache of the control store's members and API keys, and a gateway's served head and its state in its group (default: $STATE_DIRECTORY or ~/.local/state/drover)",
   },
   etcdCaPath: {
     flag: 'etcd-ca',

@@ -1,4 +1,4 @@
-/** Options of a master process, including its local store and the backups of its node. */
+/** Options of a master process, including its local store. */
 import type { OptionTable } from '#lib/options.ts'
 import { floorOptions } from '#io/storage/disk-floor.ts'
 import { stateSyncOptions } from '#replica/state-sync/options.ts'
@@ -38,38 +38,11 @@ export const localStoreOptions = {
   },
 } as const satisfies OptionTable
 
-export const clientOptions = {
-  clientPath: {
-    flag: 'client-datadir',
-    type: 'text',
-    value: 'dir',
-    group: 'Snapshots',
-    help: 'Data directory of the node. If it is empty, the newest backup in --snapshots is restored into it',
-  },
-  clientName: {
-    flag: 'client-backup-name',
-    type: 'text',
-    default: 'client',
-    value: 'name',
-    group: 'Snapshots',
-    help: 'Name of the node backup, to keep different execution clients apart',
-  },
-  clientStart: {
-    flag: 'client-start',
-    type: 'text',
-    value: 'command',
-    group: 'Snapshots',
-    help: 'Shell command that starts the node and returns. Runs after a backup or restore',
-  },
-} as const satisfies OptionTable
-
-export const masterSnapshotOptions = { ...repositoryOptions, ...clientOptions }
-
 /** All options of `drover master`. */
 export const masterCommandOptions = {
   ...masterOptions,
   ...localStoreOptions,
-  ...masterSnapshotOptions,
+  ...repositoryOptions,
   ...listenOptionsOf('master'),
   ...gossipOptions,
   ...feedOptions,

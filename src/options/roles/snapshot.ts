@@ -34,7 +34,7 @@ export const scheduleOptions = {
     type: 'duration',
     default: '1d',
     value: 'duration',
-    help: 'Always keep records younger than this, for stopped members and other readers',
+    help: 'Always keep records younger than this, for stopped members and for nodes that are restored from a backup',
   },
 } as const satisfies OptionTable
 

@@ -28,7 +28,7 @@ import { loadCredentials } from '#runtime/accepted-credentials.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
 import { controlLimits } from '#control/client/limits.ts'
 import { ifPossible } from '#io/node/disk/if-possible.ts'
-import { readCheckedFile, upgradeFile, writeCheckedFile } from '#io/node/disk/small-file.ts'
+import { readCheckedFile, writeCheckedFile } from '#io/node/disk/small-file.ts'
 
 const ATTEMPT_MS = 500
 /** How long a starting process waits for the store if it has a cache. A gateway's group may be waiting for it. */
@@ -128,7 +128,6 @@ export function openControlCache<T>(
     directory,
     `control-${createHash('sha256').update(settings.control).digest('hex').slice(0, 16)}-${name}`,
   )
-  upgradeFile(`${path}.json`, path, log)
   return {
     read(): T | undefined {
       const json = v.safeParse(v.pipe(v.string(), v.parseJson()), readCheckedFile(path, log))

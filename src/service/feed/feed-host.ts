@@ -44,15 +44,8 @@ export async function runFeedHost({ values, cluster }: Invocation<typeof feedCom
     scope.defer(() => segments.close())
     scope.spawn('write the log', (signal) => segments.untilBroken(signal))
     monitor.scrub(segments)
-    // A control store gives each generation an address of its own.
-    const { control, controlGeneration = 1 } = values as { control?: string; controlGeneration?: number }
     const host = await startFeedHost(
-      {
-        listen: port,
-        secret,
-        trimSecret,
-        cluster: control ? undefined : generationName(controlGeneration),
-      },
+      { listen: port, secret, trimSecret, cluster: generationName(values.generation) },
       { log: segments, transport, clock, random, logger: log, meter },
     )
     scope.defer(() => host.close())

@@ -39,8 +39,6 @@ export type MasterPosition =
   | { readonly kind: 'unavailable'; readonly url: string; readonly reason: string }
 
 const TIMEOUT_MS = 5_000
-/** The node ID of an importer, which always reads the feed from the first record and has no checkpoint. */
-const IMPORTER_CLIENT = 'file'
 /** The metric's value without a checkpoint. A checkpoint at the first record is treated the same way. */
 const NO_CHECKPOINT = 0
 
@@ -69,7 +67,7 @@ async function fetchMasterPosition(url: string, secret: string | undefined): Pro
     if (!ready) throw new Error('still catching up with the feed')
     const [, position] = CHECKPOINT_METRIC.exec((await get('/metrics')).text) ?? []
     if (position === undefined) throw new Error('its metrics do not include a checkpoint position')
-    const seen = masters.filter(({ client }) => client !== IMPORTER_CLIENT).map((one) => one.master)
+    const seen = masters.map((one) => one.master)
     const needsFrom = Number(position) === NO_CHECKPOINT ? 0 : Number(position) + 1
     const states = Object.fromEntries(masters.map((one) => [one.master, one.reason ?? 'serving']))
     return { kind: 'ok', url, id: master, needsFrom, seen, states, source, conditions }

@@ -10,7 +10,7 @@ import { messageOf } from '#lib/fault.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
 import { addressSchema, chainIdSchema, MEMBERS_MAX, parseGossip, text } from '#gossip/codec/facts.ts'
 import { boundedArray } from '#lib/schema.ts'
-import { readCheckedFile, upgradeFile } from '#io/node/disk/small-file.ts'
+import { readCheckedFile } from '#io/node/disk/small-file.ts'
 import { encodeChecked } from '#io/storage/checked-file.ts'
 
 const FILE = 'gossip-cache'
@@ -54,7 +54,6 @@ export function openMemberCache(
 ): MemberCache {
   if (directory === undefined) return { previous: {}, update() {} }
   const path = join(directory, FILE)
-  upgradeFile(join(directory, 'gossip.json'), path, log)
   const warn = (error: unknown): void =>
     log.warn('cannot read or write gossip cache file', { path, error: messageOf(error) })
   let contents: CachedGossip = {}

@@ -24,7 +24,7 @@ export function offerSnapshots(
       const listed = isComplete() ? await collectFault([], repository.first.list('manifests')) : undefined
       const names = (listed ?? []).map(({ file, writtenAtMs }) => `${file} ${writtenAtMs}`).join()
       if (names === offered) continue
-      const { found = [], faults = [] } = listed === undefined ? {} : await repository.list('manifests')
+      const { found = [], faults = [] } = listed === undefined ? {} : await repository.list()
       const newest = new Map<number, SnapshotOffer>()
       for (const { generation, block } of found)
         if (!newest.has(generation)) newest.set(generation, { generation, block: block.number })

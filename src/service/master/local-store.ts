@@ -139,7 +139,7 @@ function startStore(
     const onDamage = (reason: string): never => {
       throw new Fault('store/damaged', reason)
     }
-    await startRepair(options, { clock, log, meter, scope, status, onDamage })
+    startRepair(options, { clock, log, meter, scope, status, onDamage })
     const data = { options, sharedStatus: buffer, memory: watchMemory(clock, scope) }
     const { applier, stateSyncThread } = spawnWriterThreads(data, { meter, scope })
     await Promise.all([applier.started, stateSyncThread?.started])

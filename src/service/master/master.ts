@@ -49,8 +49,7 @@ import { startMasterLink } from '#master/forwarding/master-link.ts'
 import { watchClient } from '#master/forwarding/watched-client.ts'
 import { ACCESS_LIST_TIMEOUT_MS, ADMIN_BODY_BYTES_MAX } from '#master/limits.ts'
 import { createExecutorClient } from '#master/execute/messages.ts'
-import { retryRestore } from '#master/retry-restore.ts'
-import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
+import { createMasterMetrics } from '#master/metrics.ts'
 import { createAdminHandler } from '#master/admin-server.ts'
 import { createClientSubscriptions } from '#master/pending/client-subscriptions.ts'
 import { createPendingListener } from '#master/pending/listen.ts'
@@ -58,7 +57,7 @@ import { createPendingSource } from '#master/pending/source.ts'
 import { HEARTBEAT_MS, liveMasterOptions, type MasterOptions } from '#master/options.ts'
 import { identifyChain } from '#master/source/chain-source.ts'
 import { createReplicaStateFetcher, createReplicaTrieReader } from '#master/source/proofs/replica-state.ts'
-import { restoreMaster, restoreExecutionClient } from '#service/snapshot/master.ts'
+import { restoreMaster } from '#service/snapshot/master.ts'
 import type { RepositoryOptions } from '#snapshot/options.ts'
 import { locationKind } from '#options/roles/snapshot.ts'
 import { createLocalStoreHost } from './local-store.ts'
@@ -159,8 +158,6 @@ export async function runMaster({
     scope.defer(() => executorScope.close())
     await startExecutorThread(values, channel.port2, { ...runtime, scope: executorScope })
     let isRestored = values.snapshots.length === 0
-    const conditions = createMasterConditions({ log, metrics })
-    await retryRestore(() => restoreExecutionClient(values, runtime), { clock, conditions }, scope.signal)
     scope.defer(() => channel.port1.close())
     const folder = createDisk(values.dataPath, floorOf('metadata'))
     scope.defer(lockDirectory(values.dataPath, { code: 'store/locked', what: "master's data" }))

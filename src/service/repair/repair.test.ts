@@ -271,7 +271,7 @@ for (const [what, horizon, first] of [
     ]
     let copied = 0
     const meter = { ...noopMeter, threadTotal: () => copied } as unknown as Runtime['meter']
-    await startRepair(
+    startRepair(
       { dataPath, horizon, id: 'r1', logLevel: 'error', logFormat: 'text' },
       { log: silent, clock, meter, scope, status, onDamage: assert.fail },
     )

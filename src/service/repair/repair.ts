@@ -30,8 +30,6 @@ import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { createConditions } from '#telemetry/conditions.ts'
 import { ifPossible } from '#io/node/disk/if-possible.ts'
 import type { ScrubThreadData } from './workers/scrub.ts'
-import { floorOf, type FloorOptions } from '#io/storage/disk-floor.ts'
-import { addChecksums } from '#store/lmdb/add-checksums.ts'
 import { waitForTick } from '#io/ticks.ts'
 
 const POLL_INTERVAL_MS = 1_000
@@ -41,7 +39,7 @@ const REPORTED_MS = 30_000
 const SCRUB_DELAY_MS = 20_000
 
 type Directory = { readonly dataPath: string }
-type RepairOptions = Omit<ScrubThreadData, 'stores'> & Pick<ReplicaOptions, 'horizon'> & Partial<FloorOptions>
+type RepairOptions = Omit<ScrubThreadData, 'stores'> & Pick<ReplicaOptions, 'horizon'>
 
 interface RepairDeps extends Pick<Runtime, 'log' | 'clock' | 'meter' | 'scope'> {
   readonly status: SharedStatus
@@ -50,22 +48,19 @@ interface RepairDeps extends Pick<Runtime, 'log' | 'clock' | 'meter' | 'scope'> 
 }
 
 /**
- * Converts stores without checksums, sets damaged ones aside, and watches the directory until the scope closes.
- * Await it before opening a store.
+ * Sets damaged stores aside, and watches the directory until the scope closes.
+ * Call it before opening a store.
  *
- * @throws Fault store/locked, store/disk-low
+ * @throws Fault store/locked
  */
-export async function startRepair(options: RepairOptions, deps: RepairDeps): Promise<void> {
+export function startRepair(options: RepairOptions, deps: RepairDeps): void {
   const directory = { ...options, stores: storesIn(options) }
   for (const path of directory.stores) {
     markIfTruncated(path)
     markIfUnreadable(path)
     markIfCrashing(path)
-    if (repairReason(path, 'damaged') === undefined)
-      await addChecksums({ path, floorBytes: floorOf('blocks', options) }, deps.log, deps.scope.signal)
     setAsideIfDamaged(path)
   }
-  deps.scope.signal.throwIfAborted()
   deps.scope.spawn('watch for damage', (signal) => watch(options, deps, signal))
   deps.scope.spawn('scrub', (signal) => runScrub(directory, deps, signal))
 }

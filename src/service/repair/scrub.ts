@@ -77,7 +77,7 @@ export async function* scanChunks(
   cursor = '',
   faults: Fault[] = [],
 ): AsyncGenerator<Step> {
-  faults.push(...(await local.list('manifests')).faults)
+  faults.push(...(await local.list()).faults)
   const chunks = (await local.first.list('chunks')).filter(({ file }) => file > cursor && !file.includes('.'))
   for (const { file: hash, bytes } of chunks.sort((a, b) => (a.file < b.file ? -1 : 1))) {
     const content = await collectFault(faults, local.get({ hash }))

@@ -35,7 +35,7 @@ import { collectFault } from '#snapshot/repository/repository.ts'
 import { dataFile } from '#store/lmdb/data-file.ts'
 
 export const checkOptions = {
-  dataPath: datadirOption('Data directory of a stopped master, replica or import'),
+  dataPath: datadirOption('Data directory of a stopped master or replica'),
   ...floorOptions,
   ...mapOptions,
 } as const satisfies OptionTable

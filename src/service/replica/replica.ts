@@ -110,7 +110,7 @@ export async function runReplica({
       usesSnapshots(replica)
     )
       lockLocalChunks(replica, scope)
-    await startRepair(replica, { ...runtime, status, onDamage: exitOnDamage() })
+    startRepair(replica, { ...runtime, status, onDamage: exitOnDamage() })
     const memory = new SharedArrayBuffer(SHARED_MEMORY_BYTES)
     const processMemory = createProcessMemory({ maxBytes: values.memoryMaxBytes })
     shareMemory(processMemory, memory)

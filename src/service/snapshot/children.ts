@@ -62,19 +62,14 @@ export function startRole(
   }
 }
 
-/**
- * Waits until the replica at an HTTP address is ready and has finished state sync.
- *
- * @param feed `CLUSTER/GENERATION`, which the replica must follow
- * @throws Fault options/invalid if it follows another feed
- */
-export async function waitUntilSynced(url: string, step: ProgressCallback, feed?: string): Promise<void> {
+/** Waits until the replica at an HTTP address is ready and has finished state sync. */
+export async function waitUntilSynced(url: string, step: ProgressCallback): Promise<void> {
   // Require two successes in a row, because state sync starts shortly after the replica becomes ready.
   for (let successes = 0; ; await sleep(POLL_INTERVAL_MS)) {
     const ready = await httpRequest(new URL('/ready', url), { timeoutMs: REQUEST_TIMEOUT_MS }).catch(
       messageOf,
     )
-    const isReady = typeof ready !== 'string' && ready.status === 200 && (await follows(url, feed))
+    const isReady = typeof ready !== 'string' && ready.status === 200
     const metrics = isReady ? await fetchText(url, '/metrics') : undefined
     const share =
       metrics === undefined
@@ -86,30 +81,9 @@ export async function waitUntilSynced(url: string, step: ProgressCallback, feed?
   }
 }
 
-/** Checks that the replica follows `feed`. Returns false until the replica reports which feed it follows. */
-async function follows(url: string, feed: string | undefined): Promise<boolean> {
-  if (feed === undefined) return true
-  const status = await fetchText(url, '/', JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'drover_status' }))
-  const { cluster, generation } = parseResult(status) ?? {}
-  if (cluster === undefined) return false
-  if (`${cluster}/${generation}` === feed) return true
-  throw new Fault(
-    'options/invalid',
-    `--ready: ${url} follows ${cluster}/${generation}, but the new generation is ${feed}; list replicas of the new generation and run the command again`,
-  )
-}
-
-function parseResult(text = ''): { readonly cluster?: string; readonly generation?: number } | undefined {
-  try {
-    return JSON.parse(text).result
-  } catch {
-    return undefined // the response did not come from a replica
-  }
-}
-
 /** Returns undefined unless the request succeeds. */
-async function fetchText(url: string, path: string, body?: string): Promise<string | undefined> {
-  const response = await httpRequest(new URL(path, url), { body, timeoutMs: REQUEST_TIMEOUT_MS }).catch(
+async function fetchText(url: string, path: string): Promise<string | undefined> {
+  const response = await httpRequest(new URL(path, url), { timeoutMs: REQUEST_TIMEOUT_MS }).catch(
     () => undefined,
   )
   return response?.status === 200 ? response.text : undefined

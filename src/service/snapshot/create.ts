@@ -101,7 +101,7 @@ export async function createAndPrune(
 
 /** Returns when the newest snapshot was taken. */
 export async function lastAtMs(repository: SnapshotTask['repository']): Promise<number | undefined> {
-  const { found } = await repository.list('manifests')
+  const { found } = await repository.list()
   return found.length === 0 ? undefined : Math.max(...found.map(({ takenAtMs }) => takenAtMs))
 }
 
@@ -174,7 +174,7 @@ async function prepareCheckpoint(
   }))
   const { first } = await feed.bounds()
   const { checkpointPath: path } = values
-  const { found } = await repository.list('manifests')
+  const { found } = await repository.list()
   const sources = [
     ...found
       .filter((one) => one.feed === identity.feed && one.position <= position)

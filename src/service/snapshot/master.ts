@@ -1,11 +1,9 @@
-/** Snapshot support for masters: builds and restores the feed checkpoint, and restores the node's data directory. */
-import type { clientOptions } from '#options/roles/master.ts'
+/** Snapshot support for masters: builds and restores the feed checkpoint. */
 import type { Runtime } from '#runtime/runtime.ts'
 import { Fault } from '#lib/fault.ts'
 import { floorOf } from '#io/storage/disk-floor.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
 import { createRandom } from '#io/node/random/random.ts'
-import type { OptionValues } from '#lib/options.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { openScope } from '#lib/scope.ts'
 import { ReadBack } from '#master/feed/read-back.ts'
@@ -19,53 +17,13 @@ import {
   encodeCheckpoint,
 } from '#master/publish/checkpoint.ts'
 import { recordsBetween } from '#snapshot/repository/feed-coverage.ts'
-import type { ClientBackup } from '#snapshot/repository/repository.ts'
 import type { ProgressCallback } from '#snapshot/repository/verify.ts'
 import { restoreIfNeeded } from '#snapshot/restore/restore.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
-import { restoreClient, runShell } from './client-files.ts'
 import { openRepository, type LocationSettings } from './locations.ts'
-import { createProgressCallback } from './progress.ts'
 
-type Settings = MasterOptions & LocationSettings & OptionValues<typeof clientOptions>
-
-/**
- * Restores the newest node backup into `--client-datadir` if that is empty, and then runs `--client-start`.
- *
- * @throws Fault snapshot/*, options/missing
- */
-export async function restoreExecutionClient(options: Settings, { log, scope }: Runtime): Promise<void> {
-  const { clientPath, clientName, clientStart, snapshots } = options
-  if (clientPath === undefined) return
-  if (snapshots.length === 0) throw new Fault('options/missing', '--client-datadir requires --snapshots')
-  const repository = await openRepository(options, scope.signal)
-  const find = async (): Promise<ClientBackup[]> => {
-    const { found, faults } = await repository.list('clients')
-    const backups = found.filter(({ name }) => name === clientName)
-    if (backups.length > 0) return backups
-    throw (
-      faults[0] ??
-      new Fault(
-        'snapshot/none',
-        `no node backup named "${clientName}": create one with drover snapshot client`,
-      )
-    )
-  }
-  const start = async (): Promise<void> => {
-    log.info('restored node data directory', { path: clientPath })
-    if (clientStart !== undefined) await runShell(clientStart)
-  }
-  await restoreClient(
-    clientPath,
-    { find, start },
-    {
-      repository,
-      step: createProgressCallback(scope.signal, { log }),
-      floorBytes: floorOf('snapshot', options),
-    },
-  )
-}
+type Settings = MasterOptions & LocationSettings
 
 /**
  * Restores a master's feed checkpoint from a snapshot, if it needs one to join the feed.

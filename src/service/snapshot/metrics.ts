@@ -59,7 +59,7 @@ export function createRunMetrics(meter: Meter) {
     },
     /** Updates the gauges from the repository, so that a stale snapshot stays visible after a restart. */
     async measureNewest(repository: Repository): Promise<void> {
-      const { found, faults } = await repository.list('manifests')
+      const { found, faults } = await repository.list()
       const [newest] = found
       if (newest === undefined && faults.length > 0) return // the run itself reports the faults
       block.set(newest?.block.number ?? 0)

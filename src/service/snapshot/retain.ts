@@ -25,8 +25,6 @@ import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { decodeCheckpoint } from '#master/publish/checkpoint.ts'
 import { joinCheckFromRecords, positionAt, recordsBetween } from '#snapshot/repository/feed-coverage.ts'
 import { lockForWriting } from '#snapshot/repository/lock.ts'
-import { blobsOfClient } from '#snapshot/repository/prune.ts'
-import type { ClientBackup } from '#snapshot/repository/repository.ts'
 import { openWithReadRetries } from '#snapshot/repository/retry.ts'
 import { verifySnapshot } from '#snapshot/repository/verify.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
@@ -47,8 +45,6 @@ import {
 
 /** Some hundred blocks, with the heartbeats between them. */
 const TEST_RECORDS = 5_000
-/** Safety margin for node backups, because clocks differ and the node's head may be unknown. */
-const CLIENT_MARGIN_MS = 600_000
 
 export const retainOptions = {
   ...feedAndScheduleOptions,
@@ -76,7 +72,7 @@ export async function retain(values: Values, task: SnapshotTask): Promise<void> 
   const { chainId } = await chooseSnapshot(repository)
   await using lock = await lockForWriting(repository, task)
   const feed = await openWithReadRetries(() => openFeed(values, { chainId, trimSecret }, scope), retry)
-  const usable = await usableSnapshots((await repository.list('manifests')).found, feed)
+  const usable = await usableSnapshots((await repository.list()).found, feed)
   const [newest] = usable
   const restoreMs = await testRestore(newest, values, { ...task, feed }).catch(async (error: Error) => {
     if (!isDiskShortage(error)) throw error
@@ -96,9 +92,11 @@ export async function retain(values: Values, task: SnapshotTask): Promise<void> 
     )
   }
   await usableSnapshots([newest], feed)
-  const [reason, before] = (
-    await retentionConstraints(usable.slice(0, values.keep), values, { ...task, feed })
-  ).reduce((a, b) => (b[1] < a[1] ? b : a))
+  const needs = usable
+    .slice(0, values.keep)
+    .map((one): [string, number] => [`snapshot ${shortId(one)}`, one.position])
+  needs.push(['--retention-time', await positionAt(feed, Date.now() - values.retainAgeMs)])
+  const [reason, before] = needs.reduce((a, b) => (b[1] < a[1] ? b : a))
   const previous = await feed.bounds()
   const { first } = await lock.confirm(
     () => blobsOf(newest),
@@ -186,31 +184,4 @@ async function applyTestRecords(store: Store, feed: RecordLog, task: SnapshotTas
   const reason = applier.halted()
   if (reason !== undefined)
     throw new Fault('snapshot/unproven', `the restored store cannot follow the feed: ${reason}`)
-}
-
-/**
- * Lists what limits trimming: the kept snapshots, `--retention-time`, and the node backups.
- *
- * @returns pairs of a description and the first feed position that it needs
- */
-export async function retentionConstraints(
-  kept: readonly Manifest[],
-  { retainAgeMs }: Pick<Values, 'retainAgeMs'>,
-  { repository, feed, retry }: Pick<SnapshotTask, 'repository' | 'retry'> & { readonly feed: RecordLog },
-): Promise<[string, number][]> {
-  const { found } = await retry(async () => {
-    const listed = await repository.list('clients')
-    if (listed.faults[0] !== undefined) throw listed.faults[0]
-    return listed
-  })
-  const constraints = kept.map((one): [string, number] => [`snapshot ${shortId(one)}`, one.position])
-  constraints.push(['--retention-time', await positionAt(feed, Date.now() - retainAgeMs)])
-  const exists = await repository.inventory()
-  for (const [name, backups] of Map.groupBy(found, (backup) => backup.name)) {
-    // Use the newest complete backup, because a restore falls back to an older one in the same way.
-    const backup = backups.find((one) => blobsOfClient(one).every(exists)) ?? (backups.at(-1) as ClientBackup)
-    const atMs = Math.min(backup.takenAtMs, backup.head?.atMs ?? backup.takenAtMs)
-    constraints.push([`the newest node backup "${name}"`, await positionAt(feed, atMs - CLIENT_MARGIN_MS)])
-  }
-  return constraints
 }

@@ -201,7 +201,7 @@ export async function openFeed(
 
 /** Returns the snapshot with this ID prefix, or the newest one by default. @throws Fault snapshot/* */
 export async function chooseSnapshot(repository: Repository, id = ''): Promise<Manifest> {
-  const { found, faults } = await repository.list('manifests')
+  const { found, faults } = await repository.list()
   const chosen = found.find((one) => one.id.startsWith(id))
   // An unreadable manifest might be the newest one.
   if (faults[0] !== undefined && (id === '' || chosen === undefined)) throw faults[0]

@@ -70,7 +70,7 @@ export async function readState(
     mark: view.baseMarker(),
     hasPartialState: view.hasPartialState,
   }))
-  const layers = mark && (await base.manifest('manifests', mark.id)).layers
+  const layers = mark && (await base.manifest(mark.id)).layers
   const readKept: PinnedBlock['read'] = (use) =>
     read((view) => {
       if (view.historyFrom > number) throw storeMoved(`replica has pruned the state of block ${number}`)

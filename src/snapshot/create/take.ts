@@ -133,7 +133,7 @@ async function publish(
   const { cluster, chainId, generation, feed } = identity
   const isEarlier = (one: Manifest): boolean => one.feed === feed && one.position <= joined.position
   const { found } = await deps.retry(async () => {
-    const listed = await repository.list('manifests')
+    const listed = await repository.list()
     // The previous snapshot may hold old blocks that the replica lacks, and pruning would delete them
     // permanently.
     const storageFault = listed.faults.find(({ code }) => code === 'snapshot/storage')
@@ -207,7 +207,7 @@ async function publish(
   })
   return deps.lock.confirm(
     () => blobsToConfirm(draft, found, repository),
-    () => repository.publish('manifests', draft),
+    () => repository.publish(draft),
   )
 }
 

@@ -98,8 +98,8 @@ export async function writtenAtMs(feed: RecordLog, position: number): Promise<nu
 }
 
 /**
- * Finds the first position written at or after `wallMs` (Unix milliseconds), by binary search. Imported
- * records count as old.
+ * Finds the first position written at or after `wallMs` (Unix milliseconds), by binary search. Records
+ * without a timestamp count as old.
  */
 export async function positionAt(feed: RecordLog, wallMs: number): Promise<number> {
   let { first: low, next: high } = await feed.bounds()

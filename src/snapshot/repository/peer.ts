@@ -19,7 +19,7 @@ const IDLE_TIMEOUT_MS = 5_000
 export const PEER_DOWNLOADS_MAX = 4
 /** Bytes of a chunk in one response to a peer. */
 export const PIECE_BYTES = 1 << 20
-const NAME = /^(chunks|manifests|clients|locks|trials)(\/\w[\w.-]{0,127})?$/
+const NAME = /^(chunks|manifests|locks|trials)(\/\w[\w.-]{0,127})?$/
 /** Download slots. Each piece that a replica fetches renews its slot. */
 const SLOTS = { count: PEER_DOWNLOADS_MAX, holdMs: 10_000 }
 const CALLER_NAME_LENGTH_MAX = 300

@@ -4,7 +4,7 @@ import type { ObjectStore } from '#io/storage/object-store.ts'
 import { toHex } from '#lib/bytes.ts'
 
 /** The folders in which the scheduled jobs create and delete objects. */
-const FOLDERS = ['locks', 'manifests', 'trials', 'clients', 'chunks']
+const FOLDERS = ['locks', 'manifests', 'trials', 'chunks']
 
 /** Writes and removes a small object in each folder. Readers ignore its name. @throws Fault snapshot/storage */
 export async function probeWrites(objects: ObjectStore, random: Random): Promise<void> {

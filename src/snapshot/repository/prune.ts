@@ -8,22 +8,21 @@ import type { Blob } from '#store/chunks/chunk.ts'
 import { allBlobsOf, blobsOf, chunkName, type Manifest } from '#store/chunks/manifest.ts'
 import { chunksOf } from './history.ts'
 import type { Lock } from './lock.ts'
-import { type ClientBackup, inParallel, type Repository } from './repository.ts'
+import { inParallel, type Repository } from './repository.ts'
 
 export interface PruneOptions {
   /** How many complete snapshots to keep. At least 1. */
   readonly keep: number
-  readonly dropClient?: string | undefined
   /** Deletes this generation's snapshots in each cluster that has a complete snapshot of a later one. */
   readonly dropGeneration?: number | undefined
 }
 
 /**
- * Deletes all but the newest `keep` complete snapshots of each feed and backups of each node, along with
+ * Deletes all but the newest `keep` complete snapshots of each feed, along with
  * unreferenced chunks. The newest `keep` snapshots with a master's checkpoint are kept too. Deletes nothing
  * if any manifest, or the list of a kept snapshot's history, is unreadable.
  *
- * @returns the numbers of objects removed (excluding chunks) and kept, and the bytes of chunks freed
+ * @returns the numbers of snapshots removed and kept, and the bytes of chunks freed
  * @throws Fault snapshot/*
  */
 export async function prune(
@@ -31,31 +30,28 @@ export async function prune(
   options: PruneOptions,
   lock: Pick<Lock, 'check'>,
 ): Promise<{ readonly removed: number; readonly kept: number; readonly freedBytes: number }> {
-  const [snapshots, clients] = [await repository.list('manifests'), await repository.list('clients')]
-  const [fault] = [...snapshots.faults, ...clients.faults]
+  // Their chunks would count as unreferenced.
+  if ((await repository.first.list('clients')).length > 0)
+    throw new Fault(
+      'snapshot/schema',
+      `${repository.first.address} has node backups, which this release cannot restore: back the node up anew (docs/operations/restart-node.md#back-up-a-node), and delete the folder clients there`,
+    )
+  const snapshots = await repository.list()
+  const [fault] = snapshots.faults
   if (fault !== undefined)
     throw new Fault(fault.code, `cannot prune until this is repaired or removed: ${fault.message}`)
   const isStored = await repository.inventory()
-  const keptSnapshots = snapshotsToKeep(snapshots.found, options, isStored)
-  const keptClients = [
-    ...Map.groupBy(
-      clients.found.filter(({ name }) => name !== options.dropClient),
-      ({ name }) => name,
-    ).values(),
-  ].flatMap((copies) => newest(copies, options.keep, (copy) => blobsOfClient(copy).every(isStored)))
-  const history = await blobsOfHistory(keptSnapshots, repository)
+  const kept = snapshotsToKeep(snapshots.found, options, isStored)
+  const history = await blobsOfHistory(kept, repository)
   const remove = async (name: string): Promise<void> => {
     lock.check()
     await repository.first.remove(name)
   }
-  const old = [
-    ...snapshots.found.filter((one) => !keptSnapshots.includes(one)).map(({ id }) => `manifests/${id}`),
-    ...clients.found.filter((one) => !keptClients.includes(one)).map(({ id }) => `clients/${id}`),
-  ]
+  const old = snapshots.found.filter((one) => !kept.includes(one)).map(({ id }) => `manifests/${id}`)
   await inParallel([...old, ...(await unfinishedWrites(repository))], remove)
-  const used = [...keptSnapshots.flatMap(allBlobsOf), ...history, ...keptClients.flatMap(blobsOfClient)]
+  const used = [...kept.flatMap(allBlobsOf), ...history]
   const freedBytes = await removeUnusedChunks(repository, used, remove)
-  return { removed: old.length, kept: keptSnapshots.length + keptClients.length, freedBytes }
+  return { removed: old.length, kept: kept.length, freedBytes }
 }
 
 async function blobsOfHistory(snapshots: readonly Manifest[], repository: Repository): Promise<Blob[]> {
@@ -75,7 +71,7 @@ async function blobsOfHistory(snapshots: readonly Manifest[], repository: Reposi
  */
 async function unfinishedWrites({ first }: Repository): Promise<string[]> {
   const names: string[] = []
-  for (const folder of ['manifests', 'clients', 'trials'])
+  for (const folder of ['manifests', 'trials'])
     for (const { file } of await first.list(folder))
       if (/^([0-9a-f]{64}|last)\.[0-9a-f-]{36}$/.test(file)) names.push(`${folder}/${file}`)
   return names
@@ -109,11 +105,6 @@ function snapshotsToKeep(
 function newest<T>(all: readonly T[], count: number, isComplete: (one: T) => boolean): readonly T[] {
   const last = all.filter(isComplete)[count - 1]
   return last === undefined ? all : all.slice(0, all.indexOf(last) + 1)
-}
-
-/** Lists the blobs of all files in a node's backup. */
-export function blobsOfClient({ files }: Pick<ClientBackup, 'files'>): Blob[] {
-  return files.flatMap(({ blobs }) => blobs)
 }
 
 /** Deletes the chunks that are not in `used`, including unfinished writes. Returns the bytes freed. */

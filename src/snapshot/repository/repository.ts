@@ -8,7 +8,14 @@ import type { Row } from '#io/storage/key-value.ts'
 import type { ObjectStore } from '#io/storage/object-store.ts'
 import { CHUNK_BYTES_MAX } from '#snapshot/limits.ts'
 import { type Blob, type Checksum, type Chunk, ChunkWriter, rowsOfChunk } from '#store/chunks/chunk.ts'
-import { chunkName, decodeManifest, encodeManifest, type Manifest, type Run } from '#store/chunks/manifest.ts'
+import {
+  chunkName,
+  decodeManifest,
+  encodeManifest,
+  type Manifest,
+  manifestName,
+  type Run,
+} from '#store/chunks/manifest.ts'
 import { mergeLayers, type SortedRows, withoutRemoved } from '#store/chunks/sorted-rows.ts'
 
 /** Chunks that a process fetches concurrently. Those that reads have missed go first. */
@@ -20,21 +27,6 @@ export interface Hashing {
   readonly sha256: (bytes: Uint8Array) => Promise<string>
   readonly checksum: Checksum
   readonly chunkBytesMax?: number
-}
-
-/** A backup of a node's files, taken after a clean shutdown. */
-export interface ClientBackup {
-  readonly id: string
-  readonly name: string
-  readonly takenAtMs: number
-  /** The node's head just before the shutdown, if it was queried. `atMs` is the block's timestamp. */
-  readonly head?: { readonly chainId: string; readonly number: number; readonly atMs: number } | undefined
-  readonly files: readonly { readonly path: string; readonly mode: number; readonly blobs: readonly Blob[] }[]
-}
-
-interface Kinds {
-  readonly manifests: Manifest
-  readonly clients: ClientBackup
 }
 
 /**
@@ -98,32 +90,34 @@ export class Repository {
    * Lists the manifests, newest first. `faults` has an entry for each location and each manifest that cannot
    * be read.
    */
-  async list<K extends keyof Kinds>(kind: K): Promise<{ found: Kinds[K][]; faults: Fault[] }> {
-    const [found, faults, ids] = [[] as Kinds[K][], [] as Fault[], new Set<string>()]
+  async list(): Promise<{ found: Manifest[]; faults: Fault[] }> {
+    const [found, faults, ids] = [[] as Manifest[], [] as Fault[], new Set<string>()]
     for (const location of this.locations)
-      for (const { file } of (await collectFault(faults, location.list(kind))) ?? [])
+      for (const { file } of (await collectFault(faults, location.list('manifests'))) ?? [])
         if (HASH.test(file)) ids.add(file)
     for (const id of ids) {
-      const manifest = await collectFault(faults, this.manifest(kind, id))
+      const manifest = await collectFault(faults, this.manifest(id))
       if (manifest !== undefined) found.push(manifest)
     }
     // Sort by block number first, because the clocks of two machines may differ.
-    const numberOf = (one: Manifest | ClientBackup): number => ('block' in one ? one.block.number : 0)
-    return { found: found.sort((a, b) => numberOf(b) - numberOf(a) || b.takenAtMs - a.takenAtMs), faults }
+    return {
+      found: found.sort((a, b) => b.block.number - a.block.number || b.takenAtMs - a.takenAtMs),
+      faults,
+    }
   }
 
   /**
    * Reads and verifies a manifest.
    * @throws Fault snapshot/damaged, snapshot/schema, snapshot/storage
    */
-  manifest<K extends keyof Kinds>(kind: K, id: string): Promise<Kinds[K]> {
-    return this.#read(`${kind}/${id}`, async (bytes) => decodeManifest<Kinds[K]>(id, bytes))
+  manifest(id: string): Promise<Manifest> {
+    return this.#read(manifestName(id), async (bytes) => decodeManifest(id, bytes))
   }
 
-  async publish<K extends keyof Kinds>(kind: K, fields: Omit<Kinds[K], 'id'>): Promise<Kinds[K]> {
+  async publish(fields: Omit<Manifest, 'id'>): Promise<Manifest> {
     const { id, bytes } = encodeManifest({ ...fields, id: undefined })
-    await this.first.put(`${kind}/${id}`, bytes)
-    return this.manifest(kind, id)
+    await this.first.put(manifestName(id), bytes)
+    return this.manifest(id)
   }
 
   /**

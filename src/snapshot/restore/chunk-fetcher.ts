@@ -92,8 +92,7 @@ export async function runChunkFetcher(
 async function complete(id: string, deps: ChunkFetcherDeps, signal: AbortSignal): Promise<void> {
   const { base, repository, sharedStatus, clock } = deps
   const manifest =
-    (await collectFault([], base.manifest('manifests', id))) ??
-    (await base.publish('manifests', await repository.manifest('manifests', id)))
+    (await collectFault([], base.manifest(id))) ?? (await base.publish(await repository.manifest(id)))
   const [unrepaired] = await repairDamaged(manifest, deps)
   let start: { readonly share: number; readonly atMs: number } | undefined
   const step = async (_: string, share: number): Promise<void> => {
@@ -146,8 +145,8 @@ async function prepareRebase(
 ): Promise<void> {
   const { store, base, repository } = deps
   const stays = rebaseState.keepsCopy && hasFullState(store)
-  const own = await base.list('manifests')
-  const offered = stays ? { found: [], faults: [] } : await repository.list('manifests')
+  const own = await base.list()
+  const offered = stays ? { found: [], faults: [] } : await repository.list()
   const now = inSnapshot(store, (view) => ({
     isUnchanged: view.baseMarker()?.id === id && view.catchingUpTo === undefined,
     isSweeping: Boolean(view.baseMarker()?.next.length),
@@ -166,7 +165,7 @@ async function prepareRebase(
   if (next === undefined || own.found.includes(next)) return
   deps.log.info('fetching a newer snapshot', { snapshot: next.id, block: describeBlock(next.block) })
   await fetchChunks(next, { ...deps, step: async () => signal.throwIfAborted() })
-  if (!rebaseState.keepsCopy || !hasFullState(store)) await base.publish('manifests', next)
+  if (!rebaseState.keepsCopy || !hasFullState(store)) await base.publish(next)
 }
 
 function hasFullState(store: ChunkFetcherDeps['store']): boolean {

@@ -96,7 +96,7 @@ export class SnapshotBlocks {
   }
 
   async #list(): Promise<void> {
-    const { found, faults } = await this.#deps.repository.list('manifests')
+    const { found, faults } = await this.#deps.repository.list()
     const fault = faults.find(({ code }) => code === 'snapshot/storage')
     if (fault !== undefined && found.length === 0) throw fault
     this.#snapshots = newestOfEachFeed(found, this.#deps.chainId()).map(({ blocks, history }) => ({

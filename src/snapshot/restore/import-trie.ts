@@ -35,7 +35,7 @@ export async function importTrie(deps: TrieImportDeps, signal: AbortSignal): Pro
   const id = trustedBase()
   if (id === undefined) return
   try {
-    const { trie } = await repository.manifest('manifests', id)
+    const { trie } = await repository.manifest(id)
     if (trie === undefined) return
     const bytes = bytesOf(TRIE_PARTS.flatMap((part) => trie[part].flat()))
     log.info('importing the state trie from the snapshot', { snapshot: id, bytes })

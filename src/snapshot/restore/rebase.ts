@@ -94,7 +94,7 @@ export async function runRebaseLoop(
   let last = { id: '', retryMs: 0, faults: [] as Fault[] }
   const poll = async (): Promise<void> => {
     const files = JSON.stringify(await deps.base.first.list('manifests'))
-    if (own?.files !== files) own = { files, found: (await deps.base.list('manifests')).found }
+    if (own?.files !== files) own = { files, found: (await deps.base.list()).found }
     signal.throwIfAborted()
     await rebase(own.found, deps, signal)
     const id = inSnapshot(deps.store, (view) => view.baseMarker()?.id)

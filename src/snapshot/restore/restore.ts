@@ -73,8 +73,7 @@ export async function restoreStore(
     ).finally(() => space?.hold(0))
   }
   // A cloned volume already has the manifest, and may have no room for a second copy.
-  if (!(await collectFault([], deps.base.manifest('manifests', manifest.id))))
-    await deps.base.publish('manifests', manifest)
+  if (!(await collectFault([], deps.base.manifest(manifest.id)))) await deps.base.publish(manifest)
   initialiseOnSnapshot(kv, { id: manifest.id, compress }, point)
 }
 
@@ -123,14 +122,14 @@ export async function restoreIfNeeded(
   const identity = await feed.identity()
   if (cursor && cursor.feed !== identity) return
   // The chunk fetcher would delete it.
-  const foreign = (await local?.list('manifests'))?.found.find((one) => one.feed !== identity)
+  const foreign = (await local?.list())?.found.find((one) => one.feed !== identity)
   if (foreign !== undefined)
     throw new Fault(
       'options/invalid',
       `--base-datadir has the snapshot ${foreign.id}, which belongs to another feed: use another volume, or empty this one`,
     )
   if (cursor && cursor.position >= (await feed.bounds()).first) return
-  const { found, faults } = await repository.list('manifests')
+  const { found, faults } = await repository.list()
   const checkJoin = await joinCheckFromBounds(feed, found)
   const usable = found.filter((one) => (needs === 'state' || one.checkpoint) && checkJoin(one) === undefined)
   for (const snapshot of await byPreference(usable, repository, local)) {

@@ -49,7 +49,7 @@ test('probeWrites and whyUnwritable find each folder that only another user may 
   const probe = () => probeWrites(openDirectoryStorage(dir.path), createRandom())
   await asUser(OWNER, probe)
   const folders = readdirSync(dir.path, { recursive: true, encoding: 'utf8' }).sort()
-  assert.deepEqual(folders, ['chunks', 'clients', 'locks', 'manifests', 'trials'])
+  assert.deepEqual(folders, ['chunks', 'locks', 'manifests', 'trials'])
   const user = { uid: OTHER, gid: GROUP }
   for (const folder of folders) {
     assert.equal(whyUnwritable(dir.path, { user }), undefined)

@@ -83,11 +83,11 @@ export function encodeManifest(fields: object): { readonly id: string; readonly 
  * @throws Fault snapshot/damaged if the hash differs or the bytes are not JSON
  * @throws Fault snapshot/schema if this release cannot read the schema
  */
-export function decodeManifest<T = Manifest>(id: string, bytes: Uint8Array): T {
+export function decodeManifest(id: string, bytes: Uint8Array): Manifest {
   if (idOf(bytes) !== id)
     throw new Fault('snapshot/damaged', `manifest ${id} is corrupt: its hash does not match its id`, { id })
   const { schema, ...fields } = objectIn(id, bytes)
-  if (schema === SCHEMA) return { ...fields, id } as T
+  if (schema === SCHEMA) return { ...fields, id } as Manifest
   throw new Fault(
     'snapshot/schema',
     `snapshot ${id} has unsupported schema ${schema} (this release reads ${SCHEMA}): use the release that wrote it, or delete ${manifestName(id)} from its location and create a new snapshot`,

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -8,9 +8,9 @@ import { reading } from '#io/storage/key-value.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
 import { createPrng } from '#lib/prng.ts'
-import { PAGE_BYTES } from './data-file.ts'
+import { dataFile, PAGE_BYTES } from './data-file.ts'
 import { openLmdb } from './key-value.ts'
-import { lmdb } from './load.ts'
+import { isPatched, lmdb } from './load.ts'
 import { mapSizeFor } from './map-size.ts'
 import { openReserve } from './reserve.ts'
 
@@ -267,12 +267,10 @@ test('only the optimised build of lmdb is loaded, on the platform that has one',
   assert.equal(process.env['LMDB_PREBUILD'], undefined)
 })
 
-test('a reader sets no timer, and pins no pages once it is released', async (t) => {
+test('a reader pins no pages once it is released', async () => {
   const path = join(directory, 'released')
   const kv = openLmdb({ path, mode: 'writer', durable: true })
-  const { mock } = t.mock.method(globalThis, 'setTimeout')
   kv.read().release()
-  assert.equal(mock.callCount(), 0)
   const other = lmdb.open({ path, noSubdir: false, pageSize: PAGE_BYTES })
   assert.doesNotMatch(other.readerList(), / \d+$/m, 'no reader has a transaction id')
   await other.close()
@@ -319,4 +317,19 @@ test('references to pages stay valid while a deep tree splits, merges and is cle
       assert.deepEqual(found, expected, `round ${round}`)
     }
   }
+})
+
+test('a store without page checksums is refused with a remedy, and left as it is', {
+  skip: !isPatched,
+}, () => {
+  const path = join(directory, 'unchecked')
+  // Another process gets the package's own binary, which writes no checksums.
+  const script = "require('lmdb').open({ path: process.argv[1], noSubdir: false }).putSync('a', 1)"
+  execFileSync(process.execPath, ['-e', script, path], { cwd: import.meta.dirname })
+  const bytes = readFileSync(dataFile(path))
+  assert.throws(() => openLmdb({ path, mode: 'writer', durable: false }), {
+    code: 'store/schema',
+    message: /0\.1\.0: remove that directory/,
+  })
+  assert.ok(readFileSync(dataFile(path)).equals(bytes))
 })

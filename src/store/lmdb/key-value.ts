@@ -373,7 +373,7 @@ function writeOnce<T>(root: RootDatabase, tx: Transaction, change: (tx: WriteTx)
 
 function bindReader(root: RootDatabase, context: Context): ReadTx {
   root.resetReadTxn() // otherwise the snapshot may be up to one event loop turn old
-  const bound = useWithoutTimer(root) as unknown as { readonly address: number; done(): void }
+  const bound = root.useReadTransaction() as unknown as { readonly address: number; done(): void }
   const tx = new Transaction(context, bound.address)
   return {
     get: (table, key) => tx.get(table, key),
@@ -385,22 +385,6 @@ function bindReader(root: RootDatabase, context: Context): ReadTx {
       bound.done()
       root.resetReadTxn()
     },
-  }
-}
-
-const skipTimer = (() => true) as unknown as typeof setTimeout
-
-/**
- * Starts a read transaction, which the caller must reset when it is done. lmdb would set a timer for that, and so wake
- * the thread once more for each snapshot. It has no option against it, and runs no other code during this call.
- */
-function useWithoutTimer(root: RootDatabase): ReturnType<RootDatabase['useReadTransaction']> {
-  const original = globalThis.setTimeout
-  globalThis.setTimeout = skipTimer
-  try {
-    return root.useReadTransaction()
-  } finally {
-    globalThis.setTimeout = original
   }
 }
 

@@ -36,7 +36,6 @@ import { openControlCache } from '#service/control/open.ts'
 import { openMemberCache } from '#service/gossip/member-cache.ts'
 import { downloadGenesis } from '#service/gossip/replica.ts'
 import { holdReplica, readHold } from '#service/snapshot/hold.ts'
-import { backUpClient, restoreClient } from '#service/snapshot/client-files.ts'
 import { chunksOf, framesOf, putSegment } from '#snapshot/repository/history.ts'
 import { Repository } from '#snapshot/repository/repository.ts'
 import { openDirectoryFiles, openDirectoryStorage } from '#snapshot/storage/directory.ts'
@@ -269,7 +268,7 @@ const snapshot: Fixture = {
       }))
       layers.push(await repository.writeRun(sorted(rows), 'filters'))
     }
-    remember(dir, await repository.publish('manifests', { layers } as unknown as Manifest))
+    remember(dir, await repository.publish({ layers } as unknown as Manifest))
   },
   open(dir, scope) {
     const [files, repository, { id }] = [
@@ -283,7 +282,7 @@ const snapshot: Fixture = {
       ...range(500).map((i) => () => toHex(lookups(id)(keyOf(i)) ?? assert.fail())),
       ...range(20).map((i) => () => (lookups(id).range(keyOf(i), 2) ?? assert.fail()).rows.map(textOf)),
       async () => {
-        const [{ layers }, all] = [await repository.manifest('manifests', id), [] as Row[]]
+        const [{ layers }, all] = [await repository.manifest(id), [] as Row[]]
         for await (const rows of repository.state(layers)) all.push(...rows)
         return all.map(textOf)
       },
@@ -303,36 +302,6 @@ const history: Fixture = {
         (await chunksOf(recall(dir), repositoryOf(dir))).map((chunk) => framesOf(chunk, repositoryOf(dir))),
       ),
   ],
-}
-
-const backup: Fixture = {
-  async create(dir) {
-    const repository = repositoryOf(dir)
-    await createDisk(join(dir, 'node')).replace('data', bytesOf(1, 20_000))
-    const files = await backUpClient(join(dir, 'node'), { repository, step: async () => {} })
-    remember(dir, await repository.publish('clients', { name: 'node', takenAtMs: 0, files }))
-  },
-  open: (dir) => [
-    async () => {
-      const repository = repositoryOf(dir)
-      const find = async () => [await repository.manifest('clients', recall(dir).id)]
-      await restoreClient(
-        join(dir, 'restored'),
-        { find, start: async () => {} },
-        { repository, step: async () => {} },
-      )
-      return readFileSync(join(dir, 'restored', 'data'))
-    },
-  ],
-}
-
-const interruptedRestore: Fixture = {
-  async create(dir) {
-    await backup.create(dir)
-    for (const restore of await backup.open(dir, openScope('create'))) await restore()
-    writeFileSync(join(dir, 'restored', '.drover-is-restoring'), 'data')
-  },
-  open: backup.open,
 }
 
 const openStore = (path: string) =>
@@ -423,8 +392,6 @@ export const KINDS: readonly (readonly [
   ['snapshot chunk', snapshot, 'chunks/*'],
   ['snapshot manifest', snapshot, 'manifests/*'],
   ['snapshot history', history, 'chunks/*'],
-  ['node backup', backup, '{chunks,clients}/*'],
-  ['interrupted restore', interruptedRestore, 'restored/{data,.drover-is-restoring}'],
   ['snapshot hold', hold, 'kept.hold'],
   ['fetched genesis', genesis, 'fetched-genesis.json'],
   ['LMDB lock', closedStore, 'lock.mdb'],

@@ -9,6 +9,7 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { untilLinked } from '#test/support/wait-for-links.ts'
 import { waitFor } from '#test/support/wait.ts'
+import { publishChain } from './publish-chain.ts'
 
 const HORIZON_BLOCKS = 100_000
 const HEAD_WAIT_MS = 120_000
@@ -50,7 +51,7 @@ export async function startSuiteClusterOnGeth(suite: string): Promise<Pick<Suite
   }
 }
 
-/** Starts a cluster without a node: imports the chain file into a feed, and tests a replica with a trie. */
+/** Starts a cluster without a node: publishes the chain on a feed, and tests a replica with a trie. */
 export async function startSuiteCluster(suite: string): Promise<SuiteCluster> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-conformance-'))
   const genesis = ['--genesis', join(suite, 'genesis.json')]
@@ -70,10 +71,7 @@ export async function startSuiteCluster(suite: string): Promise<SuiteCluster> {
   }
   try {
     await feed.start()
-    const importArgs = ['--feed', address, '--datadir', join(dir, 'import')]
-    const imported = await DroverProcess.run('import', join(suite, 'chain.rlp'), ...genesis, ...importArgs)
-    const head = /"message":"import complete".*"hash":"(0x[0-9a-f]{64})"/.exec(imported.output)?.[1]
-    if (imported.code !== 0 || head === undefined) throw new Error(`the import failed: ${imported.output}`)
+    const head = await publishChain(suite, address)
     await replica.start()
     const url = `http://127.0.0.1:${port}`
     await waitForBlock(url, 'latest', head)

@@ -65,7 +65,7 @@ test('every command in the operations pages has the options that it needs on a m
   assert.ok(commands.size > 40)
   for (const line of commands) {
     // These are named in prose without their options, or pass them on to another command.
-    if (/^(init|refresh$|config show)|-generation N$/.test(line)) continue
+    if (/^(init|config show)/.test(line)) continue
     const { entry, args } = requireCommand(line.match(/'[^']*'|\S+/g) ?? [], registry)
     const { options } = await entry.load()
     const given = readsDefaultFile(entry.name)

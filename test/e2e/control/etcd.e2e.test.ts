@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { addApiKey, listApiKeys, removeApiKey } from '#control/client/api-keys.ts'
-import { addGeneration, CONFIG, parseGenerations, useGeneration } from '#control/client/cluster-config.ts'
 import { controlContract } from '#control/control.contract.ts'
 import { openControl } from '#service/control/open.ts'
 import { checkEtcd } from '#control/etcd/check.ts'
@@ -10,7 +9,6 @@ import { silent } from '#io/logger.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createResolver } from '#io/node/net/resolver.ts'
 import { PeerTable } from '#net/peers.ts'
-import { DroverProcess } from '#test/support/drover-process.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { startSilentProxy } from '#test/support/silent-proxy.ts'
 import { waitFor } from '#test/support/wait.ts'
@@ -119,14 +117,7 @@ test('the Control interface works on a real etcd', needs('etcd'), async (t) => {
       code: 'control/too-old',
     })
   })
-  await t.test('the cluster tables work on etcd', async () => {
-    await addGeneration(control, { feed: 'old:1' })
-    await useGeneration(control, await addGeneration(control, { feed: 'new:1', agree: 2 }))
-    await assert.rejects(useGeneration(control, 3), { code: 'control/invalid' })
-    assert.equal(parseGenerations((await control.list(CONFIG)).items).current, 2)
-    const { output } = await DroverProcess.run('config', 'show', 'master', ...rig.flags)
-    assert.match(output, /--feed +new:1 +control store/)
-    assert.match(output, /--master-quorum +2 +control store/)
+  await t.test('API keys work on etcd', async () => {
     const key = { digest: `0x${'00'.repeat(32)}`, rate: 5 }
     for (const name of ['a', 'b']) await addApiKey(control, name, key)
     await assert.rejects(addApiKey(control, 'a', key), { code: 'control/conflict' })

@@ -13,14 +13,10 @@ test('a control store of three real members', async (t) => {
   const run = (...words: string[]) => DroverProcess.run('control', ...words, ...rig.flags)
   const [first] = rig.members as [RigMember]
   const listen = `127.0.0.1:${await freePort()}`
-  const feedHost = new DroverProcess(
-    ...['feed', 'serve', '--datadir', join(rig.dir, 'feed'), '--listen=127.0.0.1:0', '--generation=1'],
-    ...rig.flags,
-  )
   const replacement = new DroverProcess(
     ...['control', 'serve', '--control-id=4', '--control-datadir', join(rig.dir, '4'), '--listen', listen],
   )
-  t.after(() => Promise.all([feedHost, replacement].map((process) => process.kill('SIGKILL'))))
+  t.after(() => replacement.kill('SIGKILL'))
   await controlContract(t, rig.client)
 
   await t.test(
@@ -50,23 +46,15 @@ test('a control store of three real members', async (t) => {
     assert.match(output, /control\/data-lost/)
     assert.equal(code, 1)
   })
-  await t.test('a feed host reads its generation, and a new member replaces the lost one', async () => {
-    assert.equal((await run('generation', 'add', '127.0.0.1:1')).code, 0)
-    assert.equal((await run('set', 'config/settings/feed/metrics-port', '0')).code, 0)
-    await assert.rejects(feedHost.start())
-    await feedHost.waitForLog(/stored settings no longer apply.*feed\/metrics-port/)
-    assert.equal((await run('delete', 'config/settings/feed/metrics-port')).code, 0)
-    await feedHost.start()
+  await t.test('a new member replaces the lost one', async () => {
     await replacement.start()
     const { output } = await run('add', `4=${listen}`, '--replace=1')
     assert.deepEqual(output.match(/^\d(?= .*(voter|leader))/gm), ['2', '3', '4'])
   })
-  await t.test('without a quorum the feed host starts with the cached generation', async () => {
+  await t.test('without a quorum a restarted member serves stale reads', async () => {
     await Promise.all(rig.members.map(({ process }) => process.kill('SIGKILL')))
-    for (const process of [feedHost, replacement]) assert.equal(await process.kill('SIGTERM'), 0)
+    assert.equal(await replacement.kill('SIGTERM'), 0)
     await replacement.start()
-    await feedHost.start()
-    await feedHost.waitForLog(/starting with cached settings/)
     assert.deepEqual(await run('get', 'row', '--read=any'), { code: 0, output: '79\n' })
   })
 })

@@ -6,10 +6,11 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { IDLE_MS, PROBE_MS } from '#master/client-care/catch-up-policy.ts'
+import { backUpNode, drover } from '#test/e2e/snapshot/commands.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { scaled } from '#test/support/wait.ts'
 import { addEngineMaster, headOf, SENT_METRIC, until } from './attached/engine-catch-up.ts'
-import { startPool } from './attached/pool.ts'
+import { startPool, TRIM_SECRET, untilStateSynced } from './attached/pool.ts'
 import { type BuildOptions, type BuiltBlock, Devnet, type Hex } from './devnet.ts'
 import type { GethNode } from './node.ts'
 import { createScenario } from './scenario.ts'
@@ -24,6 +25,8 @@ const WITHDRAWAL_REQUEST = {
   value: 1_000_000n,
   gas: 300_000n,
 } as const
+/** Time for `snapshot retain` to get from its start to the trim. */
+const RETAIN_MS = scaled(30_000)
 const OPTIONS = { ...needs('geth'), timeout: scaled(600_000) }
 
 /** Starts two nodes with a master each, and waits until the second master proves blocks on its local store. */
@@ -113,3 +116,48 @@ for (const fork of ['osaka', 'amsterdam'] as const)
         })
     },
   )
+
+test(
+  'a geth that is restored from a backup catches up for as long as the retention covers it',
+  OPTIONS,
+  async () => {
+    await using stack = new AsyncDisposableStack()
+    const { node, pool, master, chain, grow, untilLevel, untilPublished } = await startRig('osaka', stack)
+    const replica = await pool.replica('r1', '--state', 'sync', '--sync-duty-cycle', '100')
+    const common = ['--feed', pool.feed, '--snapshots', `${replica.dataPath}-snapshots`]
+    const retain = (ageMs: number) =>
+      drover(
+        ...['snapshot', 'retain', ...common, '--datadir', `${replica.dataPath}-scratch`],
+        ...['--trim-secret', TRIM_SECRET, '--retention-time', `${ageMs}ms`],
+      )
+    await grow(40, node)
+    await untilStateSynced(replica)
+    await sleep(RETAIN_MS) // so that these blocks are older than the retention
+    const [backupMs, backupBlock] = [Date.now(), chain.length]
+    const restore = await backUpNode(node, master.url, stack)
+    await grow(80, node).then(untilPublished)
+    const created = drover('snapshot', 'create', ...common, '--datadir', replica.dataPath, '--duty-cycle=100')
+    // A snapshot waits until its block is finalized.
+    while ((await Promise.race([created, sleep(500)])) === undefined) await grow(1, node)
+
+    assert.match(
+      await retain(Date.now() - backupMs + RETAIN_MS),
+      /^trimmed [1-9].* kept for --retention-time$/m,
+    )
+    await restore()
+    assert.equal(await headOf(node), backupBlock)
+    await untilLevel()
+    await until(pool, 'the master to serve', async () => (await fetch(`${master.url}/ready`)).ok)
+
+    assert.match(await retain(0), /^trimmed [1-9].* kept for snapshot/m)
+    await master.process.kill('SIGTERM') // it has cached the records
+    await restore()
+    await master.process.start()
+    await until(pool, 'the advice', async () =>
+      /too far behind to catch up from the feed.*restore a backup/.test(
+        await drover('maintain', '--master', master.url, '--status'),
+      ),
+    )
+    assert.equal(await headOf(node), backupBlock)
+  },
+)

@@ -29,10 +29,10 @@ test('a restore prefers the snapshot on its volume, reads only its join point, a
   const [taken, volume, step] = [await take(), memoryRepository(), async () => {}]
   const base = volume.repository
   await objects.remove(manifestName(taken.id))
-  const cloned = await base.publish('manifests', { ...taken, hasPlainKeys: false })
+  const cloned = await base.publish({ ...taken, hasPlainKeys: false })
   await fetchChunks(cloned, { repository: remote, base, step })
   const merged = [(await remote.put(Uint8Array.of(1))) as Chunk]
-  await remote.publish('manifests', { ...cloned, layers: [merged], takenAtMs: cloned.takenAtMs + 1 })
+  await remote.publish({ ...cloned, layers: [merged], takenAtMs: cloned.takenAtMs + 1 })
 
   const [{ get }, read, restored] = [volume.objects, [] as string[], [] as string[]]
   volume.objects.get = (name) => (read.push(name), get(name))
@@ -57,7 +57,7 @@ test('a restore prefers the snapshot on its volume, reads only its join point, a
 test('a replica refuses a volume with the snapshot of another feed, with or without a store', async () => {
   const { take, feed, repository } = await liveStore(9)
   const [own, local] = [await take(), memoryRepository().repository]
-  await local.publish('manifests', { ...own, feed: 'f'.repeat(own.feed.length) })
+  await local.publish({ ...own, feed: 'f'.repeat(own.feed.length) })
   for (const cursor of [undefined, own])
     await assert.rejects(
       restoreIfNeeded(

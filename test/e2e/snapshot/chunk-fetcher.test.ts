@@ -45,7 +45,7 @@ async function replica(t: TestContext) {
     blocks: [],
     hot: [],
   }
-  const snapshot = await location.repository.publish('manifests', fields as unknown as Manifest)
+  const snapshot = await location.repository.publish(fields as unknown as Manifest)
   const world = {
     /** The key that state sync has reached. */
     copiedTo: undefined as Uint8Array | undefined,

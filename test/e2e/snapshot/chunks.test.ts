@@ -37,7 +37,7 @@ test('layers return the last written state, by key and as a stream, and stay bel
     rows = rows.map((row) => (prng.chance(share) ? { ...row, value: prng.bytes(prng.pick([0, 200])) } : row))
     const present = rows.filter(({ value }) => value.length > 0)
     layers = await writeLayers([present], layers, { repository, base: repository, step: async () => {} })
-    const read = chunks()((await repository.publish('manifests', { layers } as Manifest)).id)
+    const read = chunks()((await repository.publish({ layers } as Manifest)).id)
     assert.ok(rows.every(({ key, value }) => equalBytes(read(key) as Uint8Array, value)))
     assert.deepEqual(await collect(repository.state(layers)), present)
     assert.ok(bytesOf(layers.slice(1).flat()) <= bytesOf(layers[0] as Run) / 2)
@@ -67,15 +67,13 @@ test('a lookup of an account or a slot reads only pages that lie within one page
 test('any changed byte of a chunk or manifest fails its hash check, and a lookup then misses instead of returning wrong data', async () => {
   const { repository, chunks, all, wanted } = memoryRepository(2_300)
   const rows = randomRows(createPrng(2), 28)
-  const { id } = await repository.publish('manifests', {
+  const { id } = await repository.publish({
     layers: [await repository.writeRun([rows], 'filters')],
   } as never)
   for (const [name, { content }] of all)
     for (const [at, byte] of content.entries()) {
       content[at] = byte ^ (1 << (at % 8))
-      const whole = repository
-        .manifest('manifests', id)
-        .then(({ layers }) => collect(repository.state(layers)))
+      const whole = repository.manifest(id).then(({ layers }) => collect(repository.state(layers)))
       await assert.rejects(whole, { code: 'snapshot/damaged' })
       const read = chunks()(id)
       assert.ok(rows.every(({ key, value }) => equalBytes(read(key) ?? value, value)))

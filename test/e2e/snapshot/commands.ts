@@ -1,8 +1,12 @@
 /** Helpers for snapshot tests that run real processes. */
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
-import { readFileSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempDisposableSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import type { GethNode } from '#test/e2e/geth/node.ts'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { freePort } from '#test/support/free-port.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
@@ -32,13 +36,37 @@ export function corruptLastByte(path: string): void {
   writeFileSync(path, bytes.with(-1, (bytes.at(-1) as number) ^ 1), { flag: 'r+' })
 }
 
-/** A shell command that runs `act` in this process, with its $DROVER_GENERATION and $DROVER_CLUSTER. */
-export async function shellCommandFor(
-  act: (words: string[]) => Promise<unknown>,
+/**
+ * Backs a node up with tar under `drover maintain`, as docs/operations/restart-node.md does.
+ *
+ * @returns a function that kills the node, and replaces its data directory with the backup
+ */
+export async function backUpNode(
+  node: GethNode,
+  masterUrl: string,
   stack: AsyncDisposableStack,
-): Promise<string> {
-  const server = createServer(({ url = '' }, response) => {
-    void act(url.split('/').slice(1)).then(
+): Promise<() => Promise<void>> {
+  const { dir } = node.settings
+  const archive = join(stack.use(mkdtempDisposableSync(join(tmpdir(), 'drover-backup-'))).path, 'geth.tar')
+  const script = [
+    await shellCommandFor(() => node.stop(), stack),
+    `tar -cf '${archive}' -C '${dir}' .`,
+    await shellCommandFor(() => node.start(), stack),
+  ].join(' && ')
+  await drover('maintain', '--master', masterUrl, '--wait', '1m', '--', 'sh', '-c', script)
+  return async () => {
+    await node.stop('SIGKILL')
+    rmSync(dir, { recursive: true })
+    mkdirSync(dir)
+    execFileSync('tar', ['-xf', archive, '-C', dir])
+    await node.start()
+  }
+}
+
+/** A shell command that runs `act` in this process. */
+async function shellCommandFor(act: () => Promise<unknown>, stack: AsyncDisposableStack): Promise<string> {
+  const server = createServer((_, response) => {
+    void act().then(
       () => response.end(),
       (error: unknown) => {
         console.error(error)
@@ -49,7 +77,7 @@ export async function shellCommandFor(
   const port = await freePort()
   await once(server.listen(port, '127.0.0.1'), 'listening')
   stack.defer(() => server.close().closeAllConnections())
-  return `'${process.execPath}' -e "fetch('http://127.0.0.1:${port}/$DROVER_GENERATION/$DROVER_CLUSTER')"`
+  return `'${process.execPath}' -e "fetch('http://127.0.0.1:${port}')"`
 }
 
 /** Starts a command and kills it when `isTime` returns true. Returns false if it had already exited. */

@@ -16,7 +16,7 @@ test('a replica skips a snapshot from before a feed gap, but a master does not',
   const { take, feed, blocks, repository, objects } = await liveStore(9)
   const taken = await take({ checkpointAt: async () => Uint8Array.of(1) })
   await objects.remove(`manifests/${taken.id}`)
-  const old = await repository.publish('manifests', { ...taken, hasPlainKeys: false })
+  const old = await repository.publish({ ...taken, hasPlainKeys: false })
   const restored = async (takes: 'state' | 'checkpoint'): Promise<Manifest[]> => {
     const all: Manifest[] = []
     const restore = async (one: Manifest) => void all.push(one)
@@ -38,7 +38,7 @@ test('a replica skips a snapshot from before a feed gap, but a master does not',
   })
   assert.deepEqual([await restored('state'), await restored('checkpoint')], [[], [old]])
   // This one lacks a chunk, so the old one is tried first.
-  const young = await repository.publish('manifests', {
+  const young = await repository.publish({
     ...old,
     block: refOf(header),
     position: old.position + 1,

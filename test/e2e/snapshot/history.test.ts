@@ -112,7 +112,7 @@ test('after a gap or in a new generation, the blocks of earlier snapshots become
     const { take, grow, repository, objects, encoded, verify } = await attached(3)
     const old = await take(10)
     if (isNewFeed) {
-      await repository.publish('manifests', { ...old, feed: 'the previous one' })
+      await repository.publish({ ...old, feed: 'the previous one' })
       await objects.remove(`manifests/${old.id}`)
     }
     for (let i = 0; i < 10; i++) await grow()
@@ -134,7 +134,7 @@ test('after a gap or in a new generation, the blocks of earlier snapshots become
 test('the history of another chain with the same id is not taken over', async () => {
   const [other, own] = [await attached(4), await attached(5)]
   const foreign = await other.take(10, { into: own.repository })
-  await own.repository.publish('manifests', { ...foreign, feed: 'another one' })
+  await own.repository.publish({ ...foreign, feed: 'another one' })
   await own.objects.remove(`manifests/${foreign.id}`)
   const snapshot = await own.take(20)
   assert.deepEqual(rangesOf(snapshot), [[20, START]])

@@ -75,7 +75,7 @@ test('a snapshot continues after an outage that begins at any request for a mani
     })
     const snapshot = await (await liveStore(1)).take({ repository, lock, retry })
     assert.ok(requests > 1, method)
-    assert.deepEqual((await repository.list('manifests')).found, [snapshot], method)
+    assert.deepEqual((await repository.list()).found, [snapshot], method)
   }
 })
 

@@ -158,9 +158,7 @@ class Walk {
         )
       }
     const layers = await writeLayers(state(), this.#snapshots.at(-1)?.layers ?? [], parts)
-    this.#snapshots.push(
-      await repository.publish('manifests', { layers, block: this.#refAt(this.#final) } as Manifest),
-    )
+    this.#snapshots.push(await repository.publish({ layers, block: this.#refAt(this.#final) } as Manifest))
   }
 
   rebase(): void {

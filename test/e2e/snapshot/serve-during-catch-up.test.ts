@@ -47,7 +47,7 @@ async function restored(more: Pick<RpcHandlerDeps, 'offload' | 'methods'> = {}) 
   const { header, config } = chain.genesis
   const row = { key: keccak256(ALICE), value: encodeAccount(new Uint8Array(8), bigintTo(16n, 32), codeHash) }
   const layers = [await repository.writeRun([[row]], 'none')]
-  const { id } = await repository.publish('manifests', {
+  const { id } = await repository.publish({
     layers,
     block: refOf(header),
   } as unknown as Manifest)

@@ -149,7 +149,7 @@ test('a snapshot of a store with a wrong row or missing bytecode is not publishe
     const { take, kv, repository } = await liveStore(3)
     kv.clear(table)
     await assert.rejects(take(), { code: 'snapshot/unproven' })
-    assert.deepEqual((await repository.list('manifests')).found, [])
+    assert.deepEqual((await repository.list()).found, [])
   }
 })
 
@@ -238,7 +238,7 @@ test('a snapshot is a layer on the previous one, unless that is damaged', async 
 test('a kill at any write of create or prune leaves only complete snapshots, and the next prune leaves no garbage', async () => {
   const { take, life, repository, all, store } = await liveStore(5)
   const allWhole = async (): Promise<void> => {
-    const { found } = await repository.list('manifests')
+    const { found } = await repository.list()
     assert.ok(found.length > 0)
     for (const one of found) await verifySnapshot(one, { repository, compress: stored, step })
   }
@@ -252,7 +252,7 @@ test('a kill at any write of create or prune leaves only complete snapshots, and
       return work()
     }, allWhole)
   await allWhole()
-  const { found } = await repository.list('manifests')
+  const { found } = await repository.list()
   assert.deepEqual([found.length, all.size], [1, 1 + found.flatMap(blobsOf).length])
 })
 
@@ -278,12 +278,20 @@ test('the run after a kill writes only the chunks that are missing or damaged', 
 test('prune deletes the temporary files of killed writes, but no unrelated files', async () => {
   const { all, objects, repository } = memoryRepository()
   const [hash, mark] = ['a'.repeat(64), crypto.randomUUID()]
-  for (const name of [`chunks/${hash}`, `manifests/${hash}`, `clients/${hash}`, 'trials/last'])
+  for (const name of [`chunks/${hash}`, `manifests/${hash}`, 'trials/last'])
     await objects.put(`${name}.${mark}`, Uint8Array.of(1))
   const kept = ['trials/last', 'manifests/notes.txt']
   for (const name of kept) await objects.put(name, Uint8Array.of(1))
   await prune(repository, { keep: 1 }, lock)
   assert.deepEqual([...all.keys()], kept)
+})
+
+test('prune deletes nothing from a repository that has a node backup of an earlier release', async () => {
+  const { all, objects, repository } = memoryRepository()
+  const names = ['chunks', 'clients'].map((folder) => `${folder}/${'a'.repeat(64)}`)
+  for (const name of names) await objects.put(name, Uint8Array.of(1))
+  await assert.rejects(prune(repository, { keep: 1 }, lock), /delete the folder clients/)
+  assert.deepEqual([...all.keys()], names)
 })
 
 test('a restore that is killed at any transaction leaves the old store or none', async () => {
@@ -338,7 +346,7 @@ test('prune keeps the newest snapshot with a checkpoint, and does not count one 
   const [, whole, broken] = [await take(), await take(), await take()]
   await objects.remove(chunkName(broken.joinPoint.hash))
   await prune(repository, { keep: 1, dropGeneration: 1 }, lock)
-  assert.deepEqual((await repository.list('manifests')).found, [broken, whole, forMasters])
+  assert.deepEqual((await repository.list()).found, [broken, whole, forMasters])
 })
 
 test('a prune and a writer exclude each other until the lock of a killed one expires', async () => {
@@ -440,7 +448,7 @@ test('prune drops a generation only when a later one has a complete snapshot', a
   const old = await take()
   const late = Uint8Array.of(1)
   const joinPoint = { hash: await repository.hashOf(late), bytes: late.length }
-  await repository.publish('manifests', { ...old, feed: 'next', generation: old.generation + 1, joinPoint })
+  await repository.publish({ ...old, feed: 'next', generation: old.generation + 1, joinPoint })
   const options = { keep: 1, dropGeneration: old.generation }
   assert.equal((await prune(repository, options, lock)).removed, 0)
   await repository.put(late)

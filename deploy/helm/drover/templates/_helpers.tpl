@@ -256,7 +256,7 @@ spec:
 {{/* The container that trims the feed. Takes the root context. */}}
 {{- define "drover.retainContainer" -}}
 - name: retain
-  args: [snapshot, retain, "--interval={{ .Values.config.snapshots.retentionTime | default "1d" }}", --datadir=/var/lib/drover/snapshots, --metrics-host=0.0.0.0, --metrics-port=8557]
+  args: [snapshot, retain, "--interval={{ .Values.config.snapshots.every | default "24h" }}", --datadir=/var/lib/drover/snapshots, --metrics-host=0.0.0.0, --metrics-port=8557]
   ports: [{ name: job-metrics, containerPort: 8557 }]
   {{- include "drover.container" . | nindent 2 }}
   resources: {{- toYaml .Values.snapshots.resources | nindent 4 }}

@@ -1,6 +1,6 @@
 /** Synchronous access to small files by path. A power cut leaves either the old content or the new one. */
 import { randomUUID } from 'node:crypto'
-import { readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 import type { Logger } from '#io/logger.ts'
 import { decodeChecked, encodeChecked } from '#io/storage/checked-file.ts'
@@ -22,28 +22,6 @@ export function readCheckedFile(path: string, log: Logger): string | undefined {
     const isDiskError = (error as NodeJS.ErrnoException).code === 'EIO'
     log[isDiskError ? 'warn' : 'debug']('cannot read file', { path, error: messageOf(error) })
     return undefined
-  }
-}
-
-/**
- * Converts the file of an earlier release, which has no checksum, if there is one. It is recognized by its name alone, so
- * a damaged file never passes for it. It is deleted even if the write fails, because it would become stale.
- */
-export function upgradeFile(
-  former: string,
-  path: string,
-  log: Logger,
-  encoding: BufferEncoding = 'utf8',
-): void {
-  try {
-    const text = readFileSync(former, encoding)
-    try {
-      writeCheckedFile(path, text, statSync(former).mode)
-    } finally {
-      rmSync(former)
-    }
-  } catch (error) {
-    log.debug('converted no file of an earlier release', { path: former, error: messageOf(error) })
   }
 }
 

@@ -210,7 +210,7 @@ export async function matchFeed(
   if (feed === identity.feed) return
   throw new Fault(
     'feed/replaced',
-    `store was created from a different feed (${identity.feed}, read to position ${position}): check --feed and --generation. If they are correct, delete the store's directory to resync`,
+    `store was created from a different feed (${identity.feed}, read to position ${position}): check --feed. If it is correct, delete the store's directory to resync`,
     { feed, next, position },
   )
 }

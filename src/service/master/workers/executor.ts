@@ -2,7 +2,7 @@
 import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedWasm } from '#runtime/wasm.ts'
 import { loggerFor, type LogSettings } from '#runtime/logging.ts'
-import { createSenderThread } from '#service/master/sender-pool.ts'
+import { createSenderThread } from '#service/master/sender-thread.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'

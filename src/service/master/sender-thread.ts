@@ -1,10 +1,5 @@
-/**
- * Threads that recover the senders of transactions: a pool for an import, which would otherwise spend most of its time
- * on that, and one that runs ahead of a master's executor.
- */
+/** The thread that recovers the senders of transactions ahead of a master's executor. */
 import { availableParallelism } from 'node:os'
-import type { SenderlessBlock } from '#chain/block/block-rlp.ts'
-import type { Fork } from '#chain/fork/rules.ts'
 import type { SenderMethods } from '#service/master/workers/senders.ts'
 import type { Scope } from '#lib/scope.ts'
 import { ThreadPool } from '#runtime/thread-pool.ts'
@@ -20,24 +15,6 @@ const QUEUED_MAX = 2
 /** Its garbage dies with each transaction. V8 would use several times as much. */
 const YOUNG_MB = 16
 
-export interface SenderPool {
-  /** Returns the concatenated 20-byte sender addresses, or undefined if a signature is invalid. */
-  recover(transactions: SenderlessBlock['transactions'], fork: Fork): Promise<Uint8Array | undefined>
-}
-
-/** Creates a pool of up to `size` worker threads, which stop with the scope. */
-export function createSenderPool(size: number, scope: Scope): SenderPool {
-  const pool = new ThreadPool<SenderMethods>({ name: 'senders', entry, size })
-  scope.defer(() => pool.stop())
-  return {
-    async recover(transactions, fork) {
-      scope.signal.throwIfAborted()
-      if (transactions.length === 0) return new Uint8Array(0)
-      return pool.leastBusy().request('recover', { raw: transactions.map(({ raw }) => raw), fork })
-    },
-  }
-}
-
 /** Creates the executor's `recoverAhead`. Its thread starts on first use, and only saves time, so it is not replaced. */
 export function createSenderThread(log: Logger, scope: Scope): (request: SendersRequest) => void {
   let isUseful = availableParallelism() > 1
@@ -45,7 +22,6 @@ export function createSenderThread(log: Logger, scope: Scope): (request: Senders
     name: 'senders',
     entry,
     size: 1,
-    data: () => ({ isBackground: true }),
     resourceLimits: { maxYoungGenerationSizeMb: YOUNG_MB },
     onFailure(_, error) {
       isUseful = false

@@ -1,10 +1,9 @@
-/** Files that an earlier release has written, and files that the disk cannot read. */
+/** Small files that are damaged, or that the disk cannot read. */
 import assert from 'node:assert/strict'
 import * as fs from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
-import { acceptedName, openClusterFor } from '#cluster-file/accepted.ts'
 import { openHardState } from '#gateway/group/hard-state.ts'
 import { silent } from '#io/logger.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
@@ -13,7 +12,6 @@ import { faultCode } from '#lib/fault.ts'
 import { createPrng } from '#lib/prng.ts'
 import { openScope } from '#lib/scope.ts'
 import { resolveId } from '#runtime/member-id.ts'
-import { loadOrCreateNodeKey } from '#devp2p/rlpx/node-key.ts'
 import { KINDS } from './kinds.ts'
 
 async function create(t: TestContext, kind: string) {
@@ -30,25 +28,6 @@ async function create(t: TestContext, kind: string) {
   const find = (pattern: string) => fs.globSync(join(dir, pattern))[0] ?? assert.fail()
   return { dir, read, find, deps: { disk: createDisk(dir), random: createPrng(2), log: silent } }
 }
-
-test('the caches and the node key of an earlier release are converted', async (t) => {
-  const { dir, read, find } = await create(t, 'cache')
-  const [values, names] = [await read(), fs.readdirSync(dir)]
-  for (const [pattern, former, encoding] of [
-    ['gossip-cache', join(dir, 'gossip.json'), 'utf8'],
-    ['control-*', `${find('control-*')}.json`, 'utf8'],
-    ['CLUSTER_*', join(dir, acceptedName('/cluster.yaml')), 'utf8'],
-    ['node.key*', join(dir, 'node.key'), 'hex'],
-  ] as const) {
-    const text = readCheckedFile(find(pattern), silent) ?? assert.fail()
-    fs.rmSync(find(pattern))
-    fs.writeFileSync(former, text, { encoding, mode: 0o600 })
-  }
-  await assert.rejects(openClusterFor('run', { path: '/cluster.yaml', flags: {} }, { CACHE_DIRECTORY: dir }))
-  loadOrCreateNodeKey(join(dir, 'node.key'))
-  assert.deepEqual([await read(), fs.readdirSync(dir)], [values, names])
-  assert.equal(fs.statSync(find('node.key*')).mode & 0o777, 0o600)
-})
 
 test('no flipped bit or truncation of a hard state loses its withdrawal', async (t) => {
   const { deps, find } = await create(t, 'gateway hard state')
