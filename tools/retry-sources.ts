@@ -35,7 +35,6 @@ const RULES: readonly (readonly [pattern: RegExp, allowed: readonly string[]])[]
       'src/service/',
       'src/control/',
       'src/dashboard/',
-      'src/master/disputes/',
       'src/master/maintenance/',
     ],
   ],

@@ -65,22 +65,21 @@ groups:
       - alert: DroverFeedCorrupt
         expr: |-
           drover_replica_condition{code="feed/damaged"} == 1 or drover_master_condition{code="feed/damaged"} == 1
-          or drover_replica_condition{code="feed/disputed"} == 1 or drover_master_condition{code="feed/disputed"} == 1
+          or drover_replica_condition{code="feed/masters-differ"} == 1 or drover_master_condition{code="feed/masters-differ"} == 1
         for: 15s
         labels:
           severity: critical
         annotations:
           summary: |-
             {{- if eq $labels.code "feed/damaged" }}{{ $labels.instance }}: the next record on the feed is damaged (feed/damaged){{ end }}
-            {{- if eq $labels.code "feed/disputed" }}{{ $labels.instance }}: two masters disagree about a block: the head is stalled until one is fenced (feed/disputed){{ end }}
+            {{- if eq $labels.code "feed/masters-differ" }}{{ $labels.instance }}: two masters have derived different changes for a block: gateways send state reads and calls to the nodes (feed/masters-differ){{ end }}
           description: |-
             {{- if eq $labels.code "feed/damaged" }}See the log for its place; repair the feed, or start a new generation.{{ end }}
-            {{- if eq $labels.code "feed/disputed" }}drover status names both masters and a key: check that key on a node that you trust, then run drover fence.{{ end }}
+            {{- if eq $labels.code "feed/masters-differ" }}drover status names both masters and a key: check that key on a node that you trust, stop the wrong master, and start a new generation (feed.generation in the cluster file).{{ end }}
           runbook: docs/operations/runbooks.md#droverfeedcorrupt
       - alert: DroverMasterStopped
         expr: |-
-          drover_master_condition{code="feed/unconfirmed"} == 1
-          or drover_master_condition{code="master/id-in-use"} == 1
+          drover_master_condition{code="master/id-in-use"} == 1
           or drover_master_condition{code="master/client-unsupported"} == 1
           or label_replace(increase(drover_master_blocks_rejected_total[10m]) > 0, "code", "master/block-rejected", "", "")
           or drover_master_condition{code="master/pipeline-failed"} == 1
@@ -90,14 +89,12 @@ groups:
           severity: critical
         annotations:
           summary: |-
-            {{- if eq $labels.code "feed/unconfirmed" }}{{ $labels.instance }}: too few masters confirm new blocks: the head waits for as many nodes as --master-quorum requires (feed/unconfirmed){{ end }}
             {{- if eq $labels.code "master/id-in-use" }}{{ $labels.instance }}: another master is running with this id: this one waits until it stops (master/id-in-use){{ end }}
             {{- if eq $labels.code "master/client-unsupported" }}{{ $labels.instance }}: the node serves neither witnesses nor proofs below its head: this master publishes no blocks (master/client-unsupported){{ end }}
             {{- if eq $labels.code "master/block-rejected" }}{{ $labels.instance }}: a block from the node was rejected: this master publishes no later blocks (master/block-rejected){{ end }}
             {{- if eq $labels.code "master/pipeline-failed" }}{{ $labels.instance }}: proving or publishing has failed: this master only forwards calls until it restarts (master/pipeline-failed){{ end }}
             {{- if eq $labels.code "fork/stopped" }}{{ $labels.instance }}: a master has stopped at a block that no source proves: its head stays at that block's parent, and it keeps retrying (fork/stopped){{ end }}
           description: |-
-            {{- if eq $labels.code "feed/unconfirmed" }}Check the other masters and their nodes; masters with the same --client-id count once.{{ end }}
             {{- if eq $labels.code "master/id-in-use" }}Give each master its own --id, or delete the file `id` from a copied data directory.{{ end }}
             {{- if eq $labels.code "master/client-unsupported" }}The master's log and drover doctor name the node's flag to set; the master resumes by itself.{{ end }}
             {{- if eq $labels.code "master/block-rejected" }}The log names the block and the reason; compare the chain's rules with those of the node.{{ end }}
@@ -140,9 +137,9 @@ groups:
             {{- if eq $labels.code "gateway/head-stalled" }}{{ $labels.instance }}: the served head is stalled although a newer head exists (gateway/head-stalled){{ end }}
             {{- if eq $labels.code "gateway/replica-differs" }}{{ $labels.instance }}: one replica answers a request differently from the others and the node (gateway/replica-differs){{ end }}
           description: |-
-            {{- if eq $labels.code "replica/bad-frame" }}See the log for the reason; fence the master that published the frame, or install a fixed release and remove the store's directory.{{ end }}
+            {{- if eq $labels.code "replica/bad-frame" }}See the log for the reason; stop the master that published the frame and start a new generation, or install a fixed release and remove the store's directory.{{ end }}
             {{- if eq $labels.code "trie/mismatch" }}The replica copies the state again; if it is based on a snapshot, create a new one from another replica.{{ end }}
-            {{- if eq $labels.code "replica/wrong-state" }}The store is rebuilt once; if this persists, fence the master that published a wrong delta or give the replica a correct source of state, and remove its data directory.{{ end }}
+            {{- if eq $labels.code "replica/wrong-state" }}The store is rebuilt once; if this persists, start a new generation if a master has published a wrong delta, or give the replica a correct source of state, and remove its data directory.{{ end }}
             {{- if eq $labels.code "gateway/head-stalled" }}Compare the releases and options of the replicas; see the gateway log for the reason.{{ end }}
             {{- if eq $labels.code "gateway/replica-differs" }}drover status names the replica, the request and the field; stop that replica, and rebuild its store.{{ end }}
           runbook: docs/operations/runbooks.md#droverreplicafaulty

@@ -31,8 +31,6 @@ export function createLocalProvingChecker(
     local.onRemove = () => {
       if (!local.wasHit) world.violate('live', `${process.name} deleted a healthy local store`)
     }
-    // If masters must agree, a rebase may be a vote for that of another master.
-    if (cluster.agree !== undefined) continue
     local.onAppend = (records) => {
       for (const { body } of records.map((bytes) => decodeRecord(bytes)))
         if (body.kind === 'rebase' && couldContinue(local, body.after))

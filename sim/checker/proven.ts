@@ -3,9 +3,6 @@
  * header, which the block builder computes from the reference model's full state. This holds after every
  * commit and for every retained block, including non-canonical ones. Merkle proofs against that root must
  * yield the model's values.
- *
- * If a quorum of masters is required, no replica may ever hold the state published by a dishonest master.
- * Otherwise no store may hold it at the end of the run.
  */
 import { rlpOf } from '#chain/codec/rlp-fields.ts'
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
@@ -24,25 +21,18 @@ import { openStore } from '#store/open-store.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
 import { resolveSelector } from '#sim/expected/state-query.ts'
-import { firstForgedBlock } from '#sim/fault/dishonest-master.ts'
 
 const SLOTS_MAX = 6
 
 export function createProvenChecker({ world, consensus, cluster }: CheckerDeps): Checker {
   const fail = (what: string): void => world.violate('P2', what)
-  const { dishonesty } = cluster
   let hasLied = false
   /** A lie outlasts the interval between two samples, and may then stay in a master's history cache. */
   const noteLies = (): void => {
     hasLied ||= cluster.clients.some(({ client }) => client.offer?.lie === 'nodes')
   }
-  const checkNotForged = (name: string, snapshot: Snapshot): void => {
-    const number = firstForgedBlock(snapshot)
-    if (number !== undefined) fail(`${name} has a forged account at block ${number}`)
-  }
   return {
     onCommit(replica, snapshot) {
-      if (dishonesty !== undefined && dishonesty.quorum > 1) checkNotForged(replica, snapshot)
       const { head } = snapshot.heads
       const root = snapshot.proofsAt(head.number)?.stateRoot()
       const block = consensus.block(head.hash)
@@ -71,16 +61,6 @@ export function createProvenChecker({ world, consensus, cluster }: CheckerDeps):
       }
     },
     onEnd() {
-      const honest = cluster.masters.flatMap(({ process, local }, i) =>
-        i !== dishonesty?.masterIndex && !cluster.isAttached && local?.files
-          ? { process, disk: local.files.store }
-          : [],
-      )
-      for (const { process, disk } of dishonesty === undefined ? [] : [...cluster.replicas, ...honest]) {
-        const snapshot = openStore(disk.kv, { compress: noCompression }).snapshot()
-        checkNotForged(process.name, snapshot)
-        snapshot.release()
-      }
       for (const { process, disk, trie } of cluster.replicas) {
         if (!trie) continue
         const snapshot = openStore(disk.kv, { compress: noCompression }).snapshot()

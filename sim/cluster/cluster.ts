@@ -53,8 +53,6 @@ export interface Cluster {
   readonly horizonBlocks: number
   readonly isAttached: boolean
   readonly dishonesty: Dishonesty | undefined
-  /** The masters' `--master-quorum`. */
-  readonly agree?: number | undefined
   /**
    * Returns the running instance of the gateway at `index` (by default the first), or undefined if it is
    * down.
@@ -86,7 +84,6 @@ export interface Replica extends StatefulProcess {
 
 export interface ClusterOptions {
   readonly dishonesty: Dishonesty | undefined
-  readonly agree?: number | undefined
   readonly tries: Tries | undefined
   /** Which masters of an attached cluster keep a local store. */
   readonly localStores: readonly boolean[]
@@ -197,7 +194,6 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
     horizonBlocks: options.horizonBlocks,
     isAttached: options.isAttached,
     dishonesty: options.dishonesty,
-    agree: options.agree,
     runningGateway: (index = 0) => (gateways[index]?.isUp() ? running[index] : undefined),
     start() {
       auditor.start()
@@ -223,8 +219,7 @@ function createMasters(
         health: deps.health,
         settings,
         client: clientOf(i),
-        clientId: clientOf(i === dishonesty?.masterIndex ? i + 1 : i).url,
-        agree: options.agree,
+        clientId: clientOf(i).url,
         forgeFrom: i === dishonesty?.masterIndex ? dishonesty.from : undefined,
         heartbeatMs: options.heartbeatMs,
         partBytesMax: options.partBytesMax,

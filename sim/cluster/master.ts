@@ -54,7 +54,6 @@ export interface MasterDeps {
   /** Each incarnation registers here, under the name of its process. */
   readonly health: Map<string, MemberHealth>
   readonly clientId: string
-  readonly agree: number | undefined
   /** Number of the first block to forge, or undefined for an honest master. */
   readonly forgeFrom: number | undefined
   readonly heartbeatMs: number
@@ -103,7 +102,6 @@ export function masterProgram(deps: MasterDeps): Program {
       random,
       renderMetrics: () => '',
       maintenance: () => started?.maintenance,
-      fencing: () => started?.fencing(),
     })
     const listener = await createHttpServer(incarnation, network).listen(
       { host: id, port: OPERATOR_PORT, bodyBytesMax: ADMIN_BODY_BYTES_MAX },
@@ -120,7 +118,6 @@ export function masterProgram(deps: MasterDeps): Program {
       stateWaitMs: STORE_WAIT_MS,
       healLeavesMax: HEAL_LEAVES_MAX,
       clientId: deps.clientId,
-      agree: deps.agree,
       forgeFrom: deps.forgeFrom,
       partBytesMax: deps.partBytesMax,
     }

@@ -6,11 +6,11 @@
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
 import type { LogRecord } from '#io/record-log/record-log.ts'
-import type { CheckedBlock, FeedRecord, Fence, FramePart, HeadEvent, Rebase } from '#feed/records/records.ts'
+import type { FeedRecord, FramePart, HeadEvent, Rebase } from '#feed/records/records.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { ancestorAt } from '#sim/client/consensus.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
-import { isHealFrame, type Level } from '#chain/block/frame.ts'
+import { isHealFrame } from '#chain/block/frame.ts'
 
 export interface Decision {
   readonly head: BuiltBlock
@@ -25,7 +25,7 @@ export interface Decisions {
   readonly changes: readonly number[]
   /**
    * Returns the position of the record that first completed this block's frame with this delta, since the
-   * last fence or rebase.
+   * last rebase.
    */
   completedAt(hash: string, deltaHash: string): number | undefined
   readonly end: number
@@ -49,7 +49,6 @@ interface Producer {
    * in order from one incarnation.
    */
   parts: { readonly digest: string; readonly received: number } | undefined
-  rebase?: Rebase
 }
 
 export function replayForkChoice(records: readonly LogRecord[], find: FindBlock): Decisions {
@@ -93,19 +92,7 @@ class ReferenceForkChoice {
   #leader: string | undefined
   #highest: number
   #cluster: string | undefined
-  #quorum = 1
   #healingTo = -1
-  /** The value of `#healingTo` when a `healing` frame last reached its quorum. */
-  #confirmedTo = -1
-  /** True if a fence has invalidated the head's frame. */
-  #isHeadInvalid = false
-  /** For each valid complete frame, its delta hash and the nodes that produced the same delta. */
-  readonly #deltas = new Map<
-    BuiltBlock,
-    { readonly hash: string; readonly level: Level; readonly clients: Set<unknown> }
-  >()
-  #dispute: { readonly block: BuiltBlock; readonly by: string } | undefined
-  readonly #fenced = new Map<string, number>()
 
   constructor(find: FindBlock, first: BuiltBlock) {
     this.current = { head: first, safe: first, finalized: first }
@@ -117,20 +104,14 @@ class ReferenceForkChoice {
 
   apply(position: number, record: FeedRecord): void {
     this.#cluster ??= record.cluster
-    if (record.cluster !== this.#cluster || this.#fenced.has(record.producer)) return
-    if (position === 0 && record.body.kind === 'generation') this.#quorum = record.body.settings.agree
+    if (record.cluster !== this.#cluster) return
     const producer = this.#producerOf(record)
     if (producer === undefined) return
     producer.lastPosition = position
     const { body } = record
     if (body.kind === 'headEvent') {
       producer.event = { event: body, position }
-      for (const checked of body.checked) this.#compare(record.producer, checked)
-      this.#applyChange(record.producer, () => {
-        for (const checked of body.checked) this.#vote(checked, body.client)
-      })
-    } else if (body.kind === 'fence') {
-      this.#fence(body)
+      this.#evaluate(record.producer, body)
     } else if (body.kind === 'heartbeat') {
       producer.serving = body.phase === 'serving'
       producer.heartbeats.push(position)
@@ -147,36 +128,24 @@ class ReferenceForkChoice {
     const { index, count, frameDigest: digest } = part
     const isNext =
       index === 0
-        ? !this.#isRefused(id, part)
+        ? !this.#isRefused(part)
         : producer.parts?.digest === digest && producer.parts.received === index
     producer.parts = isNext ? { digest, received: index + 1 } : undefined
-    if (index === 0 || producer.parts?.received === count) this.#compare(id, part)
-    if (producer.parts?.received !== count || this.#isRefused(id, part)) return
+    if (producer.parts?.received !== count || this.#isRefused(part)) return
     const key = part.block.hash + part.deltaHash
     if (!this.completedAt.has(key)) this.completedAt.set(key, position)
     this.#complete(this.#block(part.block.hash), part)
   }
 
   /** Applies the rules for frames in and after a gap that is healed. */
-  #isRefused(id: string, { block: { hash }, level }: FramePart): boolean {
+  #isRefused({ block: { hash }, level }: FramePart): boolean {
     const block = this.#block(hash)
     const floor = Math.max(this.current.finalized.number, this.#base.number)
     const hasParent = this.#completeBlocks.has(block.parent as BuiltBlock)
     if (!isHealFrame(level))
       return this.#healingTo >= floor && (!hasParent || block.number <= this.#healingTo + 1)
-    if (this.#quorum > 1 && this.current.head.number > this.#healingTo && this.#othersServe(id)) return true
     const hasChild = [...this.#completeBlocks].some(({ parent }) => parent === block)
     return !hasParent || block.number <= floor || (level === 'healing' && hasChild)
-  }
-
-  #vote({ block, deltaHash, level }: CheckedBlock, client: string | undefined): void {
-    const first = this.#deltas.get(this.#block(block.hash))
-    const isSame =
-      first?.level === 'healing' ? level === 'healing' : level !== 'healing' && first?.hash === deltaHash
-    const endsGap = first?.level === 'healed' && block.number <= this.#healingTo + 1
-    if (!first || !isSame || first.clients.has(client) || (endsGap && level !== 'healed')) return
-    first.clients.add(client)
-    if (level === 'healing' && first.clients.size === this.#quorum) this.#confirmedTo = this.#healingTo
   }
 
   #producerOf({ producer: id, epoch, incarnation }: FeedRecord): Producer | undefined {
@@ -206,7 +175,6 @@ class ReferenceForkChoice {
     const { after, base, startBlock } = rebase
     const { head, safe, finalized } = this.current
     if (after.hash !== head.hash || base.number <= this.#highest || this.#othersServe(id)) return
-    if (this.#dispute !== undefined || !this.#isAgreed(id, rebase)) return
     const first = this.#block(base.hash)
     const higherOf = (ref: BlockRef | undefined, before: BuiltBlock): BuiltBlock => {
       const theirs = ref && (ref.number < base.number ? this.#block(ref.hash) : first)
@@ -218,10 +186,8 @@ class ReferenceForkChoice {
     this.current = { head: first, finalized: final, safe: isRaised ? final : safeNow }
     this.#base = first
     this.#completeBlocks = new Set([first])
-    this.#deltas.clear()
-    this.#healingTo = this.#confirmedTo = -1
+    this.#healingTo = -1
     this.completedAt.clear()
-    this.#isHeadInvalid = false
     this.#highest = base.number
     this.#leader = undefined
     for (const producer of this.#producers.values())
@@ -229,14 +195,11 @@ class ReferenceForkChoice {
   }
 
   #othersServe(id: string): boolean {
-    return (
-      this.#serving(this.#quorum > 1 ? id : undefined).filter(([other]) => other !== id).length >=
-      this.#quorum
-    )
+    return this.#serving().some(([other]) => other !== id)
   }
 
-  #serving(ignored?: string): [string, Producer][] {
-    const all = [...this.#producers].filter(([id]) => id !== ignored)
+  #serving(): [string, Producer][] {
+    const all = [...this.#producers]
     return all.filter(
       ([other, { serving, lastPosition }]) =>
         serving &&
@@ -247,85 +210,32 @@ class ReferenceForkChoice {
     )
   }
 
-  #isAgreed(id: string, rebase: Rebase): boolean {
-    Object.assign(this.#producers.get(id) as Producer, { rebase })
-    const same = [...this.#producers.values()]
-      .map((producer) => producer.rebase)
-      .filter((each) => each?.after.hash === rebase.after.hash && each.base.hash === rebase.base.hash)
-    return new Set(same.map((each) => each?.client)).size >= this.#quorum
-  }
-
-  #compare(by: string, checked: CheckedBlock): void {
-    const block = this.#block(checked.block.hash)
-    if (isHealFrame(checked.level) || isHealFrame(this.#deltas.get(block)?.level ?? 'root')) return
-    if ((this.#deltas.get(block)?.hash ?? checked.deltaHash) !== checked.deltaHash)
-      this.#dispute ??= { block, by }
-  }
-
-  /** Applies a fence. Only canonical blocks below the fenced range keep their frames. */
-  #fence({ master, from }: Fence): void {
-    if ((this.#fenced.get(master) ?? Number.POSITIVE_INFINITY) <= from) return
-    this.#fenced.set(master, from)
-    const kept = Math.max(from - 1, this.current.finalized.number, this.#base.number)
-    for (const block of this.#completeBlocks) {
-      if (block.number <= kept && isOnChain(this.current.head, block)) continue
-      this.#completeBlocks.delete(block)
-      this.#deltas.delete(block)
-    }
-    if (this.#dispute && (this.#dispute.by === master || !this.#completeBlocks.has(this.#dispute.block)))
-      this.#dispute = undefined
-    this.#isHeadInvalid ||= !this.#completeBlocks.has(this.current.head)
-    this.completedAt.clear()
-    const gapEnd = this.#quorum > 1 ? this.#confirmedTo : this.#healingTo
-    const lastKept = Math.max(...[...this.#completeBlocks].map(({ number }) => number))
-    this.#healingTo = this.#confirmedTo = Math.min(gapEnd, lastKept)
-    this.#producers.delete(master)
-    for (const producer of this.#producers.values())
-      Object.assign(producer, { event: undefined, parts: undefined, rebase: undefined })
-  }
-
-  #complete(block: BuiltBlock, { deltaHash, level }: FramePart): void {
-    if (this.#completeBlocks.has(block) || this.#dispute !== undefined) return
-    this.#applyChange(undefined, () => {
-      this.#completeBlocks.add(block)
-      this.#deltas.set(block, { hash: deltaHash, level, clients: new Set() })
-      if (level === 'healing') this.#healingTo = Math.max(this.#healingTo, block.number)
-    })
-  }
-
-  /**
-   * Applies a change to frames or votes, then evaluates the head events that were pending and that of
-   * producer `fresh`.
-   */
-  #applyChange(fresh: string | undefined, change: () => void): void {
+  /** Adds a block's first frame, then evaluates the head events that were pending. */
+  #complete(block: BuiltBlock, { level }: FramePart): void {
+    if (this.#completeBlocks.has(block)) return
     const waited = [...this.#producers]
       .flatMap(([id, { event }]) => (event === undefined ? [] : [{ id, ...event }]))
-      .filter(({ id, event }) => id === fresh || !this.#hasCompleteChain(this.#block(event.head.hash)))
+      .filter(({ event }) => !this.#hasCompleteChain(this.#block(event.head.hash)))
       .toSorted((a, b) => a.position - b.position)
-    change()
+    this.#completeBlocks.add(block)
+    if (level === 'healing') this.#healingTo = Math.max(this.#healingTo, block.number)
     for (const { id, event } of waited) this.#evaluate(id, event)
-  }
-
-  #lacksVotes(block: BuiltBlock): boolean {
-    return this.#quorum > 1 && (this.#deltas.get(block)?.clients.size ?? 0) < this.#quorum
   }
 
   #hasCompleteChain(block: BuiltBlock): boolean {
     for (let at = block; at !== this.#base; at = at.parent)
-      if (!this.#completeBlocks.has(at) || this.#lacksVotes(at) || at.parent === undefined) return false
+      if (!this.#completeBlocks.has(at) || at.parent === undefined) return false
     return true
   }
 
   #evaluate(id: string, event: HeadEvent): void {
     const proposed = this.#block(event.head.hash)
-    if (!this.#hasCompleteChain(proposed) || this.#dispute !== undefined) return
-    if (this.#isHeadInvalid && proposed.number < this.current.head.number) return
+    if (!this.#hasCompleteChain(proposed)) return
     const { finalized } = this.current
     const isKnown = isOnChain(this.current.head, proposed)
     if (!isKnown && !(isOnChain(proposed, finalized) && isOnChain(proposed, this.#base))) return // rule 1
     let { head } = this.current
-    if (this.#isHeadInvalid || (!isKnown && this.#movesHead(id, event, proposed))) {
-      this.#isHeadInvalid = false
+    if (!isKnown && this.#movesHead(id, event, proposed)) {
       head = proposed
       this.#leader = id
       this.#highest = Math.max(this.#highest, proposed.number)

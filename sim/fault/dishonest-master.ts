@@ -1,6 +1,5 @@
 /**
- * Dishonest master for the `dishonest-master` scenario: it adds a forged account to its deltas until an operator fences
- * it.
+ * Dishonest master for the `dishonest-master` scenario: it adds a forged account to its deltas.
  */
 import type { Frame } from '#chain/block/frame.ts'
 import { row } from '#chain/delta/delta-builder.ts'
@@ -17,29 +16,21 @@ import type { Snapshot } from '#store/snapshot.ts'
 import type { Prover } from '#master/source/prover.ts'
 
 /** Address of the forged account. No block touches it. */
-const FORGED_ADDRESS = new Uint8Array(20).fill(0xff)
+export const FORGED_ADDRESS = new Uint8Array(20).fill(0xff)
 
 export interface Dishonesty {
-  /** Index of the dishonest master. It claims the same node as the next master. */
+  /** Index of the dishonest master. */
   readonly masterIndex: number
   /** Number of the first forged block. */
   readonly from: number
-  readonly quorum: number
-  readonly fenceAtMs: number
 }
 
-/**
- * Draws the parameters of the scenario. Without a master quorum a forged block could be finalized, which no
- * fence can undo, so such runs have no finality. Attached clusters need finality and therefore always use a
- * quorum.
- */
+/** Draws the parameters of the scenario. */
 export function drawDishonesty(masters: number, blocksBefore: number | undefined, random: Prng): Dishonesty {
   return {
     // The first master usually leads, so choosing it makes replicas apply the forged frames.
     masterIndex: random.chance(0.6) ? 0 : random.between(1, masters - 1),
     from: (blocksBefore ?? 0) + random.between(1, 8),
-    quorum: blocksBefore !== undefined || random.chance(0.3) ? 2 : 1,
-    fenceAtMs: random.between(800, 3_000),
   }
 }
 

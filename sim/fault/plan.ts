@@ -218,10 +218,7 @@ function collectiveFaults(
       if (scheduler.nowMs() < (power?.gapFromMs ?? 0)) return
       if (cluster.masters.every(({ local }) => local === undefined || readLocalStore(local)?.keepsTrie()))
         during(random.between(2_200, 3_000), Infinity, () => {
-          // If masters must agree, the last one leaves frames that lack their quorum.
-          const isStaggered = cluster.agree !== undefined && power === undefined
-          killAll(masters.slice(isStaggered ? 1 : 0))
-          if (isStaggered) scheduler.after(500, undefined, () => void killAll(masters))
+          killAll(masters)
           power?.onMastersDown(random)
           return () => {
             power?.onMastersUp()

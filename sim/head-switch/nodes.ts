@@ -22,8 +22,7 @@ export function nodeAt(clientId: string, at: DecidedHead, chain: SimChain): Node
     finalized,
     blockTimeMs: 0,
     provenNumber: head.number,
-    veto: 'none',
-    quorum: 1,
+    isDisproved: false,
     callsMax: CALLS_MAX,
     isAvailable: true,
   }

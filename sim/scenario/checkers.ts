@@ -23,6 +23,7 @@ import { createNothingLostChecker } from '#sim/checker/nothing-lost.ts'
 import { createOneHeadChecker } from '#sim/checker/one-head.ts'
 import { createProvenChecker } from '#sim/checker/proven.ts'
 import { createPublishedOnceChecker } from '#sim/checker/published-once.ts'
+import { createSuspectStateChecker } from '#sim/checker/suspect-state.ts'
 import { checkWithoutLease } from '#sim/checker/without-lease.ts'
 import { toHex } from '#lib/bytes.ts'
 import { contractAddress, sender } from '#sim/client/genesis.ts'
@@ -74,8 +75,8 @@ export function createCheckers(
   const nothingLost = createNothingLostChecker(deps, genesis)
   const subscribed = cluster.isProduction ? cluster.gateways : cluster.gateways.slice(0, 1)
   const named = { address: [toHex(contractAddress), toHex(sender(0))] }
-  // Without a quorum, the forged account is served until its master is fenced. Like the users, no subscriber reads it.
-  const stateFilters = cluster.dishonesty?.quorum === 1 ? [named] : [{}, named]
+  // A forged account is streamed until the masters are known to differ.
+  const stateFilters = cluster.dishonesty ? [named] : [{}, named]
   const checkers: readonly Checker[] = [
     createAtomicChecker(deps),
     createOneHeadChecker(deps, followsNode(scenario)),
@@ -83,6 +84,7 @@ export function createCheckers(
     exact,
     fetchedState,
     createProvenChecker(deps),
+    ...(cluster.dishonesty ? [createSuspectStateChecker(deps)] : []),
     localProving,
     ...(cluster.losesPower ? [createNoStepBackChecker(deps)] : []),
     neverInvented,

@@ -33,15 +33,12 @@ function gatewayDivergence(cluster: Cluster, index: number, hash: string): strin
   if (status?.conditions.includes('gateway/no-lease')) return 'the gateway has no read lease'
   if (status?.head?.hash !== hash) return `the gateway serves block ${status?.head?.number ?? 'none'}`
   if (status.replicas.some(({ routable }) => !routable)) return 'the gateway does not route to every replica'
-  const unlinked = status.masters.find(
-    ({ client }, i) => client === 'unlinked' && i !== cluster.dishonesty?.masterIndex,
-  )
+  const unlinked = status.masters.find(({ client }) => client === 'unlinked')
   if (unlinked !== undefined) return `the gateway has no link to ${unlinked.address}`
-  // After a fork, a master reports the source of its last block.
-  if (cluster.clients.some(({ client }) => client.offer !== undefined)) return undefined
+  // After a fork, a master reports the source of its last block. A local store stops at a forged frame.
+  if (cluster.dishonesty || cluster.clients.some(({ client }) => client.offer !== undefined)) return undefined
   const onWitnesses = status.masters.find(
-    ({ profile }, i) =>
-      cluster.masters[i]?.local && i !== cluster.dishonesty?.masterIndex && profile?.source !== 'execute',
+    ({ profile }, i) => cluster.masters[i]?.local && profile?.source !== 'execute',
   )
   return onWitnesses && `${onWitnesses.id} does not prove blocks on its local store`
 }

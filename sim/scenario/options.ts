@@ -160,14 +160,11 @@ export function requestTimeoutMsOf({ scenario }: ScenarioOptions): number {
  */
 const MAINTENANCE_BLOCK_MS = [250, 2_000, 12_000]
 
-/**
- * Minimum number of masters, by scenario. In `dishonest-master`, two must remain to form a quorum after a
- * third is fenced.
- */
+/** Minimum number of masters, by scenario. */
 const MASTERS_MIN: Partial<Record<ScenarioName, number>> = {
   maintenance: 2,
   'paused-masters': 2,
-  'dishonest-master': 3,
+  'dishonest-master': 2,
 }
 
 const ZONES_SIZES = { masters: 2, replicas: 3, blockMs: 2_000, heartbeatMs: 1_000 }

@@ -18,13 +18,13 @@ import {
 } from '#sim/client/consensus.ts'
 import { createGenesis } from '#sim/client/genesis.ts'
 import { type Cluster, createCluster } from '#sim/cluster/cluster.ts'
-import { type Dishonesty, drawDishonesty } from '#sim/fault/dishonest-master.ts'
+import { drawDishonesty } from '#sim/fault/dishonest-master.ts'
 import { createFaultPlan } from '#sim/fault/plan.ts'
 import { probabilitiesOf } from '#sim/fault/probabilities.ts'
 import { ForkPlan } from '#sim/fault/unknown-fork.ts'
 import { createMaintenanceMonitor } from '#sim/checker/exclusive-maintenance.ts'
 import { createNetwork, type Network } from '#sim/net/network.ts'
-import { fencingProgram, operatorProgram } from '#sim/user/operator.ts'
+import { operatorProgram } from '#sim/user/operator.ts'
 import { type UserDeps, userProgram } from '#sim/user/user.ts'
 import { SimProcess } from '#sim/world/process.ts'
 import type { Violation } from '#sim/world/violation.ts'
@@ -163,8 +163,6 @@ export function createSimulation(options: ScenarioOptions, world: World) {
           isForGaps: options.scenario === 'gaps',
         })
       : undefined
-  const hasQuorum =
-    options.scenario === 'gaps' && sizes.masters > 1 && world.random.child('quorum').chance(0.3)
   const builder = (sharedBuilder ??= createBlockBuilder(createGenesis()))
   builder.trimCache()
   const probabilities = probabilitiesOf(options.scenario, world.random.child('scenario'))
@@ -178,7 +176,10 @@ export function createSimulation(options: ScenarioOptions, world: World) {
     {
       blockMs: sizes.blockMs,
       clients: sizes.masters,
-      ...chancesOf(probabilities, dishonesty),
+      reorg: probabilities.reorg,
+      split: probabilities.split,
+      missed: 0.1,
+      finalize: 0.3,
       depths: depthsOf(options, blocksBefore),
       fork: forkPlan?.fork,
     },
@@ -197,7 +198,6 @@ export function createSimulation(options: ScenarioOptions, world: World) {
       dropsBlocks: options.scenario === 'dropped-blocks',
       requestTimeMaxMs: requestTimeoutMsOf(options),
       dishonesty,
-      agree: hasQuorum ? 2 : dishonesty?.quorum,
       gateways:
         options.scenario === 'gateways' || hasZones
           ? 3
@@ -234,15 +234,6 @@ export function createSimulation(options: ScenarioOptions, world: World) {
     : undefined
   const summary = `${options.scenario}, ${sizes.masters} masters, ${sizes.replicas} replicas, a block every ${sizes.blockMs} ms${tries === undefined ? '' : ', state tries'}${isAttached ? `, attached to nodes with ${blocksBefore} blocks` : ''}${forkPlan?.describe() ?? ''}`
   return { world, network, consensus, cluster, checkers, faults, users, operators, zones, hosts, summary }
-}
-
-function chancesOf(
-  { reorg, split }: Pick<ConsensusOptions, 'reorg' | 'split'>,
-  dishonesty: Dishonesty | undefined,
-): Pick<ConsensusOptions, 'reorg' | 'split' | 'missed' | 'finalize'> {
-  // Fewer reorgs, or they would remove the forged blocks before the fence.
-  if (dishonesty?.quorum === 1) return { reorg: reorg / 5, split, missed: 0.1, finalize: 0 }
-  return { reorg, split, missed: 0.1, finalize: 0.3 }
 }
 
 function depthsOf(
@@ -296,9 +287,8 @@ function createUsers(
   )
 }
 
-/** Creates the operators that open maintenance windows or fence a dishonest master, if the scenario has any. */
+/** Creates the operators that open maintenance windows, if the scenario has any. */
 function createOperators(options: ScenarioOptions, { world, network, cluster }: ActorDeps) {
-  const { dishonesty } = cluster
   let isOver = false
   const maintenance = createMaintenanceMonitor(world, cluster.monitor)
   const processes = (options.scenario === 'maintenance' ? cluster.masters : []).map((master, i) => {
@@ -313,16 +303,9 @@ function createOperators(options: ScenarioOptions, { world, network, cluster }: 
     })
     return new SimProcess(`operator-${i}`, world, program)
   })
-  let needsFence = dishonesty !== undefined
-  if (dishonesty !== undefined) {
-    const masters = cluster.masters.map(({ process }) => process.name)
-    const program = fencingProgram(dishonesty, { network, masters, onFenced: () => (needsFence = false) })
-    processes.push(new SimProcess('operator', world, program))
-  }
   return {
     processes,
     maintenance,
-    needsFence: () => needsFence,
     /** Stops the operators from opening further maintenance windows. */
     finish: () => void (isOver = true),
   }
@@ -365,8 +348,6 @@ async function recover(simulation: Simulation, runner: ReturnType<typeof createR
   faults.heal()
   operators.finish()
   consensus.settle(HEALED_BLOCK_MS)
-  await runner.runWhile(() => operators.needsFence(), world.scheduler.nowMs(), CONVERGE_MS_MAX)
-  if (operators.needsFence()) world.violate('live', 'the dishonest master could not be fenced')
   const highest = consensus.highest()
   const healedMs = world.scheduler.nowMs() + HEALED_BLOCKS * HEALED_BLOCK_MS
   await runner.runUntil(healedMs)

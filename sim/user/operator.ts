@@ -1,7 +1,6 @@
 /**
  * Simulated operators. A maintenance operator requests a lease from one master as `drover maintain` does,
- * stalls its node for a while, and releases the lease, retrying if a response is lost. A fencing
- * operator fences a dishonest master.
+ * stalls its node for a while, and releases the lease, retrying if a response is lost.
  */
 import { signRequest } from '#net/admin-auth.ts'
 import { messageOf } from '#lib/fault.ts'
@@ -11,8 +10,6 @@ import { operatorUrl, SECRET } from '#sim/cluster/addresses.ts'
 import { createHttpClient } from '#sim/net/http.ts'
 import type { Network } from '#sim/net/network.ts'
 import type { Incarnation, Program } from '#sim/world/incarnation.ts'
-import { aborted } from '#lib/abort.ts'
-import type { Dishonesty } from '#sim/fault/dishonest-master.ts'
 
 export interface OperatorDeps {
   readonly network: Network
@@ -73,29 +70,6 @@ export function operatorProgram(deps: OperatorDeps): Program {
       }
       monitor.onReleased(master)
     }
-  }
-}
-
-export function fencingProgram(
-  dishonesty: Dishonesty,
-  {
-    network,
-    masters,
-    onFenced,
-  }: { readonly network: Network; readonly masters: readonly string[]; readonly onFenced: () => void },
-): Program {
-  return async (incarnation) => {
-    const fence = { master: masters[dishonesty.masterIndex], from: dishonesty.from }
-    await incarnation.clock.sleep(dishonesty.fenceAtMs)
-    for (let turn = 0; !incarnation.signal.aborted; turn++) {
-      const master = masters[turn % masters.length] as string
-      const response = await send(incarnation, { network, master }, fence, '/fence')
-      if (response?.status === 200) break
-      fence.from = Number(/pass --from (\d+)/.exec(response?.text ?? '')?.[1] ?? fence.from)
-      await incarnation.clock.sleep(POLL_INTERVAL_MS)
-    }
-    onFenced()
-    await aborted(incarnation.signal)
   }
 }
 

@@ -4,9 +4,7 @@
  * served (P3). It resumes from its cursor at whichever gateway runs, and sometimes stays away for a while.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
 import type { Gateway } from '#gateway/gateway.ts'
-import type { LogRecord } from '#io/record-log/record-log.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
 import type { StateFilter } from '#rpc/decode/state-filter.ts'
 import { CODE, type RpcError } from '#rpc/errors.ts'
@@ -15,8 +13,8 @@ import type { StateChange } from '#rpc/subscriptions/state-changes/change.ts'
 import { StateMirror } from '#rpc/subscriptions/testing/state-mirror.ts'
 import type { Checker, CheckerDeps } from '#sim/checker/checker.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
-import { type Consensus, describe } from '#sim/client/consensus.ts'
-import { isOnChain, replayForkChoice } from '#sim/expected/decisions.ts'
+import { describe } from '#sim/client/consensus.ts'
+import { isOnChain } from '#sim/expected/decisions.ts'
 import { storesBlock } from './subscriber.ts'
 
 /** The subscriber disconnects after this many events, and returns after this many samples. */
@@ -59,7 +57,6 @@ export function createStateSubscriptionChecker(
     ;[current, awaySamples] = [undefined, AWAY_SAMPLES]
   }
   const onError = ({ code, message, data }: RpcError): void => {
-    const served = headOf(current)
     current = undefined
     if (code === CODE.limit) return
     // Only a cursor may fail, and only if the replicas have pruned or lost what follows it.
@@ -68,20 +65,16 @@ export function createStateSubscriptionChecker(
     // To leave a removed branch, a subscriber needs the changes of all its blocks.
     let join = block
     while (!isOnChain(consensus.canonical().head, join)) join = join.parent as BuiltBlock
-    // The masters' nodes may be on another branch than the network when they replace the frames that a fence has voided.
-    const isVoided =
-      served !== undefined &&
-      !isOnChain(served, block) &&
-      wasVoided(block, cluster.monitor.records(), consensus)
     // A power cut of all machines can take every copy of a block that a reorg has just removed.
     const isLost =
       join !== block && cluster.losesPower && !cluster.replicas.some((replica) => storesBlock(replica, block))
-    if (oldestBlock === undefined || !(Number(oldestBlock) > join.number + 1 || isVoided || isLost))
+    if (oldestBlock === undefined || !(Number(oldestBlock) > join.number + 1 || isLost))
       world.violate('P5', `the state changes after ${describe(block)} failed: ${message}`)
     mirror = undefined
   }
   const missing = (): string | undefined => {
-    const head = headOf(current ?? cluster.runningGateway(0))
+    // The stream waits once masters differ, because no node serves it.
+    const head = cluster.dishonesty ? undefined : headOf(current ?? cluster.runningGateway(0))
     return head && mirror?.block !== head
       ? `a subscriber never got the state changes of ${describe(head)}`
       : undefined
@@ -117,15 +110,4 @@ export function createStateSubscriptionChecker(
       if (violation !== undefined) world.violate('P5', violation)
     },
   }
-}
-
-/** Reports whether a fence has discarded a frame of the block, which was in its range or a side block at the time. */
-function wasVoided(block: BuiltBlock, records: readonly LogRecord[], consensus: Consensus): boolean {
-  const bodies = records.map(({ bytes }) => decodeRecord(bytes).body)
-  const isSideAt = (position: number) =>
-    !isOnChain(replayForkChoice(records, consensus.block).after(position).head, block)
-  const fence = bodies.findLastIndex(
-    (body, i) => body.kind === 'fence' && (body.from <= block.number || isSideAt(i)),
-  )
-  return bodies.some((body, i) => i < fence && body.kind === 'framePart' && body.block.hash === block.hash)
 }

@@ -20,7 +20,6 @@ const EXPECTED_EXITS: readonly (readonly [process: string, code: string])[] = [
   // The master restarted while records of its previous incarnation were still in transit, so its epoch is
   // already in use (docs/internals/fork-choice.md).
   ['master', 'master/duplicate-id'],
-  ['master', 'master/fenced'],
   ['master', 'feed/truncated'],
   // The process cannot open its log or create its store, so it has nothing to serve.
   ['feed', 'disk/failed'],

@@ -178,11 +178,6 @@ export const registry: Registry = [
     load: async () => (await import('./control/switch.ts')).switchCommand,
   },
   {
-    name: 'fence',
-    summary: 'Exclude a faulty master and replace its blocks',
-    load: async () => (await import('./feed/fence.ts')).fenceCommand,
-  },
-  {
     name: 'check',
     summary: "Recompute a store's state root from its flat state",
     load: async () => (await import('./replica/check.ts')).checkCommand,

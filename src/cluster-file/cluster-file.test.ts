@@ -122,7 +122,7 @@ test('operator commands get the addresses and credentials of the cluster, on its
   assert.equal(optionsOf('drain', 'c')['datadir'], '/var/lib/drover/replica')
   assert.equal(optionsOf('drain', undefined)['datadir'], undefined)
   assert.equal(optionsOf('status', 'b')['gateway'], 'http://127.0.0.1:8611')
-  assert.equal(optionsOf('fence', 'b')['master'], 'http://127.0.0.1:8640')
+  assert.equal(optionsOf('maintain', 'b')['master'], 'http://127.0.0.1:8640')
   assert.equal(optionsOf('maintain', 'c')['master'], 'http://10.0.0.1:8640')
   assert.equal(optionsOf('switch', 'a')['cluster'], undefined)
   assert.throws(() => optionsOf('master', 'c'), /drover.yaml:8: c runs no master/)
@@ -283,7 +283,6 @@ test('each kind of mistake is reported with its line, whichever machine it conce
     ['stateHistory: 256', 'id: r1', /11: .* both use the id r1/],
     ['stateHistory: 256', 'datadir: /var/lib/drover/master', /both use \/var\/lib\/drover\/master on a/],
     ['master: { client: geth.ipc }', '', /^6: the master on a needs a node/],
-    ['client: geth.ipc', 'client: geth.ipc, masterQuorum: 3', /^10: masterQuorum exceeds/],
     ['kafka: [k1:9092, k2:9092]', 'embedded: d', /^9: feed\.embedded must be one of the machines: a, b, c$/],
     ['kafka: [k1:9092, k2:9092]', 'embedded: a', /^14: trimming the embedded feed needs/],
     ['kafka: [k1:9092, k2:9092]', '', /^9: the cluster needs a feed/],
@@ -539,8 +538,8 @@ test('a command reads the default file unless one of its addresses is in another
     'maintain --master=http://localhost:8640': true,
     'maintain --master=:8640': true,
     'maintain --master=http://[::1]:8640': true,
-    'fence --master=b:8640': true,
-    'fence --master=http://10.9.0.2:8640': false,
+    'maintain --master=b:8640': true,
+    'maintain --master=http://10.9.0.2:8640': false,
     'status --master=http://10.0.0.1:8640,http://10.0.0.2:8640': true,
     'feed upgrade --gateway=https://balancer.example': true,
     'compare --gateway=http://localhost:8545': true,

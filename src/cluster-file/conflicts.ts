@@ -113,13 +113,8 @@ function checkProcess(process: Process, report: Report): void {
       at('genesis'),
       "genesis has the chain's rules already: set chain to the chain ID instead of a file",
     )
-  if (host.name !== undefined && role === 'master') {
-    const masters = topology.hosts.filter(({ roles }) => roles.includes('master')).length
-    if (!options['client'])
-      report(host.entry.source, `the master on ${host.name} needs a node: set master.client`)
-    if (Number(options['master-quorum']?.text) > masters)
-      report(at('master-quorum'), `masterQuorum exceeds the number of masters, ${masters}`)
-  }
+  if (host.name !== undefined && role === 'master' && !options['client'])
+    report(host.entry.source, `the master on ${host.name} needs a node: set master.client`)
   if (role === 'dashboard') {
     if (host.name !== undefined && !options['gateway'])
       report(

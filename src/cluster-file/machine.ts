@@ -164,7 +164,7 @@ function endpointsFor(command: string, file: ClusterFile, from: Host | undefined
       .map((host) => ({ isOwn: host.name === from?.name, ...urlOf(file, { host, role, from }) }))
       .sort((a, b) => Number(b.isOwn) - Number(a.isOwn) || Number(b.isReachable) - Number(a.isReachable))
       .map(({ url }) => url)
-  const master = ['fence', 'maintain'].includes(command) ? urlsOf('master')[0] : undefined
+  const master = command === 'maintain' ? urlsOf('master')[0] : undefined
   return derived(file, { gateway: urlsOf('gateway')[0], master })
 }
 

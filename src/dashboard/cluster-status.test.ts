@@ -367,15 +367,6 @@ test('under random cuts, the status lists only real ones and all that were repor
   await fc.assert(check, { numRuns: 150 })
 })
 
-test('a fenced master is reported as such while it restarts again and again, until it has a new id', async () => {
-  for (const phase of [{ starting: ['m2'] }, { stopped: ['m2'] }]) {
-    const { status } = await statusFrom({ ...phase, fenced: ['m2'] }, 'g1')
-    assert.equal(status.verdict.title, 'Master m2 is fenced')
-    assert.equal(status.members.find(({ id }) => id === 'm2')?.state, 'fenced')
-  }
-  assert.equal((await statusFrom({ fenced: ['old'] }, 'g1')).status.verdict.title, 'Healthy')
-})
-
 test('a member is stalled under each condition that stops its blocks', async () => {
   const codes = {
     m2: [

@@ -162,7 +162,6 @@ export type MemberState =
   /** The cluster file lists it, but no member has seen it. */
   | 'missing'
   /** A master whose id the feed excludes. */
-  | 'fenced'
   /** A gateway that serves no reads at the head. */
   | 'refusing'
   /** Its report did not arrive, but it may be working. */

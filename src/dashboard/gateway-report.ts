@@ -4,13 +4,7 @@
  */
 import type { JsonInteger } from '#lib/json-integer.ts'
 import type { SyncProgress } from '#link/codec/link.ts'
-import type {
-  ClientSummary,
-  DisputeReport,
-  PortableSummary,
-  StopReport,
-  UntrustedRules,
-} from '#link/codec/master-status.ts'
+import type { ClientSummary, PortableSummary, StopReport, UntrustedRules } from '#link/codec/master-status.ts'
 import type { Service } from './contract.ts'
 import type { ClientPhase, ReplicaPhase } from './states.ts'
 import type { SelfCheckReport } from '#link/self-check-report.ts'
@@ -52,7 +46,7 @@ export interface GatewayReport {
   }
   readonly selfCheck?: SelfCheckReport
   readonly leader: string | null
-  readonly dispute?: DisputeReport | undefined
+  readonly mismatch?: string | undefined
   readonly stopped?: StopReport | undefined
   readonly rules?: RulesReport | undefined
   readonly portable?: PortableSummary | undefined

@@ -5,7 +5,6 @@
  * no level: that follows from what callers get (verdict.ts).
  */
 import type { Source } from '#chain/block/frame.ts'
-import type { DisputeReport } from '#link/codec/master-status.ts'
 import { CONDITIONS } from '#telemetry/condition-table.ts'
 import type { Verdict } from './contract.ts'
 import type { RulesReport } from './gateway-report.ts'
@@ -35,7 +34,7 @@ interface ProblemValues {
   /** A dev cluster restarts processes that exit. */
   readonly isDev: boolean
   /** Present if a master has reported it. */
-  readonly dispute?: DisputeReport | undefined
+  readonly mismatch?: string | undefined
   readonly difference?: DifferenceReport | undefined
   readonly rules?: RulesReport | undefined
   /** What callers get at each gateway: `g2 refuses reads. g1 and g3 are serving.` */
@@ -97,10 +96,10 @@ export const PROBLEMS = {
     effect: sentences(cause, callers),
     advice: `${isAnyReady ? 'Send callers to the gateways that are ready, and' : 'No gateway reports that it is ready:'} restore what is unreachable. Gateways recover automatically.`,
   }),
-  mastersDiffer: ({ head, dispute }) => ({
+  mastersDiffer: ({ mismatch }) => ({
     title: 'Masters disagree about a block',
-    effect: `The head stays at ${head}, whose state may be wrong. ${dispute?.text ?? 'The masters’ logs name both masters and a key'}.`,
-    advice: `Check that key on a node that you trust, then fence the wrong master: drover fence MASTER --from ${dispute?.block ?? 'BLOCK'}.`,
+    effect: `The replicas’ state may be wrong, so the nodes serve state reads and calls. ${mismatch ?? 'The masters’ logs name both masters and a key'}.`,
+    advice: 'Check that key on a node that you trust, stop the wrong master, and start a new generation.',
   }),
   clientDown: ({ head, rejected }) => ({
     title: 'Node is down',
@@ -230,11 +229,6 @@ export const PROBLEMS = {
     title: isOne ? `Master ${who} is down` : `Masters ${who} are down`,
     effect: sentences(failures, 'Another master is publishing new blocks.'),
     advice: isDev ? 'No action needed: it restarts automatically.' : 'Restart it before the other one fails.',
-  }),
-  masterFenced: ({ who, isOne, failures }) => ({
-    title: isOne ? `Master ${who} is fenced` : `Masters ${who} are fenced`,
-    effect: sentences(failures, 'A fenced master exits at every start.'),
-    advice: 'Repair the cause, then start the master with a new id and an empty data directory.',
   }),
   masterStarts: ({ who, isOne, failures }) => ({
     title: isOne ? `Master ${who} is starting` : `Masters ${who} are starting`,

@@ -7,7 +7,7 @@
  * healthy only if every member has reported that it is ready, and no path is cut.
  */
 import { type Condition, conditionOf } from '#telemetry/condition-table.ts'
-import type { DisputeReport, StopReport } from '#link/codec/master-status.ts'
+import type { StopReport } from '#link/codec/master-status.ts'
 import type {
   DevCapabilities,
   Gateway,
@@ -41,7 +41,7 @@ export interface VerdictInput {
   readonly traffic: { readonly failed: number | null }
   /** A dev cluster restarts processes that exit, unless its dashboard has stopped them. */
   readonly dev: Pick<DevCapabilities, 'stopped'> | null
-  readonly dispute?: DisputeReport | undefined
+  readonly mismatch?: string | undefined
   readonly stopped?: StopReport | undefined
   readonly selfCheck?: SelfCheckReport | undefined
   readonly rules?: RulesReport | undefined
@@ -139,7 +139,7 @@ const RULES = {
   },
   gatewayRefuses: (facts) => gatewaysWhere(facts, refuses),
   mastersDiffer: ({ members }) =>
-    notDown(members.filter(({ conditions }) => conditions.includes('feed/disputed'))),
+    notDown(members.filter(({ conditions }) => conditions.includes('feed/masters-differ'))),
   clientDown: ({ client }) => (client?.state === 'down' ? [client] : undefined),
   chainStalled: ({ client, masters }) =>
     client?.state === 'stalled' && !notDown(masters)?.every(hasLostChain) ? [client] : undefined,
@@ -213,7 +213,6 @@ const RULES = {
   replicaDown: ({ replicas }) => nonEmpty(replicas.filter(({ state }) => state === 'down')),
   replicaCatchesUp: ({ replicas }) => nonEmpty(replicas.filter(({ state }) => state === 'catching up')),
   oneMasterDown: ({ masters }) => nonEmpty(masters.filter(({ state }) => state === 'down')),
-  masterFenced: ({ masters }) => nonEmpty(masters.filter(({ state }) => state === 'fenced')),
   masterStarts: ({ masters }) => nonEmpty(masters.filter(isJoining)),
   missing: ({ members }) => nonEmpty(members.filter(({ state }) => state === 'missing')),
   gatewayDegraded: (facts) => gatewaysWhere(facts, isDegraded),
@@ -232,7 +231,7 @@ const RULES = {
 } as const satisfies Readonly<Record<Problem, Rule>>
 
 function isDown({ state }: MemberSummary): boolean {
-  return state === 'down' || state === 'missing' || state === 'fenced'
+  return state === 'down' || state === 'missing'
 }
 
 /** Returns true for a master that is running, but has not read the feed yet. */
@@ -348,7 +347,7 @@ function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Fac
     left: times.includes(null) ? null : timeLeft(Math.max(...times.map((ms) => ms ?? 0))),
     rejected: describeRejectedRequests(chain.hasPartialState),
     condition: { message, detail, remedy: stop?.text ?? condition?.remedy ?? '' },
-    dispute: facts.dispute,
+    mismatch: facts.mismatch,
     rules: facts.rules,
     difference: facts.selfCheck?.differences[0],
     failures: describeFailures(facts),

@@ -56,7 +56,7 @@ async function proveRecentBlock(client: ExecutionClient, deps: Deps, scope: Scop
   const rules = trackRules(client, { ...deps, records: () => ({ own: undefined, others: [] }) }, log)
   const bestEffortCalls = { request: async () => [] } // access lists only save rounds of proofs
   const common = { ...deps, retention, store: undefined, storeWaitMs: 0, isFarBehind: () => false }
-  const all = await createProvers(client, { ...common, bestEffortCalls, revision: () => 0 }, scope.signal)
+  const all = await createProvers(client, { ...common, bestEffortCalls }, scope.signal)
   const provers = () => all.filter((one) => one.isOffered?.() !== false) as [Prover, ...Prover[]]
   let stop: string | undefined
   const prover = new BlockProver(

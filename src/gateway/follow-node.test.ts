@@ -268,7 +268,7 @@ test('a node on an invalid branch serves until the feed has another block at tha
   })
   const [first, second] = stage.masters as [StubMaster, StubMaster]
   const report = async (head: number, fork: number) => {
-    const chain = chainAt(110, { fork, veto: 'disproved', provenNumber: 105 })
+    const chain = chainAt(110, { fork, isDisproved: true, provenNumber: 105 })
     first.client = { ...first.client, number: 110, chain }
     second.client = { ...second.client, number: head }
     stage.replicas[0]?.apply((first.head = headAt(head - 100)))

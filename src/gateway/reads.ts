@@ -24,7 +24,7 @@ export type Reads = ReturnType<typeof createReads>
 /** Creates two ways to read: at the `served` head, and at the `local` one, which needs no read lease. */
 export function createReads(options: GatewaySettings, deps: Deps) {
   const { outside, members, stopping, checksum, isShort, clock, log, metrics } = deps
-  const { links, masters, silentLoad, coverage } = members
+  const { links, masters, coverage } = members
   const endpoints = (kind: 'upstream' | 'relay'): Endpoint[] =>
     outside?.[kind].map(
       (url, index) => new Endpoint(url, { kind, index }, { ...outside, clock, log, metrics }),
@@ -36,7 +36,7 @@ export function createReads(options: GatewaySettings, deps: Deps) {
   const forwarder = new Forwarder({ masters, upstreams, coverage, loop, clock, coalesce })
   const readsAt = (head: HeadView, earlier?: EarlierHead) => {
     const { standIns } = forwarder
-    const router = new Router({ head, links, silentLoad, loop, standIns, checksum, clock, metrics, log })
+    const router = new Router({ ...members, head, loop, standIns, checksum, clock, metrics, log })
     const sources = { ...members, head, router, loop, forwarder, earlier, options, isShort, metrics }
     const reader = new InternalReader(sources)
     const read = reader.requester({ timeMaxMs: options.requestTimeMaxMs, isShared: false }, clock)

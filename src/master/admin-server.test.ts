@@ -5,10 +5,8 @@ import { NONCES_MAX, signRequest } from '#net/admin-auth.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
-import type { ReadBack } from './feed/read-back.ts'
 import { createMasterMetrics } from './metrics.ts'
 import { createAdminHandler } from './admin-server.ts'
-import { createFencePublisher } from './disputes/fence-endpoint.ts'
 
 const meter = createMeterRegistry()
 const metrics = createMasterMetrics(meter)
@@ -18,7 +16,6 @@ function port(secret?: string) {
     random: createPrng(1),
     renderMetrics: meter.render,
     maintenance: () => undefined,
-    fencing: () => undefined,
   })
   return async (method: string, target: string, headers: Record<string, string> = {}, body = '{}') => {
     const { signal } = new AbortController()
@@ -89,25 +86,4 @@ test('the admin server evicts the oldest nonce when too many are outstanding', a
   }
   assert.equal(await statusWith(challenges[1]), 503, 'the second oldest nonce still counts')
   assert.equal(await statusWith(challenges[0]), 401)
-})
-
-test('/fence rejects the content types that a web page can send', async () => {
-  const statusWith = async (headers: Record<string, string>): Promise<number> =>
-    (await port()('POST', '/fence', headers, '{"master":"m2","from":1}')).status
-  for (const type of ['text/plain', 'application/x-www-form-urlencoded', 'multipart/form-data'])
-    assert.equal(await statusWith({ 'content-type': type }), 415, type)
-  assert.equal(await statusWith({}), 415)
-  assert.equal(await statusWith({ 'content-type': 'application/json' }), 503, 'the master is starting')
-})
-
-test('a master publishes a fence for another master, but not for itself', async () => {
-  const published: unknown[] = []
-  const fencing = createFencePublisher('m1', {
-    readBack: { trust: () => ({ validateFence: () => undefined }) } as unknown as ReadBack,
-    publisher: { append: async (body) => published.push(body) > 0 },
-  })
-  const fence = { kind: 'fence', master: 'm2', from: 1 } as const
-  assert.match((await fencing({ ...fence, master: 'm1' })) ?? '', /m1 cannot fence itself/)
-  assert.equal(await fencing(fence), undefined)
-  assert.deepEqual(published, [fence])
 })

@@ -1,6 +1,6 @@
 /**
- * The master's HTTP admin server. `/live`, `/ready` and `/metrics` are public. `/maintenance` and `/fence`
- * are for operators, who must prove that they know the cluster secret, if there is one.
+ * The master's HTTP admin server. `/live`, `/ready` and `/metrics` are public. `/maintenance`
+ * is for operators, who must prove that they know the cluster secret, if there is one.
  */
 import { createRequestGuard } from '#net/admin-auth.ts'
 import { type HttpHandler, type HttpRequest, type HttpResponse, plain } from '#io/net/http.ts'
@@ -9,13 +9,11 @@ import type { RenderMetrics } from '#io/meter.ts'
 import { metricsResponse } from '#telemetry/metrics/endpoints.ts'
 import type { Maintenance } from './maintenance/maintenance.ts'
 import { handleMaintenanceRequest, handleReadyRequest } from './maintenance/maintenance-endpoint.ts'
-import { handleFenceRequest, type PublishFence } from './disputes/fence-endpoint.ts'
 
 export interface AdminServerDeps {
   readonly random: Random
   readonly renderMetrics: RenderMetrics
   readonly maintenance: () => Maintenance | undefined
-  readonly fencing: () => PublishFence | undefined
 }
 
 /**
@@ -29,7 +27,6 @@ export function createAdminHandler(secret: string | undefined, deps: AdminServer
     if (request.method !== 'POST' && request.method !== 'GET') return plain(405, 'use GET')
     const response = handlePublic(request, deps) ?? guard(request)
     if (response !== undefined) return response
-    if (request.target === '/fence') return handleFenceRequest(request, deps.fencing())
     return handleMaintenanceRequest(request, deps.maintenance()) ?? NOT_FOUND
   }
 }

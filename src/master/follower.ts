@@ -56,9 +56,7 @@ import { ChainWalker } from './client/chain-walker.ts'
 import { requireMethods } from './client/required-methods.ts'
 import type { ChainSource } from './source/chain-source.ts'
 import { retryingClient } from './client/retrying-client.ts'
-import { type PublishFence, createFencePublisher } from './disputes/fence-endpoint.ts'
-import { rewindToTrusted, executionCeiling, enforceFences } from './disputes/enforce.ts'
-import { watchAgreement } from './disputes/watch.ts'
+import { reportMismatch } from './session/report-mismatch.ts'
 import { reportForks, watchForks } from './session/next-fork.ts'
 import { reportStopped } from './session/stopped.ts'
 import { BlockProver } from './prove/block-prover.ts'
@@ -79,7 +77,7 @@ export interface Follower {
    * Runs until the signal is aborted, then publishes the phase `draining` and returns.
    *
    * @throws Fault master/foreign-client, master/foreign-generation, master/foreign-cluster,
-   *   master/duplicate-id, master/foreign-chain, master/fenced, master/quorum-mismatch, master/no-state,
+   *   master/duplicate-id, master/foreign-chain, master/no-state,
    *   master/missing-method, store/foreign, feed/replaced, feed/truncated
    */
   run(signal: AbortSignal): Promise<void>
@@ -87,8 +85,6 @@ export interface Follower {
   /** Returns the codes of the active conditions, also before this master has joined its feed. */
   conditions(): readonly string[]
   readonly maintenance: Maintenance
-  /** Returns the function that publishes fences, or undefined until this master has joined its feed. */
-  fencing(): PublishFence | undefined
   /** The status that the link reports to gateways. */
   readonly statusSource: MasterStatusSource
 }
@@ -121,9 +117,7 @@ export function createFollower(options: FollowerOptions, deps: FollowerDeps): Fo
   }
   let maintenanceFeed: MaintenanceFeed | undefined
   const maintenance = new Maintenance(session, () => maintenanceFeed)
-  let fencing: PublishFence | undefined
-  const opened = (found: MaintenanceFeed, fence: PublishFence): void => {
-    fencing = fence
+  const opened = (found: MaintenanceFeed): void => {
     maintenanceFeed = found
     for (const lease of found.leases.open()) maintenance.apply({ kind: 'granted', lease })
   }
@@ -131,7 +125,6 @@ export function createFollower(options: FollowerOptions, deps: FollowerDeps): Fo
     conditions: () => conditions.all(),
     phase: () => session.phase,
     maintenance,
-    fencing: () => fencing,
     statusSource,
     async run(signal) {
       assert(session.phase === 'syncing', 'a follower runs once')
@@ -142,7 +135,7 @@ export function createFollower(options: FollowerOptions, deps: FollowerDeps): Fo
       const shared: FollowDeps = { maintenance, opened, statusSource, forwarding: scope }
       const outlive = async (error: unknown): Promise<never> => {
         if (!mayOutlive(session, error)) throw error
-        fencing = maintenanceFeed = undefined
+        maintenanceFeed = undefined
         pipeline.close().catch(() => {}) // it rejects with this error
         await shared.joinFromCheckpoint?.()
         const masters = statusSource.masters()
@@ -171,7 +164,7 @@ export function createFollower(options: FollowerOptions, deps: FollowerDeps): Fo
 /** The components that exist before the master has joined its feed. */
 interface FollowDeps {
   readonly maintenance: Maintenance
-  readonly opened: (maintenanceFeed: MaintenanceFeed, fencing: PublishFence) => void
+  readonly opened: (maintenanceFeed: MaintenanceFeed) => void
   readonly statusSource: StatusTracker
   /** Owns the tasks that gateways depend on. They outlive those that prove and publish. */
   readonly forwarding: Scope
@@ -238,7 +231,6 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
     recentBlocks: session.recentBlocks,
     blockTimeMs: blockTime.ms,
     partBytesMax: options.partBytesMax,
-    clientId: options.clientId,
     receivedAtMs: ({ hash }) => (hash === session.clientHead?.hash ? session.clientHeadAtMs : undefined),
     previousHead: ({ hash }) => announced.previous(hash),
     suggestedTip: (head) => session.settings?.suggestedTip(head),
@@ -260,25 +252,21 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   const joinedFeed = { link, readBack, publisher, blockTime }
   startPublishing(session, { ...joinedFeed, opened: given.opened }, scope)
 
-  const feed = { ...deps, readBack }
   // Other masters have proven these blocks.
   const fromFeed = async (own: BlockRef, upTo: number): Promise<BlockRef> => {
     const blocks = readBack.canonical().filter(({ number }) => number > own.number && number <= upTo)
     if (blocks.length === 0) return own
-    if (blocks.some(({ hash }) => readBack.trust().levelOf(hash) === 'healed')) prover.onSkip(own.number)
+    if (blocks.some(({ hash }) => readBack.levelOf(hash) === 'healed')) prover.onSkip(own.number)
     const head = await chain.open(readBack, deps.executor, upTo)
     deps.metrics.blocksImported.add(Math.max(0, head.number - own.number))
     return head
   }
-  const canonical = await rewindToTrusted(localHead, feed)
-  const catchUp = () => fromFeed(canonical, Number.POSITIVE_INFINITY)
-  const start = await retryForever(session, catchUp, signal)
   deps.log.info('following', {
     cluster: identity.cluster,
     client: chain.profile.now().version,
-    head: describeBlock(start),
+    head: describeBlock(localHead),
   })
-  const walker = new ChainWalker(start, {
+  const walker = new ChainWalker(localHead, {
     ...deps,
     client,
     announced,
@@ -287,11 +275,10 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
     onProving: (head) => publisher.expectFrame(head),
     onFrame: (frame, role) => publisher.frame(frame, role),
     onHead: (head) => publisher.head(head),
-    ceiling: () => executionCeiling(readBack),
     fetch: (hash) => prover.fetch(hash),
     // Fork choice refuses an ordinary frame on a block that may be in a gap.
     execute: async (fetched) =>
-      fetched.header.number - 1 > readBack.trust().healingTo() ? prover.prove(fetched) : 'gap',
+      fetched.header.number - 1 > readBack.healingTo() ? prover.prove(fetched) : 'gap',
     hasSource: (hash) => prover.hasSource(hash),
     fromFeed,
   })
@@ -300,10 +287,16 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   scope.spawn('prefetch witnesses', async (until) =>
     chain.prefetcher?.run(() => backlogOf(session, chain), until),
   )
-  const fencedWalker = enforceFences(walker, publisher, feed)
-  const gapDeps = { ...feed, client, chain, publisher, onSkip: (after: number) => prover.onSkip(after) }
+  const gapDeps = {
+    ...deps,
+    readBack,
+    client,
+    chain,
+    publisher,
+    onSkip: (after: number) => prover.onSkip(after),
+  }
   const createHealer = () => new Healer(gapDeps, options.healLeavesMax)
-  const gapWalker = crossGaps(fencedWalker, { ...gapDeps, createHealer }, options)
+  const gapWalker = crossGaps(walker, { ...gapDeps, createHealer }, options)
   session.isHealing = gapWalker.isHealing
   await followHeads(session, gapWalker, blockTime, signal)
 }
@@ -348,8 +341,7 @@ function createFeedReader(session: Session, { maintenance, statusSource }: Follo
     datadirKey: options.datadirKey,
   })
   const work = createNotify()
-  const urgent = (): string =>
-    [readBack.decided().at(-1)?.position, readBack.leases.open().length, !readBack.trust().dispute()].join()
+  const urgent = (): string => [readBack.decided().at(-1)?.position, readBack.leases.open().length].join()
   const onRecord = (record: LogRecord): void => {
     const before = urgent()
     session.lastRecordAtMs = deps.clock.nowMs()
@@ -369,13 +361,13 @@ async function followSettings(session: Session, scope: Scope): Promise<void> {
   scope.spawn('follow suggested fees', (until) => settings.followTips(until))
 }
 
-/** Starts to tail the feed and to publish on it. From here on, the master accepts leases and fences. */
+/** Starts to tail the feed and to publish on it. From here on, the master accepts leases. */
 function startPublishing(
   session: Session,
   feed: JoinedFeed & Pick<FollowDeps, 'opened'>,
   scope: Scope,
 ): void {
-  const { options, deps } = session
+  const { deps } = session
   const { link, readBack, publisher, blockTime, opened } = feed
   const { folder } = deps
   session.clusterHead = () => readBack.heads()?.head.number
@@ -388,10 +380,7 @@ function startPublishing(
     )
   session.heartbeatNow = () => publisher.heartbeat(buildHeartbeat(session))
   session.flushBeforeExit = () => publisher.flushed()
-  opened(
-    { append: (body) => publisher.append(body), leases: readBack.leases },
-    createFencePublisher(options.id, { readBack, publisher }),
-  )
+  opened({ append: (body) => publisher.append(body), leases: readBack.leases })
   scope.spawn('follow feed', (until) => link.follow(until))
   if (folder !== undefined)
     scope.spawn('keep checkpoints', (until) =>
@@ -415,12 +404,8 @@ function startBackgroundTasks(
   scope.spawn('peer nodes', (until) => peerClients(session, () => readBack.clients(), until))
   scope.spawn('engine catch-up', (until) => runEngineCatchUp(session, { readBack, frames, blockTime }, until))
   scope.spawn('control flushes', (until) => controlFlushes(session, maintenance, until))
-  const watched = {
-    readBack,
-    frames: frameReaderOf(link),
-    localHeadNumber: () => walker.head().number,
-  }
-  scope.spawn('watch agreement', (until) => watchAgreement(session, watched, until))
+  const compared = { readBack, frames: frameReaderOf(link) }
+  scope.spawn('report mismatch', (until) => reportMismatch(session, compared, until))
 }
 
 function frameReaderOf(link: FeedLink): FrameReader {

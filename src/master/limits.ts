@@ -69,12 +69,6 @@ export const masterLimits = {
     what: 'length of a branch of the node that is traced back to a common ancestor',
     over: 'the node is rejected (`master/foreign-chain`)',
   },
-  quorumTimeoutMs: {
-    value: 5_000,
-    unit: 'ms',
-    what: 'time that the head waits for the votes of other masters',
-    over: 'the master enters the condition `feed/unconfirmed`',
-  },
   maintenanceKeepAliveMs: {
     value: 10_000, // drover maintain renews every second
     unit: 'ms',

@@ -91,7 +91,7 @@ test('followHeads rejects a block that cannot be decoded, but not one that a reo
 })
 
 test('followHeads clears master/reorg-too-deep once the node has left that branch, even if it is not followed yet', async () => {
-  for (const next of ['left', 'gap', 'held'] as const) {
+  for (const next of ['left', 'gap'] as const) {
     const clock = createVirtualClock()
     let hash = HASH
     const client = { request: async () => ({ result: { number: '0x2', timestamp: '0x1', hash } }) }

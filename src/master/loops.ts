@@ -101,7 +101,7 @@ export async function followHeads(
         failed() // usually a reorg, but a node that resyncs from scratch stays in this state for hours
         continue
       }
-      if (outcome === 'gap' || outcome === 'held') {
+      if (outcome === 'gap') {
         setPhase(session, 'syncing') // so that no peer waits for this master
         continue
       }

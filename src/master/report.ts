@@ -12,7 +12,6 @@ export function describeMaster(follower: Follower | undefined) {
     head: status?.clientNumber,
     feedHead: status?.chain?.head.number,
     blocks: status?.recentBlocks?.list,
-    fenced: status?.fenced,
     // A master waits for its node to sync only before it begins a feed.
     isFeedNew: status
       ? (status.chain?.head.number ?? 0) <= (status.chain?.startBlockNumber ?? 0)

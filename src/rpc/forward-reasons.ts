@@ -31,6 +31,7 @@ export const FORWARD_REASONS = {
   call_gas: 'result may depend on gas that differs at the node',
   pass_through: 'replicas lack the method or tracer',
   stand_in: 'no replica is available',
+  suspect_state: 'masters differ about the state',
   preferred: 'listed in --prefer-node',
   dev_node: 'compared with the dev node',
   other: 'reason not reported',

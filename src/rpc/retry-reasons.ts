@@ -28,6 +28,11 @@ export const RETRY_REASONS = {
       'Only some replicas store the block or the part of the chain that the call reads, and none of those responded.',
     remedy: 'Restart that replica, and run two of each kind.',
   },
+  suspect_state: {
+    message: 'the state of the replicas may be wrong, and no node serves this method',
+    cause: 'Two masters have derived different changes for a block, and only replicas have the method.',
+    remedy: 'Follow the advice of `drover status`, which ends with a new generation.',
+  },
   no_master: {
     message: 'no master is available for this request',
     cause: 'The call needs a node, and no master with a working node responded.',

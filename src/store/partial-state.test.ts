@@ -115,7 +115,7 @@ test('cached reads equal uncached ones, in old and new snapshots and at every bl
   const change = fc.record({ holder: fc.nat(3), value: fc.bigInt(0n, 3n) })
   const step = fc.oneof(
     change.map((each) => ({ kind: 'apply' as const, ...each })),
-    change.map((each) => ({ kind: 'fence' as const, ...each })),
+    change.map((each) => ({ kind: 'replace' as const, ...each })),
     change.map((each) => ({ kind: 'sync again' as const, ...each })),
     change.map((each) => ({ kind: 'fetch' as const, ...each })),
     fc.constantFrom(...(['undo', 'merge', 'sync more'] as const).map((kind) => ({ kind }))),
@@ -166,7 +166,7 @@ test('FixedCache returns only what was stored under a key, and keeps most keys t
 })
 
 type Step =
-  | { readonly kind: 'apply' | 'fence' | 'sync again' | 'fetch'; holder: number; value: bigint }
+  | { readonly kind: 'apply' | 'replace' | 'sync again' | 'fetch'; holder: number; value: bigint }
   | { readonly kind: 'undo' | 'merge' | 'sync more' }
 
 /** Creates a store with all sources of state, and a function that changes them in every possible way. */
@@ -204,7 +204,7 @@ function changingWorld() {
       switch (step.kind) {
         case 'apply':
           return apply(step.holder, step.value)
-        case 'fence': // the same header with other changes
+        case 'replace': // the same header with other changes
           return apply(step.holder, step.value, undo())
         case 'undo':
           return void undo()

@@ -37,7 +37,7 @@ export const CONDITIONS = {
     message: 'sync has stopped at a bad frame',
     resolved: 'sync has resumed',
     remedy:
-      "see the log for the reason; fence the master that published the frame, or install a fixed release and remove the store's directory",
+      "see the log for the reason; stop the master that published the frame and start a new generation, or install a fixed release and remove the store's directory",
     ready: 'unready',
     level: 'error',
   },
@@ -130,7 +130,7 @@ export const CONDITIONS = {
       'the store does not match the state root, and no new copy of the state has helped: this replica is out of service',
     resolved: 'the store matches the state root again',
     remedy:
-      'the store is rebuilt once; if this persists, fence the master that published a wrong delta or give the replica a correct source of state, and remove its data directory',
+      'the store is rebuilt once; if this persists, start a new generation if a master has published a wrong delta, or give the replica a correct source of state, and remove its data directory',
     ready: 'unready',
     level: 'error',
   },
@@ -195,19 +195,12 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'warn',
   },
-  'feed/disputed': {
-    message: 'two masters disagree about a block: the head is stalled until one is fenced',
-    resolved: 'the block dispute is resolved',
-    remedy:
-      'drover status names both masters and a key: check that key on a node that you trust, then run drover fence',
-    ready: 'ready',
-    level: 'error',
-  },
-  'feed/unconfirmed': {
+  'feed/masters-differ': {
     message:
-      'too few masters confirm new blocks: the head waits for as many nodes as --master-quorum requires',
-    resolved: 'new blocks no longer wait for other masters',
-    remedy: 'check the other masters and their nodes; masters with the same --client-id count once',
+      'two masters have derived different changes for a block: gateways send state reads and calls to the nodes',
+    resolved: 'the feed no longer has different changes for a block',
+    remedy:
+      'drover status names both masters and a key: check that key on a node that you trust, stop the wrong master, and start a new generation (feed.generation in the cluster file)',
     ready: 'ready',
     level: 'error',
   },

@@ -253,7 +253,6 @@ const REPORTS = {
     clientCounters: counters,
     wallMs: 9,
     ageMs: 10,
-    fenced: ['m2'],
     peers: [
       {
         service: 'feed',

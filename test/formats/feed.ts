@@ -83,15 +83,17 @@ const RECORDS = messages(
       (traceFormat) =>
       record({
         kind: 'generation', chainId: 1n, genesisHash: hashOf(0), networkId: 2n, generation: 3, ...base, baseStateRoot: hashOf(7),
-        settings: { agree: 2, allowRewind: true, traceFormat },
+        settings: { allowRewind: true, traceFormat },
       }), // biome-ignore format: fields
     ),
-    ...each('framePart', LEVELS, (level) =>
-      record({ kind: 'framePart', ...part, level, index: 5, bytes: bytesOf(7) }),
+    ...each(
+      'framePart',
+      LEVELS.filter((level) => level !== undefined),
+      (level) => record({ kind: 'framePart', ...part, level, index: 5, bytes: bytesOf(7) }),
     ),
     headEvent: record({
-      kind: 'headEvent', head: HEAD.head, safe: HEAD.safe, finalized: HEAD.finalized, checked: [{ block: blockOf(1), deltaHash: hashOf(2), level: 'root' }],
-      client: 'n1', receivedAtMs: 3, previousHead: hashOf(4), suggestedTip: 5, claims: [hashOf(6)],
+      kind: 'headEvent', head: HEAD.head, safe: HEAD.safe, finalized: HEAD.finalized,
+      receivedAtMs: 3, previousHead: hashOf(4), suggestedTip: 5, claims: [hashOf(6)],
     }), // biome-ignore format: fields
     ...each('heartbeat', PHASES, (phase) => record({ ...heartbeat, phase })),
     'heartbeat.full': record({
@@ -110,8 +112,7 @@ const RECORDS = messages(
     }),
     maintenanceRelease: record({ kind: 'maintenanceRelease', lease: 1n }),
     schemaRaise: record({ kind: 'schemaRaise' }),
-    rebase: record({ kind: 'rebase', after: blockOf(2), ...base, client: 'n1' }),
-    fence: record({ kind: 'fence', master: 'm2', from: 1 }),
+    rebase: record({ kind: 'rebase', after: blockOf(2), ...base }),
   },
 )
 
@@ -231,14 +232,13 @@ const log = files('log', {
 const producer: Required<ProducerState> = {
   epoch: 1, incarnation: 2n, twinReported: true, lastPosition: 3, lastHeartbeats: [4], phase: 'serving',
   event: { position: 5, event: { head: blockOf(6) }, judged: true }, unfinished: { ...part, level: 'root', received: 1 },
-  proposal: { after: hashOf(7), base: hashOf(8), client: 'n1' },
 } // biome-ignore format: fields
 const state: Required<FeedState> = {
-  cluster: 'c', startBlockNumber: 1, allowRewind: true, agree: 2, schema: 2, head: HEAD.head, safe: HEAD.safe, finalized: HEAD.finalized,
+  cluster: 'c', startBlockNumber: 1, allowRewind: true, schema: 2, head: HEAD.head, safe: HEAD.safe, finalized: HEAD.finalized,
   floor: blockOf(3), leader: 'm1', highest: 4, rollbacks: { head: 5, safe: 6, headFrom: 7, safeFrom: 8 }, producers: new Map([['m1', producer]]),
-  firstFrames: [{ hash: hashOf(9), producer: 'm1', deltaHash: hashOf(10), level: 'root', votes: [{ producer: 'm2', client: 'n2' }] }],
-  dispute: { producer: 'm2', block: blockOf(11), level: 'root', against: 'm1', levelAgainst: 'receipts' },
-  fenced: [{ master: 'm3', from: 12 }], voidFrom: 13, revision: 14, healingTo: 15, confirmedHealingTo: 16,
+  firstFrames: [{ hash: hashOf(9), producer: 'm1', deltaHash: hashOf(10), level: 'root' }],
+  mismatch: { producer: 'm2', block: blockOf(11), level: 'root', against: 'm1', levelAgainst: 'receipts' },
+  healingTo: 15,
 } // biome-ignore format: fields
 const FORK_CHOICE = messages(
   'state',

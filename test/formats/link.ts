@@ -1,6 +1,5 @@
 /** Samples of the `link` and `state` services, which replicas and masters offer. */
 import assert from 'node:assert/strict'
-import { VETOES } from '#chain/block/client-chain.ts'
 import { PARTS } from '#chain/part.ts'
 import { TRACE_FORMATS } from '#chain/trace-format.ts'
 import { encodeCall } from '#gateway/forward/master-request.ts'
@@ -118,7 +117,7 @@ const master: MasterStatus = {
 const profile = { version: 'Geth', source: 'witness', oldest: {} }
 const chain = {
   clientId: 'n1', blocks: [HEAD.head, blockOf(299)], safe: HEAD.safe, finalized: HEAD.finalized, blockTimeMs: 5, provenNumber: 6,
-  quorum: 7, callsMax: 8,
+  callsMax: 8,
 } as const // biome-ignore format: fields
 
 const TO_CALLER = messages<ToCaller>(
@@ -161,13 +160,10 @@ const TO_CALLER = messages<ToCaller>(
         },
       },
     })),
-    ...each('masterStatus.veto', VETOES, (veto) => ({
-      ...master,
-      client: { ...client, chain: { ...chain, veto } },
-    })),
+    'masterStatus.disproved': { ...master, client: { ...client, chain: { ...chain, isDisproved: true } } },
     ...each('masterStatus.traceFormat', TRACE_FORMATS, (traceFormat) => ({ ...master, traceFormat })),
     'masterStatus.full': {
-      ...master, head: HEAD, passed: [HEAD], leader: 'm1', conditions: ['a/b'], dispute: { block: 5, text: 'disputed' },
+      ...master, head: HEAD, passed: [HEAD], leader: 'm1', conditions: ['a/b'], mismatch: 'm1 and m2 differ',
       stopped: { block: 6, text: 'stopped' }, rules: { reason: 'a fork', matched: 7, remedy: 'upgrade' },
       portable: { state: 'suspended', samples: 8, problem: 'refused', difference: 'a call' },
     }, // biome-ignore format: fields
@@ -414,7 +410,7 @@ const STATE: Format = {
       codes: ['codes', { hashes: [bytesOf(1)] }, { codes: [bytesOf(2)] }],
       trieNodes: [
         'trieNodes',
-        { block: blockOf(1), revision: 2, wanted: rows },
+        { block: blockOf(1), wanted: rows },
         { root: bytesOf(3), nodes: [bytesOf(4)], head: 5 },
       ],
       slotCount: ['slotCount', { account: bytesOf(1) }, { slots: 2 }],
@@ -424,11 +420,7 @@ const STATE: Format = {
         { frames: [bytesOf(3)], from: 4, to: 5, rank: 6, claim },
       ]),
       joinPoint: ['joinPoint', {}, { point: bytesOf(1) }],
-      prestate: [
-        'prestate',
-        { rlp: bytesOf(1), senders: [bytesOf(2)], chainConfig: '{}', revision: 3 },
-        { rows },
-      ],
+      prestate: ['prestate', { rlp: bytesOf(1), senders: [bytesOf(2)], chainConfig: '{}' }, { rows }],
       listObjects: [
         'listObjects',
         { folder: 'chunks' },

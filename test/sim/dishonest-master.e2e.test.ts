@@ -1,5 +1,5 @@
 /**
- * Simulates one of three masters publishing forged frames until it is fenced. For the full run, use `npm run
+ * Simulates a master that publishes forged frames. For the full run, use `npm run
  * sim -- --scenario dishonest-master --seeds 300`.
  */
 import assert from 'node:assert/strict'
@@ -9,7 +9,7 @@ import { simulate } from './simulate.ts'
 
 const SEEDS = sized(3, 8)
 
-test(`forged state is never applied with a master quorum, and is removed by the fence without one (${SEEDS} seeds)`, async () => {
+test(`every member reports that masters differ, the head moves on, and gateways serve no forged state (${SEEDS} seeds)`, async () => {
   const output = await simulate('--seeds', `${SEEDS}`, '--from', '1', '--scenario', 'dishonest-master')
   assert.match(output, new RegExp(`^${SEEDS} seeds from 1, 0 failed`, 'm'))
 })

@@ -15,8 +15,6 @@ import { type ClusterOptions, createCluster } from '#sim/cluster/cluster.ts'
 import { createSimFixture } from '#sim/control/testing/fixture.ts'
 import { replayForkChoice } from '#sim/expected/decisions.ts'
 import { createNetwork } from '#sim/net/network.ts'
-import { fencingProgram } from '#sim/user/operator.ts'
-import { SimProcess } from '#sim/world/process.ts'
 
 const BLOCK_MS = 1_000
 const BLOCKS = 10
@@ -138,26 +136,11 @@ test('the first master publishes if an append takes longer than a proof', async 
   await checkBoth()
 })
 
-test("a quorum of two among three masters does not wait for the leader's node", async (t) => {
-  await (await start(t, { masters: 3, agree: 2 })).checkBoth(TOGETHER)
-})
-
 test('competing branches are published once, and the first master publishes after them', async (t) => {
   const { consensus, run, checkFrames, checkBoth } = await start(t, {}, { reorg: 0.3, split: 0.3 })
   for (const lateness of [TOGETHER, LEADER_LATE]) await checkFrames(lateness, 2 * BLOCKS)
   consensus.settle(BLOCK_MS)
   await run(TOGETHER, 3)
-  await checkBoth()
-})
-
-test('the first master publishes after a fence', async (t) => {
-  const { world, network, consensus, machine, run, checkBoth } = await start(t, { masters: 3 })
-  const masters = ['master-0', 'master-1', 'master-2']
-  const masterIndex = masters.indexOf(machine.leader() ?? '')
-  const fence = { masterIndex, from: consensus.canonical().head.number, quorum: 1, fenceAtMs: 0 }
-  new SimProcess('operator', world, fencingProgram(fence, { network, masters, onFenced() {} })).start()
-  await run(TOGETHER, 3)
-  assert.deepEqual(machine.fenced(), [masters[masterIndex]])
   await checkBoth()
 })
 

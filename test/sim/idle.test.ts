@@ -25,7 +25,7 @@ const WAKE_UPS_MAX: Readonly<Record<string, number>> = {
   'replica/sync/follow/follow-feed.ts': 2,
   // Checks that share a wake-up with the heartbeats.
   'gateway/status/health.ts': 2,
-  'master/disputes/watch.ts': 1,
+  'master/session/report-mismatch.ts': 1,
   'master/profile/settings-tracker.ts': 2,
   'master/profile/tracker.ts': 2,
   'master/session/health.ts': 1,

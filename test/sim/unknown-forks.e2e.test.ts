@@ -9,16 +9,10 @@ test('the head moves through unknown forks, beside nodes that lie or withhold th
   assert.match(output, new RegExp(`^${seeds} seeds from 1, 0 failed.* [1-9]\\d+ frames without rules`, 'm'))
 })
 
-test('gaps are healed although masters race, die half-way or must agree', async () => {
+test('gaps are healed although masters race or die half-way', async () => {
   const seeds = sized(2, 100)
   const output = await simulate('--seeds', `${seeds}`, '--from', '3', '--scenario', 'gaps')
   assert.match(output, new RegExp(`^${seeds} seeds from 3, 0 failed.* gaps healed`, 'm'))
-})
-
-test('a gap that begins with frames that lack their quorum is healed once they are confirmed', async () => {
-  const output = await simulate('--seed', '70', '--scenario', 'gaps')
-  assert.match(output, /confirmed blocks whose states[^]*healing a gap[^]*all checks passed/)
-  assert.doesNotMatch(output, /skipping the feed/)
 })
 
 test('blocks that the feed has lost and the node has pruned are republished from a trie', async () => {

@@ -128,8 +128,7 @@ export const CONDITION_ALERTS = {
   },
   'feed/stale': { alert: 'DroverFeedStalled' },
   'feed/low-retention': { alert: 'DroverMisconfigured', details: 'See [Retention](snapshots.md#retention).' },
-  'feed/disputed': { alert: 'DroverFeedCorrupt' },
-  'feed/unconfirmed': { alert: 'DroverMasterStopped' },
+  'feed/masters-differ': { alert: 'DroverFeedCorrupt' },
   'memory/low': {
     alert: 'DroverMemoryLow',
     // Every process reports this in a separate gauge, not in that of its role's conditions.

@@ -3,7 +3,6 @@ import type { BlockRef } from './block-ref.ts'
 
 /** The number of recent blocks that a master reports. */
 export const RECENT_BLOCKS = 32
-export const VETOES = ['none', 'disproved', 'disputed'] as const
 
 /** A node's canonical chain, as its master has last seen it. */
 export interface ClientChain {
@@ -17,13 +16,8 @@ export interface ClientChain {
   readonly blockTimeMs: number
   /** The number of the newest block that the master has proven, or has read from the feed, unless `blocks` contradict it. */
   readonly provenNumber: number
-  /**
-   * - `disproved`: this chain has an invalid block, the one after `provenNumber`.
-   * - `disputed`: masters have derived different states, so no chain can be trusted.
-   */
-  readonly veto: (typeof VETOES)[number]
-  /** The feed's `--master-quorum`. */
-  readonly quorum: number
+  /** True if this chain has an invalid block, the one after `provenNumber`. That vetoes following it. */
+  readonly isDisproved: boolean
   /** The master's cap on forwarded calls. */
   readonly callsMax: number
 }

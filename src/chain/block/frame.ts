@@ -40,22 +40,19 @@ export interface Block {
 /**
  * Proof levels: how thoroughly a frame's delta was verified, weakest first (`docs/concepts/verification.md`). The last
  * two mark the frames of a gap. The state after a `healing` frame is not its block's, and after a `healed` one it is.
+ * Feeds and stores encode a level by its index, and one index is reserved.
  */
-export const LEVELS = ['none', 'receipts', 'agreed', 'root', 'hash', 'healing', 'healed'] as const
-export type Level = (typeof LEVELS)[number]
+export const LEVELS = ['none', 'receipts', undefined, 'root', 'hash', 'healing', 'healed'] as const
+export type Level = NonNullable<(typeof LEVELS)[number]>
 
 /** Returns whether a frame's delta is a part of a gap's difference, and not what its block has changed. */
 export function isHealFrame(level: Level): boolean {
   return level === 'healing' || level === 'healed'
 }
 
-/**
- * Returns whether a canonical block counts as verified, which takes the level `receipts` or a stronger one.
- *
- * @param agree how many masters must derive each block; above 1, every block is at least `agreed`
- */
-export function isProven(level: Level, agree: number): boolean {
-  return level !== 'none' || agree > 1
+/** Returns whether a canonical block counts as verified, which takes the level `receipts` or a stronger one. */
+export function isProven(level: Level): boolean {
+  return level !== 'none'
 }
 
 /** The source from which a master computed the delta. */

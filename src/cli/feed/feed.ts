@@ -132,8 +132,6 @@ function describeBody(body: RecordBody, schema: number): string {
       return `maintenance release ${formatLeaseId(body.lease)}`
     case 'schemaRaise':
       return `schema upgrade to ${schema}`
-    case 'fence':
-      return `fence of ${body.master} from block ${body.from}`
     case 'rebase':
       return `rebase to block ${describeBlock(body.base)} after a gap above ${describeBlock(body.after)}`
   }

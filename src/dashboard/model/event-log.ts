@@ -134,8 +134,6 @@ function describeTransition(
       return { level: 'ok', text: `${role === 'client' ? 'Chain' : who} resumed after ${after}.` }
     case 'down':
       return { level: severity, text: `${who} is down.` }
-    case 'fenced':
-      return { level: 'warning', text: `${who} is fenced.` }
     case 'catching up':
       return { level: 'warning', text: `${who} is catching up.` }
     case 'draining':

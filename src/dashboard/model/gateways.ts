@@ -109,13 +109,14 @@ export function mergeGateways(reachability: Reachability): GatewayReport | undef
   const all = reachability.peers.flatMap(({ gateway }) => gateway ?? [])
   const [base] = all.toSorted((a, b) => (b.head?.number ?? -1) - (a.head?.number ?? -1))
   if (base === undefined) return undefined
-  const first = <Key extends 'leader' | 'dispute' | 'stopped' | 'rules' | 'portable' | 'syncing'>(key: Key) =>
-    all.find((status) => status[key] != null)?.[key] ?? base[key]
+  const first = <Key extends 'leader' | 'mismatch' | 'stopped' | 'rules' | 'portable' | 'syncing'>(
+    key: Key,
+  ) => all.find((status) => status[key] != null)?.[key] ?? base[key]
   const reads = all.flatMap(({ readsInLastMinute }) => readsInLastMinute ?? [])
   return {
     ...base,
     leader: first('leader'),
-    dispute: first('dispute'),
+    mismatch: first('mismatch'),
     stopped: first('stopped'),
     rules: first('rules'),
     portable: first('portable'),

@@ -85,8 +85,6 @@ function master(line: MasterReport, facts: MemberInputs): MemberRow {
   const feedHead = highest(peers.map(({ report }) => report?.feedHead))
   const behind = isJoining || head === null || feedHead === null ? null : Math.max(0, head - feedHead)
   const state = ((): MemberState => {
-    // A master that has joined is not fenced, although another feed may exclude the same id.
-    if ((!isUp || isJoining) && peers.some(({ report }) => report?.fenced?.includes(id))) return 'fenced'
     if (!isUp) return absenceOf(peer)
     if (isJoining) return 'catching up'
     if (STALLING.master.some((code) => conditions.includes(code))) return 'stalled'
@@ -94,7 +92,7 @@ function master(line: MasterReport, facts: MemberInputs): MemberRow {
     if (behind && isOverdue(peer, feedHead ?? 0, facts)) return 'stalled'
     return isFarBehind(behind, facts.blockTimeMs) ? 'catching up' : 'at head'
   })()
-  const active = isUp && state !== 'fenced' && id === facts.report?.leader
+  const active = isUp && id === facts.report?.leader
   const knownSince = sinceOf(line.clientSeconds, facts.at)
   return {
     ...healthOf(peer),

@@ -64,8 +64,6 @@ export interface MemberReport extends Omit<MemberAddress, 'role'> {
   readonly wallMs?: number | undefined
   /** How long before the end of the collection the report arrived. */
   readonly ageMs?: number | undefined
-  /** The ids that are fenced on a master's feed. A fenced master exits before it could report that itself. */
-  readonly fenced?: readonly string[] | undefined
   /** Its connections, and those that it fails to open. Brokers and etcd members count as `feed` and `control`. */
   readonly peers: readonly PeerReport[]
   /** The members that it knows through gossip. */
@@ -87,7 +85,6 @@ export type ReportPart = () => Partial<
     | 'feedHead'
     | 'blocks'
     | 'clientCounters'
-    | 'fenced'
     | 'members'
     | 'gateway'
     | 'control'
@@ -173,7 +170,6 @@ const memberReport: Schema<MemberReport> = v.object({
   clientCounters: v.optional(counters),
   wallMs: amount,
   ageMs: amount,
-  fenced: v.optional(list(text)),
   peers: list(
     v.object({
       service: text,

@@ -35,7 +35,6 @@ export interface CutCluster {
   /** Running, but without a link until it has joined the feed. */
   readonly starting?: readonly string[]
   /** The masters that the feed excludes. */
-  readonly fenced?: readonly string[]
   readonly conditions?: Readonly<Record<string, readonly string[]>>
   readonly roundTripMs?: number
   /** Overrides a gateway's status. */
@@ -140,7 +139,6 @@ export function observe(cluster: CutCluster) {
       conditions: conditionsOf(name),
       peers,
       head: cluster.starting?.includes(name) ? undefined : 7,
-      fenced: masters.includes(name) && !cluster.starting?.includes(name) ? cluster.fenced : undefined,
       members: names.map((member) => ({ ...identity(member), hasLeft: false })),
       ...(gateways.includes(name) && { gateway: statusOf(name) }),
       ...(controls.includes(name) && { control: { leader: knownLeader, members: controls.map(addressOf) } }),

@@ -43,7 +43,11 @@ export function refFields({ number: n, hash: h }: BlockRef): { number: bigint; h
  * Converts a protobuf enum value to its name. Value 0 is "unspecified", so a name's value is its index in
  * `names` plus one.
  */
-export function enumName<T extends string>(names: readonly T[], value: number, what: string): T {
+export function enumName<T extends string>(
+  names: readonly (T | undefined)[],
+  value: number,
+  what: string,
+): T {
   const found = names[value - 1]
   if (found === undefined) throw malformed(`unknown ${what} ${value}`)
   return found
@@ -53,6 +57,6 @@ export function level(value: number): Level {
   return enumName(LEVELS, value, 'level')
 }
 
-export function enumValue<T extends string>(names: readonly T[], value: T): number {
+export function enumValue<T extends string>(names: readonly (T | undefined)[], value: T): number {
   return names.indexOf(value) + 1
 }

@@ -19,7 +19,7 @@ import type { FeedRecord } from '#feed/records/records.ts'
 import { checkFrame } from './frame-check.ts'
 import { decodeFrame, encodeFrame, frameDigestOf, PART_BYTES_MAX, splitFrame } from './frame.ts'
 import { RecordSchema } from './gen/drover/feed/v1/feed_pb.js'
-import { create, toBinary } from './protobuf.ts'
+import { create, fromBinary, toBinary } from './protobuf.ts'
 import { decodeRecord, encodeRecord } from './record.ts'
 import type { Compressor } from './section.ts'
 import { RECORD_VERSIONS_READ } from '#net/versions.ts'
@@ -220,13 +220,7 @@ test('the parts from splitFrame reassemble into the same frame', () => {
 
 const hash = fc.uint8Array({ minLength: 32, maxLength: 32 }).map((bytes) => toHex(bytes) as never)
 const ref = fc.record({ number: fc.nat(), hash })
-const level = fc.constantFrom(
-  'none' as const,
-  'receipts' as const,
-  'agreed' as const,
-  'root' as const,
-  'hash' as const,
-)
+const level = fc.constantFrom('none' as const, 'receipts' as const, 'root' as const, 'hash' as const)
 const bytes = fc.uint8Array({ maxLength: 64 })
 const startBlock = fc.record(
   {
@@ -248,7 +242,7 @@ const body = fc.oneof(
       base: ref,
       baseHeader: bytes,
       baseStateRoot: hash,
-      settings: fc.record({ agree: fc.integer({ min: 1, max: 9 }) }),
+      settings: fc.constantFrom({}, { allowRewind: true as const }),
       startBlock,
     },
     {
@@ -274,12 +268,10 @@ const body = fc.oneof(
     head: ref,
     safe: ref,
     finalized: ref,
-    checked: fc.array(fc.record({ block: ref, deltaHash: hash, level })),
   }),
   fc.record({
     kind: fc.constant('headEvent' as const),
     head: ref,
-    checked: fc.constant([]),
     receivedAtMs: fc.integer({ min: 1 }),
     claims: fc.array(
       ref.map((block) => block.hash),
@@ -316,7 +308,6 @@ const body = fc.oneof(
   }),
   fc.record({ kind: fc.constant('maintenanceRelease' as const), lease: fc.bigInt(0n, 2n ** 64n - 1n) }),
   fc.constant({ kind: 'schemaRaise' as const }),
-  fc.constant({ kind: 'fence' as const, master: 'm1', from: 2 ** 40 }),
   fc.record({ kind: fc.constant('rebase' as const), after: ref, base: ref, baseHeader: bytes, startBlock }),
 )
 const record: fc.Arbitrary<FeedRecord> = fc.record({
@@ -327,6 +318,22 @@ const record: fc.Arbitrary<FeedRecord> = fc.record({
   incarnation: fc.bigInt(0n, 2n ** 64n - 1n),
   sequence: fc.nat(),
   body,
+})
+
+test('decodeRecord refuses a feed with a master quorum or a fence, and names the remedy', () => {
+  const generation = fc.sample(record, 500).find(({ body }) => body.kind === 'generation') ?? assert.fail()
+  const message = fromBinary(RecordSchema, encodeRecord(generation))
+  const withQuorum = (quorum: number): FeedRecord => {
+    assert.ok(message.body.case === 'generation' && message.body.value.settings)
+    message.body.value.settings.$unknown = [{ no: 1, wireType: 0, data: Uint8Array.of(quorum) }]
+    return decodeRecord(toBinary(RecordSchema, message))
+  }
+  assert.deepEqual(withQuorum(1), decodeRecord(encodeRecord(generation)))
+  assert.throws(() => withQuorum(2), /master quorum.*new generation/)
+  assert.throws(
+    () => decodeRecord(toBinary(RecordSchema, { ...message, kind: 'fence' })),
+    /fence.*new generation/,
+  )
 })
 
 test('decodeRecord returns writtenAtMs only if the producer set it', () => {

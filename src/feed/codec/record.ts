@@ -57,6 +57,8 @@ const KINDS: readonly string[] = RecordSchema.oneofs.flatMap(({ fields }) =>
 const PARTS_MAX = 4_096
 /** BLOCKHASH reads this far back. */
 const HASHES_BELOW_MAX = 256
+/** The reserved field of `ClusterSettings` that held the master quorum. Release 0.2.0 writes 1 for none. */
+const QUORUM_FIELD = 1
 
 type BodyMessage = RecordMessage['body']
 
@@ -148,12 +150,11 @@ function encodeBody(body: RecordBody): { case: NonNullable<BodyMessage['case']>;
       return { case: 'schemaRaise', value: {} }
     case 'rebase':
       return { case: 'rebase', value: encodeRebase(body) }
-    case 'fence':
-      return { case: 'fence', value: { master: body.master, fromNumber: BigInt(body.from) } }
   }
 }
 
 function decodeBody({ kind, body }: RecordMessage): RecordBody {
+  if (kind === 'fence') throw removedFeature('a fence')
   if (!KINDS.includes(kind)) {
     throw new Fault(
       'codec/unknown-kind',
@@ -165,10 +166,19 @@ function decodeBody({ kind, body }: RecordMessage): RecordBody {
   return decodeKnown(body)
 }
 
+function removedFeature(what: string): Fault {
+  return new Fault(
+    'codec/old-schema',
+    `the feed has ${what}, which this release no longer supports: start a new generation on a new feed`,
+  )
+}
+
 function decodeKnown(body: BodyMessage): RecordBody {
   switch (body.case) {
     case 'generation': {
       const { value } = body
+      if (value.settings?.$unknown?.some(({ no, data }) => no === QUORUM_FIELD && data[0] !== 1))
+        throw removedFeature('a master quorum')
       return {
         kind: 'generation',
         chainId: bigintFrom(value.chainId),
@@ -179,7 +189,6 @@ function decodeKnown(body: BodyMessage): RecordBody {
         baseHeader: value.baseHeader,
         baseStateRoot: digest(value.baseStateRoot, 'base state root'),
         settings: {
-          agree: value.settings?.masterQuorum ?? 1,
           ...(value.settings?.allowRewind && { allowRewind: true }),
           ...traceFormatField(value.settings?.traceFormat),
         },
@@ -194,12 +203,6 @@ function decodeKnown(body: BodyMessage): RecordBody {
         kind: 'headEvent',
         head: ref(value.head, 'head'),
         ...decodeFinality(value),
-        checked: value.checked.map((entry) => ({
-          block: ref(entry.block, 'a checked block'),
-          deltaHash: digest(entry.deltaHash, 'delta hash'),
-          level: level(entry.level),
-        })),
-        ...(value.clientId !== '' && { client: value.clientId }),
         ...(value.receivedAtMs > 0n && { receivedAtMs: Number(value.receivedAtMs) }),
         ...(value.previousHead.length > 0 && {
           previousHead: digest(value.previousHead, 'previous head') as BlockHash,
@@ -250,12 +253,6 @@ function decodeKnown(body: BodyMessage): RecordBody {
       return { kind: 'schemaRaise' }
     case 'rebase':
       return decodeRebase(body.value)
-    case 'fence':
-      return {
-        kind: 'fence',
-        master: body.value.master,
-        from: number(body.value.fromNumber, 'first fenced block'),
-      }
     default:
       throw malformed('it has no body')
   }
@@ -271,7 +268,6 @@ function encodeGeneration(body: Generation): object {
     baseHeader: body.baseHeader,
     baseStateRoot: fromHex(body.baseStateRoot),
     settings: {
-      masterQuorum: body.settings.agree,
       allowRewind: body.settings.allowRewind === true,
       traceFormat: body.settings.traceFormat ?? '',
     },
@@ -297,17 +293,16 @@ function decodeStartBlock({
   return { chainConfig, hashesBelow, ...decodeFinality(finality) }
 }
 
-function encodeRebase({ after, base, baseHeader, startBlock, client = '' }: Rebase): object {
+function encodeRebase({ after, base, baseHeader, startBlock }: Rebase): object {
   return {
     previousHead: refFields(after),
     base: refFields(base),
     baseHeader,
     startBlock: encodeStartBlock(startBlock),
-    clientId: client,
   }
 }
 
-function decodeRebase({ previousHead, base, baseHeader, startBlock, clientId }: RebaseMessage): Rebase {
+function decodeRebase({ previousHead, base, baseHeader, startBlock }: RebaseMessage): Rebase {
   if (startBlock === undefined) throw malformed('rebase has no start block data')
   return {
     kind: 'rebase',
@@ -315,7 +310,6 @@ function decodeRebase({ previousHead, base, baseHeader, startBlock, clientId }: 
     base: ref(base, 'base'),
     baseHeader,
     startBlock: decodeStartBlock(startBlock),
-    ...(clientId !== '' && { client: clientId }),
   }
 }
 
@@ -352,12 +346,6 @@ function encodeHeadEvent(body: HeadEvent): object {
   return {
     head: refFields(body.head),
     ...finalityFields(body),
-    checked: body.checked.map((entry) => ({
-      block: refFields(entry.block),
-      deltaHash: fromHex(entry.deltaHash),
-      level: enumValue(LEVELS, entry.level),
-    })),
-    clientId: body.client ?? '',
     receivedAtMs: BigInt(body.receivedAtMs ?? 0),
     previousHead: fromHex(body.previousHead ?? '0x'),
     claims: (body.claims ?? []).map((claim) => fromHex(claim)),

@@ -6,10 +6,9 @@
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import type { FeedEffect } from './effects.ts'
 import type { FeedRecord, Generation, StartBlock, Rebase } from '#feed/records/records.ts'
-import { type FeedState, UNDISPUTED } from './machine-state.ts'
+import type { FeedState } from './machine-state.ts'
 import { othersServe } from './ranking.ts'
 import { BlockTree } from './tree.ts'
-import { voteForBase } from './disputes/agreement.ts'
 
 export interface MachineState {
   readonly state: FeedState
@@ -26,8 +25,6 @@ export function initialState(
     cluster,
     startBlockNumber: startBlock === undefined ? null : base.number,
     allowRewind: settings.allowRewind === true,
-    agree: settings.agree,
-    ...UNDISPUTED,
     schema,
     head: base,
     ...finalityAt(base, startBlock, { safe: none, finalized: none }),
@@ -45,7 +42,6 @@ export function initialState(
  * master that is merely behind its peers must use their frames.
  */
 export function mayRebase(state: FeedState, producer: string): boolean {
-  if (state.dispute !== undefined) return false
   return state.startBlockNumber !== null && !othersServe(state, producer)
 }
 
@@ -56,7 +52,6 @@ export function mayRebase(state: FeedState, producer: string): boolean {
 export function applyRebase({ state, tree }: MachineState, producer: string, rebase: Rebase): FeedEffect[] {
   const { after, base, startBlock } = rebase
   if (!mayRebase(state, producer) || !sameBlock(after, state.head) || base.number <= state.highest) return []
-  if (state.agree > 1 && !voteForBase(state, producer, rebase)) return []
   Object.assign(state, finalityAt(base, startBlock, state))
   state.head = base
   state.floor = base
@@ -64,9 +59,7 @@ export function applyRebase({ state, tree }: MachineState, producer: string, reb
   state.highest = base.number
   state.leader = undefined
   state.firstFrames = []
-  state.voidFrom = undefined
   delete state.healingTo
-  delete state.confirmedHealingTo
   for (const each of state.producers.values())
     Object.assign(each, { event: undefined, unfinished: undefined })
   tree.restart(base)

@@ -41,18 +41,6 @@ export type FeedEffect =
       readonly apply: readonly BlockRef[]
       /** Set if the node made the same move in one step, so that the blocks between were not its heads. */
       readonly isDirect?: true
-      /** After a fence: the undone frames from this number on are void. `apply` may have the same blocks, with new frames. */
-      readonly voidFrom?: number
-    }
-  /**
-   * The frames of `blocks` are void: all non-canonical ones, and the canonical ones from number `from` on.
-   * The head does not move.
-   */
-  | {
-      readonly kind: 'fenced'
-      readonly master: string
-      readonly from: number
-      readonly blocks: readonly BlockRef[]
     }
   /** The safe or finalized block changed. */
   | { readonly kind: 'finalityMoved'; readonly safe: BlockRef; readonly finalized: BlockRef }
@@ -76,14 +64,14 @@ export type Alarm =
       readonly head: BlockRef
       readonly finalized: BlockRef
     }
-  | ({ readonly code: 'dispute' } & Dispute)
+  | ({ readonly code: 'mismatch' } & Mismatch)
   /** There are too many producers, so the one that has been silent longest was evicted. */
   | { readonly code: 'producerEvicted'; readonly producer: string }
   /** The ancestors of a head are older than the retained blocks. */
   | { readonly code: 'ancestorPruned'; readonly producer: string; readonly head: BlockRef }
 
 /** Two masters derived different deltas for one block. One of the masters or its node is wrong. */
-export interface Dispute {
+export interface Mismatch {
   readonly producer: string
   readonly block: BlockRef
   readonly level: Level

@@ -9,7 +9,6 @@ import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import type { Alarm, FeedEffect } from './effects.ts'
 import type { FeedState, StoredHeadEvent, ProducerState } from './machine-state.ts'
 import { type BlockTree, sideBlocksRetainedAbove, RETAINED_BLOCKS, type Joined } from './tree.ts'
-import { blocksAwaitingVotes } from './disputes/agreement.ts'
 
 /**
  * The leader counts as down once another master has sent this many heartbeats since the leader's last record.
@@ -20,8 +19,8 @@ export const DOWN_AFTER_HEARTBEATS = 3
 const CLEARLY_AHEAD = 2
 
 /**
- * Evaluates a head event and returns its effects. Returns undefined during a dispute, and while frames
- * between the event's head and the canonical chain are missing or lack votes; the event then stays parked.
+ * Evaluates a head event and returns its effects. Returns undefined while frames between the event's head
+ * and the canonical chain are missing; the event then stays parked.
  */
 export function evaluateHeadEvent(
   state: FeedState,
@@ -29,11 +28,10 @@ export function evaluateHeadEvent(
   id: string,
   event: StoredHeadEvent,
 ): FeedEffect[] | undefined {
-  if (state.dispute !== undefined) return undefined
   // Below the start block there are no frames to distinguish an ancestor of H from another branch, so the
   // block counts as an ancestor.
   if (event.head.number < (state.startBlockNumber ?? 0)) return [] // 2
-  const path = tree.pathDown(event.head, state.voidFrom)
+  const path = tree.pathDown(event.head)
   if (path.kind === 'broken') {
     if (path.missing.number > sideBlocksRetainedAbove(state.floor.number, state.highest)) return undefined
     return isBelowFinal(state, path.missing)
@@ -41,10 +39,6 @@ export function evaluateHeadEvent(
       : alarm({ code: 'ancestorPruned', producer: id, head: event.head })
   }
   if (path.at.number < state.floor.number && path.blocks.length > 0) return conflict(state, tree, id, event) // 1
-  const lackingVotes = blocksAwaitingVotes(state)
-  if (path.blocks.some(({ hash }) => lackingVotes.has(hash))) return undefined
-  // After a fence the head never moves back, and no void block is finalized.
-  if (state.voidFrom !== undefined && event.head.number < state.head.number) return []
   const effects: FeedEffect[] = []
   if (path.blocks.length > 0 ? wins(state, tree, id, event, path) : isRewind(state, id, event))
     effects.push(move(state, tree, id, event, path))
@@ -123,7 +117,6 @@ function isRewind(state: FeedState, id: string, { head }: StoredHeadEvent): bool
 
 function wins(state: FeedState, tree: BlockTree, id: string, event: StoredHeadEvent, path: Joined): boolean {
   const { head } = event
-  if (state.voidFrom !== undefined) return true
   if (sameBlock(path.at, state.head)) return true // 3
   return (
     finalizesAnother(state, tree, event, path) || // 4a
@@ -152,10 +145,8 @@ function move(
   event: StoredHeadEvent,
   path: Joined,
 ): FeedEffect {
-  const { head: from, voidFrom } = state
-  const undo = tree.switchTo(path, from, voidFrom)
-  if (voidFrom !== undefined) state.revision++
-  state.voidFrom = undefined
+  const from = state.head
+  const undo = tree.switchTo(path, from)
   state.head = event.head
   state.highest = Math.max(state.highest, event.head.number)
   state.leader = id
@@ -168,7 +159,6 @@ function move(
     undo,
     apply: path.blocks.toReversed(),
     ...(event.previousHead === from.hash && { isDirect: true }),
-    ...(voidFrom !== undefined && { voidFrom }),
   }
 }
 

@@ -120,11 +120,6 @@ export class Leases {
     return this.#masters.has(id)
   }
 
-  /** Forgets a master that will not return. Its open lease stays, because its node may still be stalled. */
-  forget(id: string): void {
-    this.#masters.delete(id)
-  }
-
   open(): readonly OpenLease[] {
     return [...this.#open.values()]
   }

@@ -7,15 +7,15 @@ import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Level } from '#chain/block/frame.ts'
 import { fromUtf8, type Hex, utf8 } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
-import type { Dispute } from './effects.ts'
-import type { Fence, FramePart, HeadEvent, Phase } from '#feed/records/records.ts'
+import type { Mismatch } from './effects.ts'
+import type { FramePart, HeadEvent, Phase } from '#feed/records/records.ts'
 import type { SideBlock } from './tree.ts'
 import type { Rollbacks } from '#chain/block/decided-head.ts'
 
 const VERSION = 1
 
 /** The fields of a head event that fork choice needs. */
-export type StoredHeadEvent = Omit<HeadEvent, 'kind' | 'checked' | 'client'>
+export type StoredHeadEvent = Omit<HeadEvent, 'kind'>
 
 export interface ProducerState {
   epoch: number
@@ -31,8 +31,6 @@ export interface ProducerState {
   /** Its newest head event, with the position of its record. */
   event: { readonly position: number; readonly event: StoredHeadEvent; judged: boolean } | undefined
   unfinished: (Omit<FramePart, 'kind' | 'index' | 'bytes'> & { received: number }) | undefined
-  /** Its latest rebase, on a feed whose masters must agree. It counts as a vote while `after` is the head. */
-  proposal?: { readonly after: BlockHash; readonly base: BlockHash; readonly client: string }
 }
 
 /** The delta hash in a block's first complete frame, with its producer and level. */
@@ -41,8 +39,6 @@ export interface FirstFrame {
   readonly producer: string
   readonly deltaHash: Hex
   readonly level: Level
-  /** Present while too few masters have derived this delta. */
-  votes?: { readonly producer: string; readonly client: string }[]
 }
 
 export interface FeedState {
@@ -51,7 +47,6 @@ export interface FeedState {
   startBlockNumber: number | null
   /** True if the head may be rewound, as configured in the feed's settings. */
   allowRewind: boolean
-  readonly agree: number
   /** The highest schema of all records. Masters write it. */
   schema: number
   head: BlockRef
@@ -66,25 +61,14 @@ export interface FeedState {
   rollbacks?: Rollbacks
   readonly producers: Map<string, ProducerState>
   /**
-   * The delta hashes of the latest complete frames, oldest first, for comparison with other masters' reports.
+   * The delta hashes of the latest complete frames, oldest first, for comparison with later frames.
    */
   firstFrames: FirstFrame[]
-  /** While this is set, no frame is accepted and no head event is evaluated. */
-  dispute: Dispute | undefined
-  /** The fenced masters, oldest first. */
-  fenced: readonly Omit<Fence, 'kind'>[]
-  /** Canonical frames from this number on are void and await replacement. */
-  voidFrom: number | undefined
-  /** Incremented whenever a block's frame may be replaced. */
-  revision: number
+  /** The first block for which two masters have published different changes. It is never cleared. */
+  mismatch?: Mismatch
   /** The highest block with a frame of level `healing`, on any branch since the base. */
   healingTo?: number
-  /** `healingTo` when a `healing` frame last reached its quorum, or -1. Present only if more have arrived since. */
-  confirmedHealingTo?: number
 }
-
-/** The dispute and fence state of a new feed. */
-export const UNDISPUTED = { dispute: undefined, fenced: [], voidFrom: undefined, revision: 0 } as const
 
 export interface StoredState {
   readonly state: FeedState
@@ -98,7 +82,7 @@ export function encodeState({ state, side }: StoredState): Uint8Array {
     const { epoch, incarnation, twinReported, lastPosition, lastHeartbeats, phase, event, unfinished } =
       producer
     const written = { epoch, incarnation: String(incarnation), twinReported, lastPosition, lastHeartbeats }
-    return [id, { ...written, phase, event, unfinished, proposal: producer.proposal }]
+    return [id, { ...written, phase, event, unfinished }]
   })
   const {
     cluster,
@@ -126,9 +110,8 @@ export function encodeState({ state, side }: StoredState): Uint8Array {
     leader,
     highest,
   }
-  const { agree, dispute, fenced, voidFrom, revision, healingTo, confirmedHealingTo, rollbacks } = state
-  const trust = { agree, dispute, fenced, voidFrom, revision, healingTo, confirmedHealingTo }
-  return utf8(JSON.stringify({ ...heads, ...trust, rollbacks, producers, firstFrames, side }))
+  const { mismatch, healingTo, rollbacks } = state
+  return utf8(JSON.stringify({ ...heads, mismatch, healingTo, rollbacks, producers, firstFrames, side }))
 }
 
 /**
@@ -138,14 +121,14 @@ export function encodeState({ state, side }: StoredState): Uint8Array {
  */
 export function decodeState(bytes: Uint8Array): StoredState {
   try {
-    const { version, producers, side, ...rest } = JSON.parse(fromUtf8(bytes))
+    const { version, producers, side, agree, fenced, ...rest } = JSON.parse(fromUtf8(bytes))
     if (version !== VERSION)
       throw new Error(`it has version ${version}, but this release reads version ${VERSION}`)
+    if (agree > 1 || fenced?.length > 0)
+      throw new Error('its feed has a master quorum or a fence, and must be replaced by a new generation')
     const state: FeedState = {
       // JSON omits undefined fields.
       leader: undefined,
-      dispute: undefined,
-      voidFrom: undefined,
       ...rest,
       producers: new Map(
         producers.map(([id, producer]: [string, { incarnation: string }]) => [

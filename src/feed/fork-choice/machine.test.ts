@@ -4,6 +4,7 @@ import { basename } from 'node:path'
 import test from 'node:test'
 import fc from 'fast-check'
 import type { BlockRef } from '#chain/block/block-ref.ts'
+import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import type { FeedEffect } from './effects.ts'
 import { createFeedMachine, restoreFeedMachine } from './machine.ts'
 import { runHistory, History, refNamed } from './testing/history.ts'
@@ -60,7 +61,8 @@ function run(commands: readonly string[]) {
   const states = history.records.map((record, position) => {
     const effects = machine.step(position, record)
     canonical = follow(canonical, effects)
-    return { effects, bytes: machine.encode(), canonical, heads: machine.heads(), leader: machine.leader() }
+    const [heads, leader, mismatch] = [machine.heads(), machine.leader(), machine.mismatch()?.block]
+    return { effects, bytes: machine.encode(), canonical, heads, leader, mismatch }
   })
   return { records: history.records, states }
 }
@@ -150,43 +152,27 @@ const plainHistories = fc
   .map(([all, frames]) => [...all, ...frames].toSorted(([a], [b]) => a - b).map(([, command]) => command))
   .chain((commands) => generation.map((first) => [first, ...commands]))
 
-const client = fc.constantFrom('a', 'b', 'c')
 /** A master derives a branch, as real ones do. Now and then one of its deltas is wrong. */
 const derived = fc
   .tuple(
     producer,
-    client,
     fc.constantFrom('1 2 3 4 5', '1 2 3c 4c 5c', '1 2b 3b 4b'),
     fc.integer({ min: 1, max: 5 }),
     fc.nat(30),
     fc.nat(12),
   )
-  .map(([p, c, branch, length, wrong, final]) => {
+  .map(([p, branch, length, wrong, final]) => {
     const blocks = branch.split(' ').slice(0, length)
     const delta = (i: number): string => (i === wrong ? 'x' : 'd')
-    const checked = blocks.map((name, i) => `${name}:${delta(i)}`).join()
     return [
       ...blocks.map((name, i) => `frame ${p} ${name} ${blocks[i - 1] ?? 0} delta=${delta(i)}`),
-      `head ${p} ${blocks.at(-1)} checked=${checked} client=${c} finalized=${blocks[final] ?? 0}`,
+      `head ${p} ${blocks.at(-1)} finalized=${blocks[final] ?? 0}`,
     ]
   })
-const fence = fc
-  .tuple(producer, fc.constantFrom('m1', 'm2', 'm4'), fc.integer({ min: 1, max: 5 }))
-  .map((words) => [`fence ${words.join(' ')}`])
-const vote = fc
-  .tuple(producer, fc.constantFrom('2', '3'), client)
-  .map(([p, after, c]) => [`rebase ${p} after=${after} base=7 client=${c}`])
-const disputeHistories = fc
-  .tuple(
-    generation,
-    fc.constantFrom(1, 2),
-    fc.array(fc.oneof({ weight: 4, arbitrary: derived }, fence, vote, fc.tuple(anyCommand)), {
-      minLength: 3,
-      maxLength: 14,
-    }),
-  )
-  .map(([first, agree, steps]) => [`${first} quorum=${agree}`, ...steps.flat()])
-const histories = fc.oneof(plainHistories, disputeHistories)
+const mismatchHistories = fc
+  .tuple(generation, fc.array(fc.oneof(derived, fc.tuple(anyCommand)), { minLength: 3, maxLength: 14 }))
+  .map(([first, steps]) => [first, ...steps.flat()])
+const histories = fc.oneof(plainHistories, mismatchHistories)
 
 test('restoreFeedMachine yields the same decisions from every position of any history', () => {
   fc.assert(fc.property(histories, assertRestorable), { numRuns: 150 })
@@ -220,13 +206,23 @@ test('FeedMachine agrees with the reference implementation on random histories',
     fc.property(histories, (commands) => {
       const { records, states } = run(commands)
       const last = states.at(-1)
-      assert.deepEqual({ ...last?.heads, leader: last?.leader }, decisionsOf(decideSlowly(records)))
+      assert.deepEqual(
+        { ...last?.heads, leader: last?.leader, mismatch: last?.mismatch },
+        decisionsOf(decideSlowly(records)),
+      )
     }),
     { numRuns: 250 },
   )
 })
-function decisionsOf({ head: decided, safe, finalized, floor, leader }: ReturnType<typeof decideSlowly>) {
-  return { head: decided, safe, finalized, floor, leader }
+function decisionsOf({
+  head: decided,
+  safe,
+  finalized,
+  floor,
+  leader,
+  mismatch,
+}: ReturnType<typeof decideSlowly>) {
+  return { head: decided, safe, finalized, floor, leader, mismatch }
 }
 
 test('FeedMachine tracks the highest schema and does not rank the operator who raises it', () => {
@@ -256,16 +252,13 @@ test('a serving master with rules publishes before a leader without them', () =>
   assert.deepEqual(ranks(['heartbeat m2', 'heartbeat m3 syncing'], 'm3'), [0, 1, 2])
 })
 
-test('validateFence explains why a fence would not help', () => {
-  const reason = (master: string, from: number): string => {
-    const machine = createFeedMachine()
-    runHistory(['generation m1', 'chain m1 1 4', 'head m1 4 finalized=1', 'frame m2 3 2 delta=x'], machine)
-    return machine.validateFence({ kind: 'fence', master, from }) ?? 'it helps'
-  }
-  assert.match(reason('m9', 3), /no master m9, only m1, m2/)
-  assert.match(reason('m1', 1), /below 2 cannot be undone/)
-  assert.match(reason('m1', 4), /block 3 would stay/)
-  assert.deepEqual([reason('m1', 3), reason('m2', 4)], ['it helps', 'it helps'])
+test('restoreFeedMachine refuses the state of a feed with a master quorum or a fence', () => {
+  const stored = JSON.parse(fromUtf8(run(['generation m1']).states[0]?.bytes ?? assert.fail()))
+  const restore = (fields: object) =>
+    restoreFeedMachine(utf8(JSON.stringify({ ...stored, agree: 1, fenced: [], ...fields })), [refNamed('0')])
+  assert.equal(restore({}).heads()?.head.number, 0)
+  assert.throws(() => restore({ agree: 2 }), /new generation/)
+  assert.throws(() => restore({ fenced: [{ master: 'm2', from: 1 }] }), /new generation/)
 })
 
 test('the encoded machine state stays small', () => {

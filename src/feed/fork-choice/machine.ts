@@ -9,15 +9,12 @@ import { assert } from '#lib/assert.ts'
 import { Fault } from '#lib/fault.ts'
 import { dropUnfinished, addPart } from '#feed/records/assembly.ts'
 import { type MachineState, applyRebase, initialState, mayRebase } from './base.ts'
-import type { Alarm, Dispute, FeedEffect } from './effects.ts'
+import type { Alarm, FeedEffect, Mismatch } from './effects.ts'
 import { DOWN_AFTER_HEARTBEATS, evaluateHeadEvent, parkedEvents } from './head-selection.ts'
 import { decodeState, encodeState, type FeedState, type ProducerState } from './machine-state.ts'
 import { publishingOrder, ranking } from './ranking.ts'
-import type { FeedRecord, Fence } from '#feed/records/records.ts'
+import type { FeedRecord } from '#feed/records/records.ts'
 import { BlockTree, type SideBlock } from './tree.ts'
-import { countVotes, type Proposal, proposals } from './disputes/agreement.ts'
-import { detectDispute, forgetFirstFrames } from './disputes/disputes.ts'
-import { isFenced, applyFence, validateFence } from './disputes/fence.ts'
 import { NO_ROLLBACKS, type Rollbacks } from '#chain/block/decided-head.ts'
 import type { Level } from '#chain/block/frame.ts'
 
@@ -66,7 +63,7 @@ export interface FeedMachine {
   mayRebase(id: string): boolean
   /** The block in a master's latest head event, which need not be the cluster's head. */
   headOf(id: string): BlockRef | undefined
-  /** The position of a master's latest accepted record. Undefined once the master is fenced or evicted. */
+  /** The position of a master's latest accepted record. Undefined once the master is evicted. */
   positionOf(id: string): number | undefined
   /** True if the master's latest heartbeat has the phase `serving`. */
   isServing(id: string): boolean
@@ -76,26 +73,13 @@ export interface FeedMachine {
   startBlockNumber(): number | undefined
   /** True if the head may be rewound to an ancestor. */
   allowRewind(): boolean
-  /** The minimum number of masters, on different nodes, that have derived each canonical block. */
-  agree(): number
-  /** Proposed new bases that do not have enough votes yet. */
-  proposals(): readonly Proposal[]
-  /** The dispute that is halting the head, if any. */
-  dispute(): Dispute | undefined
-  /** After a fence: canonical frames from this number on are void and await replacement. */
-  voidFrom(): number | undefined
-  /** A counter that increases with each fence, and again when the voided frames are replaced. */
-  revision(): number
+  /** The first block for which two masters have published different changes, if any. */
+  mismatch(): Mismatch | undefined
   /** The highest block that has a frame of level `healing`, or -1. Ordinary frames need a higher parent. */
   healingTo(): number
   /** The level of a recent block's accepted frame. */
   levelOf(hash: BlockHash): Level | undefined
   hasCompleteFrame(block: BlockRef): boolean
-  isFenced(id: string): boolean
-  /** Returns the ids of the fenced masters. */
-  fenced(): readonly string[]
-  /** Returns the reason why a fence would not have the intended effect now, or undefined if it would. */
-  validateFence(fence: Fence): string | undefined
   /** Producers with an unfinished frame, and the number of parts received. */
   unfinished(): ReadonlyMap<string, number>
   /** The non-canonical blocks that have a complete frame. */
@@ -177,17 +161,10 @@ function machine(restored: MachineState | undefined): FeedMachine {
     isServing: (id) => current?.state.producers.get(id)?.phase === 'serving',
     startBlockNumber: () => current?.state.startBlockNumber ?? undefined,
     allowRewind: () => current?.state.allowRewind === true,
-    agree: () => current?.state.agree ?? 1,
-    proposals: () => (current === undefined ? [] : proposals(current.state)),
-    dispute: () => current?.state.dispute,
-    revision: () => current?.state.revision ?? 0,
+    mismatch: () => current?.state.mismatch,
     healingTo: () => current?.state.healingTo ?? -1,
     levelOf: (hash) => current?.state.firstFrames.find((first) => first.hash === hash)?.level,
-    hasCompleteFrame: (block) => current?.tree.hasCompleteFrame(block, current.state.voidFrom) === true,
-    voidFrom: () => current?.state.voidFrom,
-    isFenced: (id) => current !== undefined && isFenced(current.state, id),
-    fenced: () => current?.state.fenced.map(({ master }) => master) ?? [],
-    validateFence: (fence) => (current === undefined ? 'the feed is empty' : validateFence(current, fence)),
+    hasCompleteFrame: (block) => current?.tree.hasCompleteFrame(block) === true,
     unfinished: () =>
       new Map(
         [...(current?.state.producers ?? [])].flatMap(([id, { unfinished }]) =>
@@ -218,7 +195,7 @@ function adopt(record: FeedRecord): { current: MachineState; effect: FeedEffect 
 function applyRecord({ state, tree }: MachineState, position: number, record: FeedRecord): FeedEffect[] {
   const { producer: id, body } = record
   state.schema = Math.max(state.schema, record.schema)
-  if (body.kind === 'schemaRaise' || isFenced(state, id)) return []
+  if (body.kind === 'schemaRaise') return []
   const { producer, effects } = resolveProducer(state, record)
   if (producer === undefined) return effects
   producer.lastPosition = position
@@ -229,14 +206,9 @@ function applyRecord({ state, tree }: MachineState, position: number, record: Fe
       return [...effects, ...assembled, ...(isComplete ? evaluateParked(state, tree) : [])]
     }
     case 'headEvent': {
-      const { kind: _kind, client: _client, checked, ...event } = body
+      const { kind: _kind, ...event } = body
       producer.event = { position, event, judged: false }
-      const disputes = checked.flatMap((reported) => detectDispute(state, id, reported))
-      const isAnyAgreed = countVotes(state, id, body)
-      const headEffects = isAnyAgreed
-        ? evaluateParked(state, tree)
-        : evaluateLatest(state, tree, id, producer)
-      return [...effects, ...disputes, ...headEffects]
+      return [...effects, ...evaluateLatest(state, tree, id, producer)]
     }
     case 'heartbeat':
       producer.phase = body.phase
@@ -244,22 +216,11 @@ function applyRecord({ state, tree }: MachineState, position: number, record: Fe
       return [...effects, ...evaluateLatest(state, tree, id, producer)]
     case 'rebase':
       return [...effects, ...applyRebase({ state, tree }, id, body)]
-    case 'fence':
-      return [...effects, ...onFence({ state, tree }, body)]
     case 'generation':
     case 'maintenanceLease':
     case 'maintenanceRelease':
       return effects
   }
-}
-
-function onFence(current: MachineState, fence: Fence): FeedEffect[] {
-  const fenced = applyFence(current, fence)
-  if (fenced === undefined) return []
-  const { producers } = current.state
-  const dropped = [...producers].flatMap(([id, producer]) => dropUnfinished(id, producer))
-  producers.delete(fence.master)
-  return [...dropped, fenced]
 }
 
 /**
@@ -348,7 +309,5 @@ function prune(state: FeedState, tree: BlockTree): FeedEffect[] {
       effects.push(...dropUnfinished(id, producer))
   }
   const blocks = tree.prune(state.floor.number, state.highest)
-  if (blocks.length === 0) return effects
-  forgetFirstFrames(state, blocks)
-  return [...effects, { kind: 'sideDropped', blocks }]
+  return blocks.length === 0 ? effects : [...effects, { kind: 'sideDropped', blocks }]
 }

@@ -12,7 +12,7 @@ import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import type { Level } from '#chain/block/frame.ts'
 import { assert } from '#lib/assert.ts'
 import type { Hex } from '#lib/bytes.ts'
-import type { CheckedBlock, HeadEvent } from '#feed/records/records.ts'
+import type { HeadEvent } from '#feed/records/records.ts'
 
 /** Maximum number of proven frames that are not on the feed yet. At the limit the master stops proving. */
 export const FRAMES_MAX = 64
@@ -108,7 +108,6 @@ export class PublishQueue<F extends ProvenFrame> {
   #appending = 0
   /** Frames that were appended but not read back yet. */
   #unconfirmed: FrameKey[] = []
-  #checked: CheckedBlock[] = []
   #head: BlockRef | undefined
   #safe: BlockRef | undefined
   #finalized: BlockRef | undefined
@@ -136,14 +135,13 @@ export class PublishQueue<F extends ProvenFrame> {
 
   /** Adds a proven block. Parents must come before children. */
   addFrame(frame: F, nowMs: number): void {
-    const { block, deltaHash, level, withoutRules } = frame
+    const { block, level, withoutRules } = frame
     if (this.#proving?.block.hash === block.hash)
       this.#provingTimesMs = [...this.#provingTimesMs, nowMs - this.#proving.sinceMs].slice(
         -PROVING_TIMES_MAX,
       )
     this.#proving = undefined
     this.#lastKind = { level, withoutRules }
-    this.#checked.push({ block, deltaHash, level })
     const known = this.#items.some((item) => item.kind === 'frame' && sameFrame(item.frame, frame))
     if (!known && !this.#unconfirmed.some((unconfirmed) => sameFrame(unconfirmed, frame)))
       this.#items.push({ kind: 'frame', frame, provenMs: nowMs })
@@ -158,10 +156,8 @@ export class PublishQueue<F extends ProvenFrame> {
     }
     const last = this.#items.at(-1)
     const replaced = last?.kind === 'head' && this.#isUnsent(last) && sameBlock(last.event.head, head)
-    const checked = replaced ? [...last.event.checked, ...this.#checked] : this.#checked
     if (replaced) this.#items.pop()
-    this.#items.push({ kind: 'head', event: { kind: 'headEvent', head, ...finality, checked } })
-    this.#checked = []
+    this.#items.push({ kind: 'head', event: { kind: 'headEvent', head, ...finality } })
   }
 
   /** Updates the node's safe and finalized blocks. A change is published with the last head. */
@@ -280,7 +276,7 @@ export class PublishQueue<F extends ProvenFrame> {
     if (unclaimed.length === 0) return []
     this.#claims.push(...unclaimed.map(({ block }) => ({ block })))
     const claims = unclaimed.map(({ block }) => block.hash)
-    return [{ kind: 'head', event: { ...this.#sentHead, checked: [], claims } }]
+    return [{ kind: 'head', event: { ...this.#sentHead, claims } }]
   }
   /** Returns when to claim the block that is being proven. Infinity if there is none, or no proving time is known. */
   #claimDueMs(): number {

@@ -33,12 +33,7 @@ export function publishingOrder(state: FeedState, self: string, hasRules: (id: s
   return ranked.toSorted((a, b) => isPreferred(b) - isPreferred(a))
 }
 
-/**
- * Checks whether enough masters other than `self` are serving to move the head. Silent masters do not count.
- */
+/** Checks whether a master other than `self` is serving. Silent masters do not count. */
 export function othersServe(state: FeedState, self: string): boolean {
-  const producers = new Map(state.producers)
-  // Three heartbeats in a row would make all others silent. A quorum has a second master whose heartbeats can tell.
-  if (state.agree > 1) producers.delete(self)
-  return servingProducers({ ...state, producers }).filter(([id]) => id !== self).length >= state.agree
+  return servingProducers(state).some(([id]) => id !== self)
 }

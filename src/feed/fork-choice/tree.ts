@@ -54,20 +54,15 @@ export class BlockTree {
     for (const block of side) this.#side.set(block.block.hash, block)
   }
 
-  /**
-   * Checks whether a block is canonical.
-   *
-   * @param voidFrom in this and the following methods, canonical blocks from this number on count as missing
-   */
-  isCanonical({ number, hash }: BlockRef, voidFrom = Number.POSITIVE_INFINITY): boolean {
-    return number < voidFrom && this.#canonical.get(number) === hash
+  isCanonical({ number, hash }: BlockRef): boolean {
+    return this.#canonical.get(number) === hash
   }
   /** Checks whether a canonical block has been pruned. `number` must be at or below the head. */
   hasForgotten(number: number): boolean {
     return !this.#canonical.has(number)
   }
-  hasCompleteFrame(block: BlockRef, voidFrom?: number): boolean {
-    return this.#side.has(block.hash) || this.isCanonical(block, voidFrom)
+  hasCompleteFrame(block: BlockRef): boolean {
+    return this.#side.has(block.hash) || this.isCanonical(block)
   }
   /** Returns the retained part of the canonical chain, ascending, the head last. */
   canonical(): BlockRef[] {
@@ -81,10 +76,10 @@ export class BlockTree {
   }
 
   /** Finds the path from a block down to the canonical chain. */
-  pathDown(block: BlockRef, voidFrom?: number): Path {
+  pathDown(block: BlockRef): Path {
     const blocks: BlockRef[] = []
     let at = block
-    while (!this.isCanonical(at, voidFrom)) {
+    while (!this.isCanonical(at)) {
       const side = this.#side.get(at.hash)
       if (side === undefined || side.block.number !== at.number) return { kind: 'broken', missing: at }
       blocks.push(at)
@@ -95,16 +90,16 @@ export class BlockTree {
 
   /**
    * Makes `blocks` (newest first) canonical above `join`; returns the undone blocks, newest first. They are
-   * side blocks now, unless they are void.
+   * side blocks now.
    */
-  switchTo({ at: join, blocks }: Joined, head: BlockRef, voidFrom = Number.POSITIVE_INFINITY): BlockRef[] {
+  switchTo({ at: join, blocks }: Joined, head: BlockRef): BlockRef[] {
     const undone: BlockRef[] = []
     for (let number = head.number; number > join.number; number--) {
       const hash = this.#canonical.get(number)
       const parent = this.#canonical.get(number - 1)
       assert(hash !== undefined && parent !== undefined, 'an undone block and its parent must be in the tree')
       undone.push({ number, hash })
-      if (number < voidFrom) this.#side.set(hash, { block: { number, hash }, parent })
+      this.#side.set(hash, { block: { number, hash }, parent })
       this.#canonical.delete(number)
     }
     for (const { number, hash } of blocks.toReversed()) {
@@ -112,13 +107,6 @@ export class BlockTree {
       this.#canonical.set(number, hash)
     }
     return undone
-  }
-
-  /** Forgets all side blocks, and returns them. */
-  dropSide(): BlockRef[] {
-    const dropped = this.side().map(({ block }) => block)
-    this.#side.clear()
-    return dropped
   }
 
   /** Forgets all blocks. The chain begins at `base` now. */

@@ -3,13 +3,12 @@
  * frame of a block wins.
  */
 import { sameBlock } from '#chain/block/block-ref.ts'
-import { isHealFrame } from '#chain/block/frame.ts'
-import { detectDispute, recordFirstFrame } from '#feed/fork-choice/disputes/disputes.ts'
+import { detectMismatch, recordFirstFrame } from '#feed/fork-choice/mismatch.ts'
 import type { FeedEffect, CompleteFrame } from '#feed/fork-choice/effects.ts'
 import type { FeedState, ProducerState } from '#feed/fork-choice/machine-state.ts'
 import type { FramePart } from './records.ts'
 import { type BlockTree, sideBlocksRetainedAbove } from '#feed/fork-choice/tree.ts'
-import { extendGap, fitsParent, mayHeal } from '#feed/fork-choice/healing.ts'
+import { fitsParent } from '#feed/fork-choice/healing.ts'
 
 /** Processes one part. If the effects contain `frameComplete`, the frame is already in the tree. */
 export function addPart(
@@ -25,8 +24,8 @@ export function addPart(
     // The frame's first part is missing, or the block does not need a frame. All parts of this frame are
     // ignored.
     if (part.index !== 0) return effects
-    effects.push(...detectDispute(state, id, part))
-    if (!isWanted(state, tree, id, part)) return effects
+    effects.push(...detectMismatch(state, id, part))
+    if (!isWanted(state, tree, part)) return effects
     const { kind: _kind, index: _index, bytes: _bytes, ...frame } = part
     producer.unfinished = { ...frame, received: 0 }
   }
@@ -53,18 +52,11 @@ function continues({ unfinished }: ProducerState, part: FramePart): boolean {
   )
 }
 
-function isWanted(
-  state: FeedState,
-  tree: BlockTree,
-  id: string,
-  frame: Omit<CompleteFrame, 'producer'>,
-): boolean {
+function isWanted(state: FeedState, tree: BlockTree, frame: Omit<CompleteFrame, 'producer'>): boolean {
   const { block } = frame
-  if (state.dispute !== undefined) return false // the fence that ends it would make the frame void
-  if (isHealFrame(frame.level) && !mayHeal(state, id)) return false
   return (
     block.number > sideBlocksRetainedAbove(state.floor.number, state.highest) &&
-    !tree.hasCompleteFrame(block, state.voidFrom) &&
+    !tree.hasCompleteFrame(block) &&
     fitsParent(state, tree, frame)
   )
 }
@@ -78,13 +70,13 @@ function complete(
 ): FeedEffect[] {
   // Since the first part, another producer may have completed its frame, or the block may have been
   // finalized.
-  if (!isWanted(state, tree, id, unfinished))
-    return [...detectDispute(state, id, unfinished), ...dropUnfinished(id, producer)]
+  if (!isWanted(state, tree, unfinished))
+    return [...detectMismatch(state, id, unfinished), ...dropUnfinished(id, producer)]
   producer.unfinished = undefined
   const { received: _received, count: _count, ...rest } = unfinished
   const frame: CompleteFrame = { ...rest, producer: id }
   tree.add({ block: frame.block, parent: frame.parent })
   recordFirstFrame(state, frame)
-  if (frame.level === 'healing') extendGap(state, frame.block.number)
+  if (frame.level === 'healing') state.healingTo = Math.max(state.healingTo ?? -1, frame.block.number)
   return [{ kind: 'frameComplete', frame }]
 }

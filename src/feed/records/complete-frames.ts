@@ -73,12 +73,7 @@ export class CompleteFrames {
   }
   /** Forgets all frames, complete or not, because the feed continues at a newer base. */
   restart(): void {
-    this.keepOnly([])
-  }
-  /** Forgets all frames except those of `blocks`, after a fence. */
-  keepOnly(blocks: readonly BlockRef[]): void {
-    const kept = new Set(blocks.map(({ hash }) => hash))
-    for (const hash of this.#complete.keys()) if (!kept.has(hash)) this.#complete.delete(hash)
+    this.#complete.clear()
     for (const current of this.#incarnations.values()) current.unfinished = undefined
   }
   /** Forgets the frames of a block, because fork choice has accepted none of them. */
@@ -100,13 +95,12 @@ export class CompleteFrames {
   }
 
   /**
-   * Checks whether the feed lacks a complete frame of the block with this delta, and would still accept one.
+   * Checks whether the feed lacks a complete frame of the block with this delta. A frame with another delta is needed
+   * even for a finalized block, because it shows that the masters differ.
    */
   needs({ number, hash }: BlockRef, deltaHash: Hex): boolean {
-    return number > this.#settledNumber && this.#complete.get(hash)?.deltas.has(deltaHash) !== true
-  }
-  has(hash: BlockHash): boolean {
-    return this.#complete.has(hash)
+    const known = this.#complete.get(hash)
+    return known === undefined ? number > this.#settledNumber : !known.deltas.has(deltaHash)
   }
   /** Returns the number up to which all canonical blocks have a complete frame. */
   settledNumber(): number {

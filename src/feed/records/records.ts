@@ -40,7 +40,6 @@ export type RecordBody =
   | MaintenanceRelease
   | SchemaRaise
   | Rebase
-  | Fence
 
 /** Always the first record of a feed. Later generation records are ignored. */
 export interface Generation {
@@ -99,14 +98,10 @@ export interface Rebase {
   readonly base: BlockRef
   readonly baseHeader: Uint8Array
   readonly startBlock: StartBlock
-  /** As in {@link HeadEvent}. */
-  readonly client?: string
 }
 
 /** Settings that all replicas must share. Fork choice never depends on a local option. */
 export interface ClusterSettings {
-  /** `--master-quorum N`: masters on N different nodes must have derived the same deltaHash. */
-  readonly agree: number
   /** Set for a dev node. Its user may rewind it to an older block (`evm_revert`), and the head follows. */
   readonly allowRewind?: true
   /** The format of trace_* at the first master's node. Without one, replicas serve reth's. */
@@ -133,10 +128,6 @@ export interface HeadEvent {
   readonly head: BlockRef
   readonly safe?: BlockRef
   readonly finalized?: BlockRef
-  /** Blocks whose deltas this producer derived since its last event. */
-  readonly checked: readonly CheckedBlock[]
-  /** Id of the node that these blocks came from, as in heartbeats. Only on feeds whose masters must agree. */
-  readonly client?: string
   /** When the producer received the head, by its own clock. No decision depends on it. */
   readonly receivedAtMs?: number
   /** The head from which the node moved straight to this one, if the producer knows it. */
@@ -145,12 +136,6 @@ export interface HeadEvent {
   readonly suggestedTip?: number
   /** Blocks that the producer is about to publish, unless another has claimed them first. Never empty. */
   readonly claims?: readonly BlockHash[]
-}
-
-export interface CheckedBlock {
-  readonly block: BlockRef
-  readonly deltaHash: Hex
-  readonly level: Level
 }
 
 export const PHASES = ['syncing', 'serving', 'maintaining', 'draining'] as const
@@ -222,15 +207,4 @@ export interface MaintenanceRelease {
  */
 export interface SchemaRaise {
   readonly kind: 'schemaRaise'
-}
-
-/**
- * Excludes a master from the feed. An operator sends it through another master.
- * `feed/fork-choice/disputes/fence.ts` has the rules.
- */
-export interface Fence {
-  readonly kind: 'fence'
-  readonly master: string
-  /** Number of the first block whose frame is void. */
-  readonly from: number
 }

@@ -38,7 +38,7 @@ interface InFlightCall {
 }
 
 export interface CacheDeps {
-  readonly router: Pick<Router, 'route' | 'boundNow'>
+  readonly router: Pick<Router, 'route' | 'boundNow' | 'isSuspect'>
   readonly head: { holders(): readonly string[] }
 }
 
@@ -66,7 +66,7 @@ export class ResponseCache {
     const { router } = this.#deps
     const isShared = !scan.batch && this.#responses.bytesMax > 0 && scan.body.length <= CALL_BYTES_MAX
     const head = isShared ? router.boundNow(options) : undefined
-    if (head === undefined) return router.route(scan.body, options)
+    if (head === undefined || router.isSuspect(head, scan.needs)) return router.route(scan.body, options)
     if (!isSameHead(head, this.#head)) this.#moveTo(head)
     const print = fingerprint(scan, head)
     const existing = this.#flights[print % FINGERPRINTS]

@@ -128,7 +128,9 @@ export class CallRoute {
   /** The replicas that lack what the call reads. */
   readonly #lacking: Lack[] = []
   #attempts: Sent<Served>[] = []
-  #isBeyondReplicas = false
+  /** Set if the call reads state, and that of the replicas may be wrong. */
+  readonly #isSuspect: boolean
+  #isBeyondReplicas: boolean
   /** Set if the response is too large for a batch at a replica. */
   #goesAlone = false
   /** The answer from `referTogether`, or from an earlier head. */
@@ -141,6 +143,7 @@ export class CallRoute {
     this.#context = context
     this.#deps = deps
     this.#part = partReadBy(call.method, call.params)
+    this.#isBeyondReplicas = this.#isSuspect = deps.router.isSuspect(this.head, requirementsOf(call.method))
     this.#replicas = deps.router.replicasFor(
       requirementsOf(call.method),
       routed.kind === 'standIn' ? routed.silences : [],
@@ -231,6 +234,8 @@ export class CallRoute {
 
   /** Tries the replicas. Returns undefined when it is the turn of the nodes, and the call is valid. */
   async fromReplicas(): Promise<Served | undefined> {
+    if (this.#isSuspect && methodOf(this.call.method)?.forwarded === false)
+      return gatewayError(retryError('suspect_state'))
     if (isNodeHead(this.head) && this.lack === undefined) this.#referred ??= await this.#fromEarlierHead()
     if (this.#referred !== undefined) return this.#referred
     const end = this.#replicaSources().length === 0 ? undefined : await this.#run(() => [LATER_TIERS])
@@ -474,7 +479,7 @@ export class CallRoute {
   }
 
   #reason(): ForwardReason {
-    const { reason = 'stand_in' } = this.lack ?? {}
+    const reason = this.#isSuspect ? 'suspect_state' : (this.lack?.reason ?? 'stand_in')
     if (reason !== 'stand_in' && reason !== 'client_only' && this.hasUnheardReplica()) return 'replica_down'
     // To a replica, the hash of a pending transaction could also be from an old block.
     return reason === 'old_block' && hasTrait(this.call.method, 'lookup') ? 'unknown_transaction' : reason

@@ -76,7 +76,9 @@ export class EarlierHead {
     const newest = check && newestBlockOf(call, head)
     if (check === undefined || newest === undefined || newest > check.own.head.number) return undefined
     const { own } = check
-    const replicas = this.#deps.router.replicasFor(requirementsOf(call.method))
+    const needs = requirementsOf(call.method)
+    if (this.#deps.router.isSuspect(own, needs)) return undefined
+    const replicas = this.#deps.router.replicasFor(needs)
     const read = {
       method: call.method,
       part: partReadBy(call.method, call.params),

@@ -4,13 +4,17 @@
  * reports a condition.
  *
  * Members that are discovered by gossip can join at any time, so with gossip the errors stay retryable.
+ *
+ * Replicas do not serve state either once the masters of their feed differ about a block (decision 103). Every member
+ * that has read as far reports that, so the gateway keeps no record of its own.
  */
-import { covers } from '#chain/part.ts'
+import { covers, type NeededPart } from '#chain/part.ts'
 import type { Clock } from '#io/clock.ts'
 import { CODE, type RpcError } from '#rpc/errors.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import type { GatewayConditions } from '#gateway/metrics.ts'
-import type { Links } from './links.ts'
+import { feedOf, type Links } from './links.ts'
+import type { FeedHead } from './members.ts'
 import { partToCheck } from './requirements.ts'
 
 const CHECK_INTERVAL_MS = 1_000
@@ -26,6 +30,7 @@ export class Coverage {
   readonly #deps: CoverageDeps
   #missingPart: 'state' | 'index' | undefined
   #nextCheckMs: number
+  #suspectFeeds: readonly string[] = []
 
   constructor(deps: CoverageDeps) {
     this.#deps = deps
@@ -35,6 +40,9 @@ export class Coverage {
   /** Updates the conditions. Call it whenever a member sends its status. */
   check(): void {
     const { links, clock, conditions, usesGossip } = this.#deps
+    this.#suspectFeeds = [...links.all('replica'), ...links.all('master')]
+      .filter((link) => link.lastStatus()?.status.conditions?.includes('feed/masters-differ'))
+      .map(({ member }) => feedOf(member))
     const nowMs = clock.nowMs()
     if (nowMs < this.#nextCheckMs) return
     this.#nextCheckMs = nowMs + CHECK_INTERVAL_MS
@@ -46,6 +54,12 @@ export class Coverage {
     this.#missingPart = usesGossip ? undefined : part
     conditions.set('gateway/part-missing', part !== undefined, { part })
     conditions.set('gateway/no-masters', links.members('master').length === 0)
+  }
+
+  /** Returns true if a read needs state, and the replicas' state at this head may be wrong. */
+  isSuspect({ feed }: FeedHead, part: NeededPart): boolean {
+    if (this.#suspectFeeds.length === 0 || !covers(part, 'state')) return false
+    return feed === undefined || this.#suspectFeeds.includes(feed)
   }
 
   /** True if some methods have a `partError`. */
@@ -73,7 +87,7 @@ export class Coverage {
 }
 
 interface CoverageDeps {
-  readonly links: Pick<Links, 'members' | 'memberAt'>
+  readonly links: Pick<Links, 'all' | 'members' | 'memberAt'>
   readonly clock: Clock
   readonly conditions: GatewayConditions
   readonly usesGossip: boolean

@@ -25,7 +25,7 @@ export function hasForked(link: Link): boolean {
   if (status?.kind !== 'masterStatus' || link.member.isDevNode) return false
   if (status.conditions?.includes('master/reorg-too-deep')) return true
   const [{ chain, number }, decided] = [status.client, status.head?.head]
-  if (chain?.veto !== 'disproved' || decided === undefined) return false
+  if (!chain?.isDisproved || decided === undefined) return false
   return decided.number > chain.provenNumber && decided.number <= number && hasBlock(chain, decided) !== true
 }
 

@@ -97,6 +97,7 @@ async function rig(
     links,
     loop,
     silentLoad: new SilentLoad(clock),
+    coverage: { isSuspect: () => false },
     standIns: () => [],
     checksum,
     clock,

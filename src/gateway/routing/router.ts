@@ -27,6 +27,7 @@ import {
   type Sent,
   type Server,
 } from './route-loop.ts'
+import type { Coverage } from './coverage.ts'
 import { headId } from '#chain/block/decided-head.ts'
 
 /** The shortest wait for a head. */
@@ -35,7 +36,7 @@ export const WAIT_MS = gatewayLimits.headWaitMaxMs.value
 /** A body that is bound to a head. */
 export type Routed =
   | ReplicaResponse
-  /** No replica is available, and a node or an upstream is. */
+  /** No replica is available, and a node or an upstream is. Or the body reads state that may be wrong at the replicas. */
   | {
       readonly kind: 'standIn'
       readonly head: HeadContext
@@ -62,6 +63,7 @@ export interface RouteOptions extends CallLimits {
 interface Deps extends AttemptDeps, Pick<ReplicaDeps, 'links' | 'silentLoad'> {
   readonly head: HeadView
   readonly loop: RouteLoop
+  readonly coverage: Pick<Coverage, 'isSuspect'>
   /** Lists the nodes and upstreams. */
   readonly standIns: () => readonly Source[]
 }
@@ -95,7 +97,8 @@ export class Router {
     const { needs = BLOCK_READS, caller, untilMs } = options
     const arrivedMs = clock.nowMs()
     const head = this.#deps.head.bind(arrivedMs, options.minBlock, caller.burst)
-    const holder = head === undefined || options.avoided !== undefined ? undefined : balancer.pick(needs)
+    const isDirect = head !== undefined && options.avoided === undefined && !this.isSuspect(head, needs)
+    const holder = isDirect ? balancer.pick(needs) : undefined
     if (head === undefined || holder === undefined || this.#nearerUntilMs(holder.link, head, needs.part))
       return this.#plan(body, options, { arrivedMs })
     const attempt = attempts.begin({ body, needs, caller, untilMs }, { holder, head }, 'hedged')
@@ -109,6 +112,11 @@ export class Router {
           from: attempt.holder.link,
         }
       : this.#plan(body, options, { arrivedMs, first: [attempt, outcome] })
+  }
+
+  /** Returns true if no replica may serve such a body at this head, because its state may be wrong. */
+  isSuspect(head: HeadContext, { part }: Requirements): boolean {
+    return this.#deps.coverage.isSuspect(head, part)
   }
 
   /** Returns the head of the last read lease, if requests cannot be bound because that lease has ended. */
@@ -176,6 +184,7 @@ export class Router {
       )
       const value = { kind: 'standIn', head: at, silences: replicas.silences, failures } as const
       const send = async () => ({ kind: 'answer', value }) as const
+      if (this.isSuspect(at, needs)) return [{ id: 'nodes', tier: 'node', state: 'ready', sinceMs: 0, send }]
       const others = this.#deps.standIns().map((source) => ({ ...source, send }))
       return [...connected, ...replicas.absent(part), ...others]
     }

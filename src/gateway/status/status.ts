@@ -10,7 +10,6 @@ import type { ReplicaStatus } from '#link/codec/link.ts'
 import type {
   ClientState,
   ClientSummary,
-  DisputeReport,
   MasterStatus,
   PortableSummary,
   StopReport,
@@ -60,8 +59,8 @@ export interface GatewayStatus {
   readonly masters: readonly MasterSummary[]
   /** The master that publishes blocks without delay, as the masters determine it from the feed. */
   readonly leader: string | null
-  /** Present while a dispute between two masters stalls the head. */
-  readonly dispute?: DisputeReport | undefined
+  /** Present if two masters have derived different changes for a block. */
+  readonly mismatch?: string | undefined
   /** Present while a master cannot prove its next block. */
   readonly stopped?: StopReport | undefined
   /** Present while a master has no trusted rules for its node's head. `source` is where its state comes from. */
@@ -211,7 +210,7 @@ export function describeGateway(inputs: StatusInputs): GatewayStatus {
     replicas: links.members('replica').map((address) => describeReplica(address, inputs, highest)),
     masters: links.members('master').map((address) => describeMaster(address, inputs)),
     leader: masters.find(({ leader }) => leader !== undefined)?.leader ?? null,
-    dispute: masters.find(({ dispute }) => dispute !== undefined)?.dispute,
+    mismatch: masters.find(({ mismatch }) => mismatch !== undefined)?.mismatch,
     stopped: masters.find(({ stopped }) => stopped !== undefined)?.stopped,
     rules: masters.flatMap(({ rules, client }) =>
       rules ? { ...rules, source: client.profile?.source } : [],

@@ -16,8 +16,7 @@ export function chainAt(
     finalized: block(80),
     blockTimeMs: 1_000,
     provenNumber: number,
-    veto: 'none',
-    quorum: 1,
+    isDisproved: false,
     callsMax: 32,
     ...changes,
   }

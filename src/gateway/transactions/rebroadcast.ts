@@ -69,6 +69,7 @@ async function settle(deps: Deps, signal: AbortSignal): Promise<PendingEntry[]> 
   const options: ReadOptions = {
     ...limits,
     minBlock: 0,
+    needs: { part: 'all', lane: 'heavy' }, // receipts and nonces
     isAbsent: async ({ call, searched }) =>
       call.method === 'eth_getTransactionReceipt' && isUnmined(call.params, { ...limits, searched }, deps),
   }

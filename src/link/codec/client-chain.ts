@@ -1,5 +1,5 @@
 /** Codec for the part of a master's status from which gateways can follow its node without the feed. */
-import { type ClientChain, VETOES } from '#chain/block/client-chain.ts'
+import type { ClientChain } from '#chain/block/client-chain.ts'
 import { type LinkReader, type LinkWriter, malformed } from './bytes.ts'
 
 export function writeClientChain(out: LinkWriter, chain: ClientChain): void {
@@ -7,7 +7,10 @@ export function writeClientChain(out: LinkWriter, chain: ClientChain): void {
   out.block(head).u8(ancestors.length)
   for (const { hash } of ancestors) out.hash(hash)
   out.text(chain.clientId).block(chain.safe).block(chain.finalized).u32(chain.blockTimeMs)
-  out.u64(chain.provenNumber).u8(VETOES.indexOf(chain.veto)).u32(chain.quorum).u32(chain.callsMax)
+  out
+    .u64(chain.provenNumber)
+    .u8(chain.isDisproved ? 1 : 0)
+    .u32(chain.callsMax)
 }
 
 export function readClientChain(reader: LinkReader): ClientChain {
@@ -23,8 +26,7 @@ export function readClientChain(reader: LinkReader): ClientChain {
     finalized: reader.block(),
     blockTimeMs: reader.u32(),
     provenNumber: reader.u64(),
-    veto: reader.oneOf(VETOES),
-    quorum: reader.u32(),
+    isDisproved: reader.flag(),
     callsMax: reader.u32(),
   }
 }

@@ -32,7 +32,8 @@ export interface MasterStatus {
   readonly leader?: string | undefined
   /** Codes of the active conditions, as in a replica's status. */
   readonly conditions?: readonly string[] | undefined
-  readonly dispute?: DisputeReport | undefined
+  /** A sentence that names two masters, their levels, and the first key at which their changes for a block differ. */
+  readonly mismatch?: string | undefined
   readonly stopped?: StopReport | undefined
   readonly rules?: UntrustedRules | undefined
   /** Present together with `rules`. */
@@ -46,7 +47,7 @@ export interface StopReport {
   readonly block: number
   /** The reason and the remedy for each source. */
   readonly text: string
-  /** Set if the block is invalid under trusted rules. Gateways learn of it as `ClientChain.veto`. */
+  /** Set if the block is invalid under trusted rules. Gateways learn of it as `ClientChain.isDisproved`. */
   readonly isDisproved?: true
 }
 
@@ -70,13 +71,6 @@ export interface PortableSummary {
   readonly problem?: string | undefined
   /** The last sample that has differed, with both results. */
   readonly difference?: string | undefined
-}
-
-/** Describes, for operators, a dispute between masters that stalls the head. */
-export interface DisputeReport {
-  readonly block: number
-  /** A sentence naming both masters, their levels, and the first key at which their deltas differ. */
-  readonly text: string
 }
 
 export interface ClientStatus {
@@ -122,7 +116,7 @@ export type ClientState = (typeof CLIENT_STATES)[number]
 const PHASES = ['ready', 'draining'] as const
 
 export function writeMasterStatus(out: LinkWriter, status: MasterStatus): Uint8Array {
-  const { head, client, dispute, stopped, rules, portable, traceFormat } = status
+  const { head, client, mismatch, stopped, rules, portable, traceFormat } = status
   out.u8(PHASES.indexOf(status.phase)).u64(status.applied).u32(status.inFlight)
   out.u8(CLIENT_STATES.indexOf(client.state)).u64(client.number).u64(client.behind)
   out.u8(client.profile === undefined ? 0 : 1)
@@ -133,8 +127,8 @@ export function writeMasterStatus(out: LinkWriter, status: MasterStatus): Uint8A
   if (head !== undefined) writeHead(out, head)
   writePassedHeads(out, status.passed)
   out.text(status.leader ?? '').codes(status.conditions)
-  out.u8(dispute === undefined ? 0 : 1)
-  if (dispute !== undefined) out.u64(dispute.block).text(dispute.text)
+  out.u8(mismatch === undefined ? 0 : 1)
+  if (mismatch !== undefined) out.text(mismatch)
   out.u8(stopped === undefined ? 0 : 1)
   if (stopped !== undefined) out.u64(stopped.block).text(stopped.text)
   out.u8(rules === undefined ? 0 : 1)
@@ -166,7 +160,7 @@ export function readMasterStatus(reader: LinkReader): MasterStatus {
     passed: readPassedHeads(reader),
     leader: reader.text() || undefined,
     conditions: reader.codes(),
-    ...(reader.flag() && { dispute: { block: reader.u64(), text: reader.text() } }),
+    ...(reader.flag() && { mismatch: reader.text() }),
     ...(reader.flag() && { stopped: { block: reader.u64(), text: reader.text() } }),
     ...(reader.flag() && { rules: readUntrustedRules(reader) }),
     ...(reader.flag() && { portable: readPortableSummary(reader) }),

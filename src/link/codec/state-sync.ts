@@ -68,7 +68,7 @@ const MESSAGES = {
   codes: { request: { hashes: list }, response: { codes: list } },
   /** Served by a replica: see store/trie/read-nodes.ts. `root` is empty if the replica has no trie. */
   trieNodes: {
-    request: { block, revision: number, wanted: rows },
+    request: { block, wanted: rows },
     response: { root: bytes, nodes: list, head: number },
   },
   /** Served by a replica: the approximate number of storage slots of the contract with this address hash. */
@@ -89,7 +89,7 @@ const MESSAGES = {
    * replica cannot help to cross the gap.
    */
   prestate: {
-    request: { rlp: bytes, senders: list, chainConfig: text, revision: number },
+    request: { rlp: bytes, senders: list, chainConfig: text },
     response: { rows },
   },
   /** Served by a replica: see io/storage/object-store.ts. A missing object is returned as empty. */

@@ -30,7 +30,7 @@ export interface NodeReading {
   readonly connection: number | undefined
   /** How many blocks the node is behind the cluster's head. */
   readonly lag: number
-  /** True while the node is under maintenance, syncs from its peers, or while the masters dispute a block. */
+  /** True while the node is under maintenance, or syncs from its peers. */
   readonly isBusy: boolean
 }
 

@@ -33,7 +33,7 @@ const NO_BLOCK = `0x${'00'.repeat(32)}`
 /** What the log and `drover maintain --status` say while the master sends nothing. */
 const STATES = {
   level: () => 'on: the node is at the head',
-  busy: () => 'waiting: the node is syncing or under maintenance, or a block is disputed',
+  busy: () => 'waiting: the node is syncing or under maintenance',
   watching: () => 'waiting: the node is behind, but its consensus client may be running',
   probing: () => 'waiting: sent the first blocks, to see whether a consensus client moves the head back',
   yielding: (idleMs) =>
@@ -110,7 +110,7 @@ class EngineCatchUp {
       finality: `${polledChain?.safe?.hash} ${polledChain?.finalized?.hash}`,
       connection: client.connection?.().id,
       lag: (readBack.heads()?.head.number ?? 0) - head.number,
-      isBusy: isLeased || conditions.has('master/client-syncing') || conditions.has('feed/disputed'),
+      isBusy: isLeased || conditions.has('master/client-syncing'),
     }
     const step = this.#policy.decide(reading, clock.nowMs())
     if (step === 'send') return head

@@ -5,7 +5,7 @@
  *
  * Each master advertises its node's enode in its heartbeats and adds the other masters' enodes to its own
  * node. Nodes keep added peers only in memory, so the master checks them periodically. When a node
- * moves, or its master is fenced or forgotten, its old enode is removed, provided that this master has added it.
+ * moves, or its master is forgotten, its old enode is removed, provided that this master has added it.
  */
 import { Backoff } from '#lib/backoff.ts'
 import { messageOf } from '#lib/fault.ts'

@@ -55,9 +55,8 @@ const REJECTED_RETRY = { minMs: 1_000, maxMs: 5_000 }
  * - `rejected`: a block is invalid, or no source proves it.
  * - `tooDeep`: the branch forks below the oldest block that can be undone.
  * - `gap`: the node no longer has the next block, or its parent state.
- * - `held`: the next block is above the ceiling.
  */
-export type AdvanceResult = 'reached' | 'left' | 'rejected' | 'tooDeep' | 'gap' | 'held'
+export type AdvanceResult = 'reached' | 'left' | 'rejected' | 'tooDeep' | 'gap'
 
 /** The frame of a proven block, or why there is none. */
 export type ProofOutcome = EncodedFrame | 'gap' | 'rejected'
@@ -91,8 +90,6 @@ export interface ChainWalkerDeps<Fetched extends WithHeader = WithHeader> {
   readonly onReorg?: (dropped: BlockHash) => Promise<void>
   /** Returns whether a source proves the changes of this block, whatever the local head. */
   readonly hasSource?: (hash: BlockHash) => Promise<boolean>
-  /** Returns the highest block number that may be executed now. */
-  readonly ceiling?: () => number
   /** Moves the local head along the cluster's chain, up to `upTo`, and returns it. */
   readonly fromFeed?: (own: BlockRef, upTo: number) => Promise<BlockRef>
   /**
@@ -185,7 +182,6 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
     while (!(await this.#finder.isLocal(target))) {
       if (target.number > this.#own.number + FROM_FEED_BLOCKS) await this.#applyFromFeed(target)
       if (await this.#finder.isLocal(target)) break
-      if (await this.#isAtCeiling()) return 'held'
       const far = target.number > this.#own.number + FAR_BEHIND_BLOCKS
       const branch = far ? await this.#finder.byNumbers(target) : await this.#finder.byParents(target)
       if (typeof branch !== 'string' && branch.hashes.length === 1) this.#deps.onProving?.(target)
@@ -271,7 +267,6 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
     const last = branch.hashes.at(-1)
     for await (const fetched of fetchAhead(this.#deps.fetch, branch.hashes)) {
       signal.throwIfAborted()
-      if (this.#own.number >= this.#ceiling()) return 'held'
       if (fetched === 'gap') return 'gap'
       if (fetched?.header.parentHash !== this.#own.hash) return 'left'
       const outcome = await this.#deps.execute(fetched)
@@ -321,21 +316,6 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
     const before = this.#own
     this.#own = (await this.#deps.fromFeed?.(this.#own, target.number - 1)) ?? this.#own
     return this.#own.number > before.number
-  }
-
-  #ceiling(): number {
-    return this.#deps.ceiling?.() ?? Number.POSITIVE_INFINITY
-  }
-
-  /**
-   * Avoids a pointless walk at the ceiling. If the node is on another branch, there may be lower blocks to
-   * execute.
-   */
-  async #isAtCeiling(): Promise<boolean> {
-    return (
-      this.#own.number >= this.#ceiling() &&
-      (await fetchRef(this.#deps.client, this.#own.number))?.hash === this.#own.hash
-    )
   }
 }
 

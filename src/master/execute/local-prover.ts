@@ -42,11 +42,9 @@ import type { PayloadExtras } from './engine-payload.ts'
 import type { StoreObstacle } from './messages.ts'
 import { wordKey } from '#chain/codec/map-key.ts'
 import { cellsOf } from '#store/rows/delta-columns.ts'
-import { findNodes, readTrieNodes, type TrieNodesRequest } from '#store/trie/read-nodes.ts'
-import { decodeState } from '#feed/fork-choice/machine-state.ts'
-import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
+import { readTrieNodes, type TrieNodesRequest } from '#store/trie/read-nodes.ts'
 
-/** More than a master executes while it waits for a quorum. */
+/** The blocks by which a master may be ahead of its store. */
 const LAYERS_MAX = 160
 /** Changed accounts and slots in all layers: about 50 mainnet blocks, whose trie rows take a few hundred MB. */
 const LAYER_CHANGES_MAX = 150_000
@@ -148,19 +146,7 @@ export class LocalProver {
   }
 
   trieNodes(request: TrieNodesRequest): ReturnType<typeof readTrieNodes> {
-    return this.#read((snapshot) => {
-      const { state } = decodeState(decodeFeedProgress(snapshot.machine() as Uint8Array).machine)
-      const applied = readTrieNodes(snapshot, request, state.revision)
-      if ('root' in applied || !request.mayBeUnconfirmed || state.revision !== request.revision)
-        return applied
-      const branch = this.#branchTo(request.block, snapshot)
-      if ('obstacle' in branch) return branch
-      const below = branch.layers.length === 0 ? undefined : snapshot.trieRows(branch.ancestor)
-      const trie = below === undefined ? applied : trieAfter(below, branch.layers)
-      if ('reason' in trie) return trie
-      const head = snapshot.heads.head.number
-      return { root: trieRootOf(trie, ACCOUNTS), nodes: findNodes(trie, request.wanted), head }
-    })
+    return this.#read((snapshot) => readTrieNodes(snapshot, request))
   }
 
   /** Remembers a block that was verified in another way, so that its child can be proven before the store has it. */

@@ -38,7 +38,7 @@ class Feed {
       base: this.base,
       baseHeader: header.rlp,
       baseStateRoot: stateRoot,
-      settings: { agree: 1 },
+      settings: {},
     })
   }
   async append(producer: string, body: RecordBody): Promise<void> {
@@ -65,7 +65,7 @@ class Feed {
   }
   head(frame: Frame, finalized?: Frame): Promise<void> {
     const marks = finalized && { finalized: refOf(finalized.block.header) }
-    return this.append('m1', { kind: 'headEvent', head: refOf(frame.block.header), checked: [], ...marks })
+    return this.append('m1', { kind: 'headEvent', head: refOf(frame.block.header), ...marks })
   }
   async above(from: { number: number; hash: string }, count = 10_000): Promise<FeedFrame[]> {
     const found: FeedFrame[] = []
@@ -114,10 +114,8 @@ test('FeedIndex returns only canonical frames, and none above a block of another
   const three = feed.chain.next({ parent: two })
   for (const frame of [one, old]) await feed.publish(frame)
   await feed.head(old)
-  assert.equal(feed.index.hashAt(2), old.block.header.hash)
   for (const frame of [two, three]) await feed.publish(frame)
   await feed.head(three)
-  assert.equal(feed.index.hashAt(2), two.block.header.hash)
   assert.deepEqual(numbers(await feed.above(refOf(one.block.header))), [2, 3])
   assert.deepEqual(await feed.above(refOf(old.block.header)), [])
   assert.equal((await feed.above(feed.base))[1]?.block.hash, two.block.header.hash)
@@ -154,7 +152,7 @@ test('FeedIndex handles 200,000 blocks that are finalized in one step', () => {
     base,
     baseHeader: new Uint8Array(),
     baseStateRoot: base.hash,
-    settings: { agree: 1 },
+    settings: {},
   }
   const by = { schema: 2, cluster: 'test', producer: 'm1', epoch: 1, incarnation: 1n, sequence: 1 }
   const here = { head: base, safe: base, finalized: base }
@@ -166,7 +164,7 @@ test('FeedIndex handles 200,000 blocks that are finalized in one step', () => {
     index.add(number, { ...by, body: part }, [{ kind: 'frameComplete', frame }], here, 0)
   }
   const head = ref(200_000)
-  const event = { kind: 'headEvent', head, checked: [], finalized: head } as const
+  const event = { kind: 'headEvent', head, finalized: head } as const
   index.add(200_001, { ...by, body: event }, [], { head, safe: head, finalized: head }, head.number)
   assert.equal(index.settledTo(), 200_000)
   assert.deepEqual(index.above(ref(150_000), 3), [150_001, 150_002, 150_003])

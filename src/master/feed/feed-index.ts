@@ -33,7 +33,7 @@ export interface FeedIndexState {
   readonly head: BlockRef | undefined
   readonly settled: readonly number[]
   readonly settledTo: number
-  readonly disputed?: readonly number[]
+  readonly mismatched?: readonly number[]
 }
 
 export class FeedIndex {
@@ -44,7 +44,7 @@ export class FeedIndex {
   /** Entry `i` is the position of block `base + 1 + i`. Only the newest `INDEXED_BLOCKS_MAX` are kept. */
   #settled: number[] = []
   #settledTo = 0
-  #disputed: readonly number[] = []
+  #mismatched: readonly number[] = []
 
   /** @param state a saved index, or undefined at the start of a feed */
   constructor(state?: FeedIndexState) {
@@ -55,7 +55,7 @@ export class FeedIndex {
     this.#head = state.head
     this.#settled = [...state.settled]
     this.#settledTo = state.settledTo
-    this.#disputed = state.disputed ?? []
+    this.#mismatched = state.mismatched ?? []
   }
 
   /** Returns the index as plain data, with the positions of at most `settledMax` finalized blocks. */
@@ -67,7 +67,7 @@ export class FeedIndex {
       head: this.#head,
       settled: this.#settled.slice(-settledMax),
       settledTo: this.#settledTo,
-      disputed: this.#disputed,
+      mismatched: this.#mismatched,
     }
   }
 
@@ -91,9 +91,9 @@ export class FeedIndex {
         this.#settledTo = this.#base.number
       }
       if (effect.kind === 'rebased') this.#restart(effect.rebase.base)
-      if (effect.kind === 'alarm' && effect.alarm.code === 'dispute') {
+      if (effect.kind === 'alarm' && effect.alarm.code === 'mismatch') {
         const both = [this.#recent.get(effect.alarm.block.hash)?.position, this.#frameStarts.get(producer)]
-        this.#disputed = body.kind === 'framePart' ? both.flatMap((begins) => begins ?? []) : []
+        this.#mismatched = both.flatMap((begins) => begins ?? [])
       }
       if (effect.kind !== 'frameComplete') continue
       const { block, parent } = effect.frame
@@ -110,21 +110,9 @@ export class FeedIndex {
     for (const producer of this.#frameStarts.keys()) if (!isKept(producer)) this.#frameStarts.delete(producer)
   }
 
-  /**
-   * Returns the canonical hash at `number` while that block can still reorg. Returns undefined below that
-   * range and above the head.
-   */
-  hashAt(number: number): BlockHash | undefined {
-    if (this.#base !== undefined && number === this.#base.number) return this.#base.hash
-    return number <= this.#settledTo ? undefined : this.#walk(number).at(-1)?.block.hash
-  }
-
-  /**
-   * Returns the positions of the two frames of the latest dispute, if they are on the feed. The accepted
-   * frame comes first.
-   */
-  disputed(): readonly number[] {
-    return this.#disputed
+  /** Returns the positions of the two frames of the feed's mismatch. The accepted frame comes first. */
+  mismatched(): readonly number[] {
+    return this.#mismatched
   }
 
   /** Returns the number up to which the index has only positions, not hashes. */

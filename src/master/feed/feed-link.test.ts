@@ -142,7 +142,7 @@ const GENERATION: Generation = {
   base: { number: 0, hash: HASH },
   baseHeader: utf8('header'),
   baseStateRoot: HASH,
-  settings: { agree: 1 },
+  settings: {},
 }
 
 /** Joins `log` as the master `id`. */

@@ -15,18 +15,6 @@ function after(commands: readonly string[]): ReadBack {
   return readBack
 }
 
-test('ReadBack stops listing a master and its node once it is fenced', () => {
-  const both = ['heartbeat m1 serving client=a', 'heartbeat m2 serving client=b']
-  const listed = (readBack: ReadBack): string[][] => [
-    readBack.leases.statuses().map(({ master }) => master),
-    [...readBack.clients().keys()],
-  ]
-  assert.deepEqual(listed(after(both)).flat(), ['m1', 'm2', 'm1', 'm2'])
-  assert.deepEqual(listed(after([...both, 'fence m1 m2 1', ...both])), [['m1'], ['m1']])
-  const trust = after([...both, 'fence m1 m2 1']).trust()
-  assert.deepEqual(trust.fenced(), ['m2'])
-})
-
 test('no part of ReadBack remembers an early master after many others have come and gone', () => {
   const visits = Array.from({ length: 200 }, (_, i) => [
     `heartbeat visitor${i}x serving client=c${i}`,

@@ -8,7 +8,7 @@
  * process with the same id.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { isHealFrame } from '#chain/block/frame.ts'
+import { isHealFrame, type Level } from '#chain/block/frame.ts'
 import type { FeedRecords, RulesRecord } from '#chain/fork/trust.ts'
 import { assert } from '#lib/assert.ts'
 import { bigintFrom, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#lib/bytes.ts'
@@ -17,14 +17,9 @@ import type { Random } from '#io/random.ts'
 import type { LogRecord } from '#io/record-log/record-log.ts'
 import { Claims } from '#feed/fork-choice/claims.ts'
 import type { Candidate, Turn } from '#feed/fork-choice/publish-queue.ts'
-import type { Alarm, FeedEffect } from '#feed/fork-choice/effects.ts'
+import type { Alarm, FeedEffect, Mismatch } from '#feed/fork-choice/effects.ts'
 import { type LeaseEffect, Leases, type LeasesState, type OpenLease } from '#feed/fork-choice/leases.ts'
-import {
-  createFeedMachine,
-  type FeedHeads,
-  type FeedMachine,
-  restoreFeedMachine,
-} from '#feed/fork-choice/machine.ts'
+import { createFeedMachine, type FeedHeads, restoreFeedMachine } from '#feed/fork-choice/machine.ts'
 import type { Heartbeat, FeedRecord, Generation, Rebase, RecordBody } from '#feed/records/records.ts'
 import { CompleteFrames, type CompleteFramesState } from '#feed/records/complete-frames.ts'
 import { PASSED_HEADS_MAX } from '#link/codec/head.ts'
@@ -48,8 +43,6 @@ export interface LeaseView {
   statuses(): ReturnType<Leases['clientStatuses']>
   /** Returns why a lease for `client` would be denied now, or undefined if it would be granted. */
   rejectionReason(client: string, others: number): string | undefined
-  /** Returns how many nodes the head needs: the feed's `--master-quorum`. */
-  requiredClients(): number
 }
 
 /** Everything read so far, as plain data. Resuming from it is the same as reading the feed from the start. */
@@ -65,12 +58,6 @@ export interface ReadBackState {
   readonly index: FeedIndexState
   readonly clients: readonly (readonly [string, Heartbeat['client']])[]
   readonly rules?: readonly (readonly [string, RulesRecord])[]
-  readonly redo?: Redo | undefined
-}
-
-/** After a fence, this master must derive its blocks again, starting at `from`. */
-export interface Redo {
-  readonly from: number
 }
 
 export type Base = Pick<Generation, 'base' | 'baseHeader' | 'startBlock'> & Partial<Pick<Rebase, 'after'>>
@@ -107,13 +94,11 @@ export class ReadBack {
   #healingHeartbeats = 0
   /** The node's head of each other master that has reported `syncing` since the feed's head moved. */
   readonly #syncingAt = new Map<string, number>()
-  #redo: Redo | undefined
   /** True if the last heartbeat under this master's id announced a shutdown. */
   #isIdReleased = false
   readonly leases: LeaseView = {
     open: () => this.#leases.open(),
     statuses: () => this.#leases.clientStatuses(this.#headNumber()),
-    requiredClients: () => this.#machine.agree(),
     rejectionReason: (client, others) =>
       this.#leases.rejectionReason(this.#id, client, others, this.#headNumber()),
   }
@@ -138,7 +123,6 @@ export class ReadBack {
         index: this.#index.state(CHECKPOINT_BLOCKS_MAX),
         clients: [...this.#clients],
         rules: [...this.#rules],
-        redo: this.#redo,
       }
     )
   }
@@ -157,7 +141,6 @@ export class ReadBack {
     this.#index = new FeedIndex(state.index)
     this.#clients = new Map(state.clients)
     this.#rules = new Map(state.rules)
-    this.#redo = state.redo
   }
 
   /** Returns the last record that was applied. */
@@ -168,7 +151,7 @@ export class ReadBack {
   /**
    * Applies the next record of the feed.
    *
-   * @throws Fault master/duplicate-id, master/fenced, and the errors of decodeRecord
+   * @throws Fault master/duplicate-id, and the errors of decodeRecord
    */
   apply(logRecord: LogRecord): void {
     const { position, bytes } = logRecord
@@ -190,19 +173,14 @@ export class ReadBack {
    */
   otherHolder(): string | undefined {
     const holder = this.#frames.incarnationOf(this.#id)
-    if (holder === undefined || this.#isIdReleased || this.#machine.isFenced(this.#id)) return undefined
+    if (holder === undefined || this.#isIdReleased) return undefined
     if (holder.incarnation >> 32n === this.#incarnation >> 32n) return undefined
     return `${holder.epoch}/${holder.sequence}`
   }
 
-  /**
-   * Claims the next epoch of this master's id. Call it once the feed has been read to its end.
-   *
-   * @throws Fault master/fenced
-   */
+  /** Claims the next epoch of this master's id. Call it once the feed has been read to its end. */
   claimEpoch(): void {
     assert(this.#epoch === undefined, 'a process claims only one epoch')
-    if (this.#machine.isFenced(this.#id)) throw fenced(this.#id)
     this.#epoch = (this.#frames.incarnationOf(this.#id)?.epoch ?? 0) + 1
   }
 
@@ -220,8 +198,7 @@ export class ReadBack {
 
   /**
    * Returns a counter that rises while other masters fill a gap, or undefined if there is no other master. It
-   * counts head changes, and frames from masters that are not serving yet. Frames from serving masters do not
-   * count, because they may wait forever for this master's vote.
+   * counts head changes, and their frames.
    */
   peerProgress(): number | undefined {
     return this.#clients.size > (this.#clients.has(this.#id) ? 1 : 0) ? this.#progress : undefined
@@ -234,38 +211,15 @@ export class ReadBack {
 
   /**
    * Returns true if the feed stands still, although another master's node is far ahead of this block. That master has
-   * a gap, which it may cross only while no other is serving. With a quorum, one master's word is not enough.
+   * a gap, which it may cross only while no other is serving.
    */
   isHoldingUp(own: BlockRef): boolean {
-    return (
-      this.#machine.agree() === 1 && Math.max(...this.#syncingAt.values()) > own.number + FAR_AHEAD_BLOCKS
-    )
+    return Math.max(...this.#syncingAt.values()) > own.number + FAR_AHEAD_BLOCKS
   }
 
   /** Returns whether a rebase from this master would be accepted now. */
   mayRebase(): boolean {
     return this.#machine.mayRebase(this.#id)
-  }
-
-  /**
-   * Returns whether another master has proposed a new base and this master's rebase would count as a vote.
-   * Only applies when masters must agree.
-   */
-  isRebaseVoteNeeded(): boolean {
-    return (
-      this.#machine.proposals().some(({ producer }) => producer !== this.#id) &&
-      this.#machine.mayRebase(this.#id)
-    )
-  }
-
-  /** Returns the base that this master has proposed, while it still lacks votes. */
-  proposedBase(): BlockHash | undefined {
-    return this.#machine.proposals().find(({ producer }) => producer === this.#id)?.base
-  }
-
-  /** Returns the bases that any master has proposed. */
-  proposedBases(): readonly BlockHash[] {
-    return this.#machine.proposals().map(({ base }) => base)
   }
 
   /** Returns the feed's record schema, or undefined until it has a generation. */
@@ -330,14 +284,9 @@ export class ReadBack {
     return this.#machine.heads()
   }
 
-  /**
-   * Returns the retained part of the canonical chain in ascending order. Voided blocks are omitted, so each
-   * block has a complete frame on the feed.
-   */
+  /** Returns the retained part of the canonical chain in ascending order. */
   canonical(): readonly BlockRef[] {
-    return this.#machine
-      .canonical()
-      .filter(({ number }) => number < (this.#machine.voidFrom() ?? Number.POSITIVE_INFINITY))
+    return this.#machine.canonical()
   }
 
   /** Returns the number of the start block, or undefined if the feed starts at genesis. */
@@ -345,31 +294,19 @@ export class ReadBack {
     return this.#machine.startBlockNumber()
   }
 
-  trust(): Pick<
-    FeedMachine,
-    | 'agree'
-    | 'dispute'
-    | 'voidFrom'
-    | 'revision'
-    | 'healingTo'
-    | 'levelOf'
-    | 'isFenced'
-    | 'fenced'
-    | 'validateFence'
-  > {
-    return this.#machine
+  /** Returns the highest block that has a frame of level `healing`, or -1. */
+  healingTo(): number {
+    return this.#machine.healingTo()
   }
 
-  /**
-   * Returns the blocks to derive again after a fence, if any. Checkpoints keep this until it is passed to
-   * `completeRedo`, because the store may hold voided frames until then.
-   */
-  redo(): Redo | undefined {
-    return this.#redo
+  /** Returns the level of a recent block's accepted frame. */
+  levelOf(hash: BlockHash): Level | undefined {
+    return this.#machine.levelOf(hash)
   }
 
-  completeRedo(done: Redo): void {
-    if (this.#redo === done) this.#redo = undefined
+  /** Returns the first block for which two masters have published different changes, if any. */
+  mismatch(): Mismatch | undefined {
+    return this.#machine.mismatch()
   }
 
   /**
@@ -385,18 +322,9 @@ export class ReadBack {
     return this.#index
   }
 
-  /** Returns whether the feed lacks a complete frame of this block and delta, and would still accept one. */
+  /** Returns whether the feed needs a frame of this block with this delta. */
   needs(block: BlockRef, deltaHash: Hex): boolean {
     return this.#frames.needs(block, deltaHash)
-  }
-
-  hasCompleteFrame(hash: BlockHash): boolean {
-    return this.#frames.has(hash)
-  }
-
-  /** Returns the number up to which every canonical block has a complete frame. */
-  settledNumber(): number {
-    return this.#frames.settledNumber()
   }
 
   /** Returns each master's node and its enode, from that master's latest heartbeat. */
@@ -422,18 +350,9 @@ export class ReadBack {
         this.#syncingAt.clear()
         break
       case 'frameComplete':
-        if (this.#isFilling(effect.frame.producer)) this.#progress++
-        break
-      case 'fenced':
-        this.#frames.keepOnly(this.canonical())
-        this.#forgetProducers()
-        this.#leases.forget(effect.master)
-        this.#clients.delete(effect.master)
-        this.#rules.delete(effect.master)
-        this.#redo = { from: Math.min(effect.from, this.#redo?.from ?? effect.from) }
+        if (effect.frame.producer !== this.#id) this.#progress++
         break
       case 'rebased':
-        this.#redo = undefined
         this.#rebased = { body: effect.rebase, bytes }
         this.#frames.restart()
         break
@@ -454,13 +373,11 @@ export class ReadBack {
     if (heads === undefined) return
     const isDecision = effects.some(({ kind }) => DECISIONS.includes(kind))
     if (isDecision && this.#decided.push({ position, ...heads }) > DECISIONS_KEPT) this.#decided.shift()
-    this.#index.add(position, record, effects, this.#withoutVoid(heads), this.#frames.settledNumber())
+    this.#index.add(position, record, effects, heads, this.#frames.settledNumber())
   }
 
-  /** Updates the frames, leases and nodes from a master's record, unless that master is fenced. */
+  /** Updates the frames, leases and nodes from a master's record. */
   #applyMasterRecord(position: number, record: FeedRecord): void {
-    if (this.#epoch !== undefined && this.#machine.isFenced(this.#id)) throw fenced(this.#id)
-    if (this.#machine.isFenced(record.producer)) return
     if (!this.#frames.step(record)) return
     if (this.#isFromDuplicate(record)) throw duplicateId(record)
     this.#claims.step(record)
@@ -481,16 +398,6 @@ export class ReadBack {
     for (const effect of this.#leases.step(position, record, heads.head.number))
       this.#callbacks.onLease(effect)
     if (record.body.kind === 'heartbeat') this.#trackClient(record.producer, record.body)
-  }
-
-  #isFilling(master: string): boolean {
-    return master !== this.#id && !this.#machine.isServing(master)
-  }
-
-  #withoutVoid(heads: Heads): Heads {
-    return this.#machine.voidFrom() === undefined
-      ? heads
-      : { ...heads, head: this.canonical().at(-1) as BlockRef }
   }
 
   #headNumber(): number {
@@ -521,14 +428,6 @@ function duplicateId({ producer: id, epoch, incarnation }: FeedRecord): Fault {
     'master/duplicate-id',
     `another master is running with the id ${id}, so this one is exiting: give each master its own --id`,
     { id, epoch, incarnation: String(incarnation) },
-  )
-}
-
-function fenced(id: string): Fault {
-  return new Fault(
-    'master/fenced',
-    `an operator has fenced the master ${id}: repair its node, then start it with a new --id and an empty --datadir`,
-    { id },
   )
 }
 

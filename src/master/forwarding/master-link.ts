@@ -107,7 +107,7 @@ export function startMasterLink(
         traceFormat: now.traceFormat,
         leader: now.leader,
         conditions: now.conditions,
-        dispute: now.dispute,
+        mismatch: now.mismatch,
         rules: now.rules,
         portable: now.rules && portable.summary(),
         stopped: now.stopped,

@@ -45,11 +45,9 @@ export interface MasterStatusSnapshot {
   readonly isDevNode: boolean
   /** The master that publishes first. */
   readonly leader: string | undefined
-  /** The ids of the fenced masters. */
-  readonly fenced?: readonly string[]
   readonly conditions: readonly ConditionCode[]
   readonly recentBlocks?: Session['recentBlocks']
-  readonly dispute?: Session['dispute']
+  readonly mismatch?: Session['mismatch']
   readonly stopped?: Session['stopped']
   readonly rules?: Session['untrustedRules']
   /** Lists the forks that the node is known to schedule. */
@@ -109,10 +107,9 @@ export function createStatusTracker(session: () => Session): StatusTracker {
         isDraining: phase === 'draining',
         isDevNode,
         leader: readBack.leader(),
-        fenced: readBack.trust().fenced(),
         conditions: conditions.all(),
         recentBlocks: session().recentBlocks,
-        dispute: session().dispute,
+        mismatch: session().mismatch,
         stopped: session().stopped,
         rules: session().untrustedRules,
         forks,
@@ -141,12 +138,11 @@ export function createStatusTracker(session: () => Session): StatusTracker {
 function clientChainOf(session: Session, readBack: ReadBack): MasterStatusSnapshot['clientChain'] {
   const { polledChain: polled, unpolledHead, options, stopped, finality, conditions } = session
   const polledChain = polled && { ...polled, blocks: extendBlocks(polled.blocks, unpolledHead) }
-  const [heads, trust] = [readBack.heads(), readBack.trust()]
+  const heads = readBack.heads()
   if (polledChain === undefined || heads === undefined) return undefined
   if (finality?.hasConflict || conditions.has('master/reorg-too-deep')) return undefined
-  const dispute = trust.dispute()
   const proven = [session.provenHead?.() ?? heads.head, heads.head].filter(
-    (block) => dispute || hasBlock(polledChain, block) !== false,
+    (block) => hasBlock(polledChain, block) !== false,
   )
   const { safe = heads.safe, finalized = heads.finalized } = polledChain
   return {
@@ -159,8 +155,7 @@ function clientChainOf(session: Session, readBack: ReadBack): MasterStatusSnapsh
     provenNumber: stopped?.isDisproved
       ? stopped.block - 1
       : Math.max(heads.finalized.number, ...proven.map(({ number }) => number)),
-    veto: dispute ? 'disputed' : stopped?.isDisproved ? 'disproved' : 'none',
-    quorum: trust.agree(),
+    isDisproved: stopped?.isDisproved === true,
   }
 }
 

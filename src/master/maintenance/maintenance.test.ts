@@ -30,7 +30,6 @@ function master() {
       open: () => open,
       rejectionReason: () => undefined,
       statuses: () => [],
-      requiredClients: () => 2,
     },
     async append(body) {
       assert.ok(body.kind === 'maintenanceLease')
@@ -54,10 +53,10 @@ function master() {
   return { session, post, release, open }
 }
 
-test('a lease requires as many other nodes as the head needs', async () => {
+test('a lease requires another node', async () => {
   const { post, open } = master()
   await post({ action: 'begin', reason: 'a test', alarmAfterMs: 1_000 })
-  assert.equal(open[0]?.others, 2)
+  assert.equal(open[0]?.others, 1)
 })
 
 test('ending a released lease does not end the next lease', async () => {

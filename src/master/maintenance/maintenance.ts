@@ -71,6 +71,8 @@ const QUEUE_FULL: MaintenanceDecision = {
   reason: 'too many requests are queued for the feed: try again',
 }
 const LEASE_BYTES = 8
+/** The other nodes that must serve at the head during a lease. */
+const OTHER_NODES_MIN = 1
 const CONFIRM_TIMEOUT_MS = masterLimits.maintenanceKeepAliveMs.value
 
 /** Requests, holds and ends this master's maintenance lease. */
@@ -105,16 +107,15 @@ export class Maintenance {
     if (this.#session.maintaining)
       return { kind: 'rejected', reason: 'this master is already under maintenance' }
     // A leader loses its rank by requesting a lease, so do not request one that would be denied.
-    const others = feed.leases.requiredClients()
     const reason = request.override
       ? undefined
-      : feed.leases.rejectionReason(this.#session.options.clientId, others)
+      : feed.leases.rejectionReason(this.#session.options.clientId, OTHER_NODES_MIN)
     if (reason !== undefined) return { kind: 'rejected', reason }
     this.#session.maintaining = true
     this.#session.heartbeatNow()
     const requesting = this.#requestLease(
       bigintFrom(this.#session.deps.random.bytes(LEASE_BYTES)),
-      { ...request, others },
+      request,
       feed,
     ).then((decision) => this.#settle(decision))
     const decision = await Promise.race([requesting, aborted(signal).then(() => undefined)])
@@ -210,13 +211,21 @@ export class Maintenance {
 
   async #requestLease(
     lease: bigint,
-    { reason, others, alarmAfterMs, override }: MaintenanceRequest & { readonly others: number },
+    { reason, alarmAfterMs, override }: MaintenanceRequest,
     feed: MaintenanceFeed,
   ): Promise<MaintenanceDecision> {
     const { promise, resolve } = Promise.withResolvers<MaintenanceDecision>()
     this.#pendingDecisions.set(lease, resolve)
     const client = this.#session.options.clientId
-    const body = { kind: 'maintenanceLease', lease, client, reason, others, alarmAfterMs, override } as const
+    const body = {
+      kind: 'maintenanceLease',
+      lease,
+      client,
+      reason,
+      others: OTHER_NODES_MIN,
+      alarmAfterMs,
+      override,
+    } as const
     if (await feed.append(body)) return promise
     this.#pendingDecisions.delete(lease)
     return QUEUE_FULL

@@ -87,18 +87,16 @@ function known({ readBack }: Reader): unknown {
   return {
     rank: readBack.rank(),
     heads: readBack.heads(),
-    settled: [readBack.settledNumber(), index.settledTo()],
+    settled: index.settledTo(),
     generation: readBack.generation(),
     base: readBack.base(),
     schema: readBack.schema(),
-    needs: BLOCKS.map((name) => [
-      readBack.hasCompleteFrame(hashOf(name)),
-      readBack.needs(refNamed(name), hashOf('d')),
-    ]),
+    needs: BLOCKS.map((name) => readBack.needs(refNamed(name), hashOf('d'))),
     others: BLOCKS.map((name) => readBack.needs(refNamed(name), hashOf('other'))),
     leases: [leases.open(), leases.statuses(), leases.rejectionReason('a', 1)],
     positions: ['0', ...BLOCKS].map((name) => index.above(refNamed(name), 10)),
-    canonical: [0, 1, 2, 3, 4, 5].map((number) => index.hashAt(number)),
+    canonical: readBack.canonical(),
+    mismatch: [readBack.mismatch(), index.mismatched()],
     clients: [...readBack.clients()],
   }
 }

@@ -14,12 +14,6 @@ import { crossGaps, type CrossGapDeps } from './cross-gap.ts'
 import { Fault } from '#lib/fault.ts'
 
 const { signal } = new AbortController()
-/** A feed with a quorum, on which m1 has proposed to skip ahead. */
-const PROPOSED = [
-  'generation m1 quorum=2 base=14',
-  'heartbeat m1 syncing',
-  'rebase m1 after=14 base=390 client=c1',
-]
 
 /** Creates master m2, whose node has lost the state of block 14, where the feed ends. */
 const master = (...commands: readonly string[]) =>
@@ -36,7 +30,6 @@ function masterAfter(...commands: readonly string[]) {
   const published: RecordBody[] = []
   const lines: string[] = []
   const done: string[] = []
-  const offered: string[] = []
   const start = { base: refNamed('400') }
   let offers = 0
   const healer = { step: (): Promise<void> => Promise.reject(new Fault('master/no-trie', 'no trie')) }
@@ -55,8 +48,7 @@ function masterAfter(...commands: readonly string[]) {
       chain: {
         retention: {},
         wasCreatedTooEarly: async () => false,
-        async newFeed(proposed: readonly string[]) {
-          offered.push(...proposed)
+        async newFeed() {
           offers++
           return { ...start, baseHeader: new Uint8Array(), startBlock } as unknown as Generation
         },
@@ -96,7 +88,6 @@ function masterAfter(...commands: readonly string[]) {
     published,
     lines,
     done,
-    offered,
     offers: () => offers,
     start,
     walk,
@@ -178,48 +169,6 @@ test('crossGaps skips no block while a syncing peer fills the gap', async () => 
   assert.deepEqual(published, [])
   await advance(10_000)
   assert.equal(published.length, 1)
-})
-
-test("crossGaps does not wait forever for a peer whose frames need this master's vote", async () => {
-  const { read, published, advance } = masterAfter(
-    'generation m1 quorum=2 base=14',
-    'heartbeat m1 serving',
-    'heartbeat m2 syncing',
-  )
-  for (const number of [15, 16]) {
-    assert.deepEqual(published, [])
-    read(`frame m1 ${number} ${number - 1}`)
-    await advance(20_000)
-  }
-  assert.equal(published.length, 1)
-})
-
-test("crossGaps passes a peer's proposal to the choice of the start block", async () => {
-  const { offered, advance } = masterAfter(...PROPOSED)
-  await advance()
-  assert.deepEqual(offered, [refNamed('390').hash])
-})
-
-test("crossGaps heals a gap instead of supporting a peer's proposal to skip it", async () => {
-  const { healer, clock, read, published, once } = masterAfter(...PROPOSED)
-  healer.step = async () => read('frame m2 15 14 level=healing')
-  for (let i = 0; i < 4; i++) await Promise.all([once(), clock.advance(10_000)])
-  assert.deepEqual(published, [])
-})
-
-test("crossGaps without a gap supports a peer's proposal only once the head has stood for the full wait", async () => {
-  const { clock, read, published, once } = masterAfter(...PROPOSED)
-  const votesAfter = async (ms: number, nodeHead: string): Promise<number> => {
-    await clock.advance(ms)
-    await once(nodeHead)
-    return published.length
-  }
-  await once('14')
-  assert.equal(await votesAfter(600_000, '15'), 0, 'the chain was idle')
-  assert.equal(await votesAfter(29_000, '16'), 0)
-  read('heartbeat m3 syncing healing')
-  assert.equal(await votesAfter(1_000, '17'), 0, 'another master is healing')
-  assert.equal(await votesAfter(30_000, '18'), 1)
 })
 
 test('crossGaps does not wait if there is no peer', async () => {
@@ -305,7 +254,7 @@ test('crossGaps stops waiting for a healing peer that has made no progress for t
 
 test('a refused healing or healed frame does not keep a master from publishing the same delta', () => {
   for (const level of ['healing', 'healed']) {
-    const { read, readBack } = masterAfter('generation m1 quorum=2 base=14', 'heartbeat m2', 'heartbeat m3')
+    const { read, readBack } = masterAfter('generation m1 base=13') // block 14 has no frame
     read(`frame m1 15 14 delta=a level=${level}`)
     assert.ok(readBack.needs(refNamed('15'), hashOf('a')))
   }

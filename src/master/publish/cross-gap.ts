@@ -4,8 +4,6 @@
  * Serving peers normally publish the missing frames. If there are none, this master heals the gap (healer.ts). If that
  * is impossible too, it writes a rebase record, which continues the feed at a newer block. Every master that reads
  * either reopens its executor at the feed's head.
- * If masters must agree, a rebase is a vote. Masters without a gap add theirs, but only after the same wait, so that one
- * faulty master cannot hurry the others into it.
  */
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
@@ -28,7 +26,7 @@ export interface CrossGapDeps {
   readonly createHealer: () => Pick<Healer, 'step'>
   readonly executor: ExecutorClient
   readonly publisher: Pick<Publisher, 'append' | 'restart'>
-  /** Called with the number of the feed's last block before this master proposes a rebase, or follows one. */
+  /** Called with the number of the feed's last block before this master writes a rebase, or follows one. */
   readonly onSkip: (after: number) => void
   readonly clock: Clock
   readonly log: Logger
@@ -94,27 +92,14 @@ export function crossGaps(
     return clock.nowMs() - peerHealing.atMs < peerFillWaitMs
   }
 
-  /** One step of healing may take longer than the wait for a peer's frames, but it may also hang. */
-  const rebaseWaitMs = (): number => peerFillWaitMs + (isPeerHealing() ? stateWaitMs : 0)
-
-  /** The feed's head, and since when the node has been ahead of it. */
-  let behind: { readonly head: BlockHash; readonly sinceMs: number } | undefined
-  /** Returns whether the feed's head has stood for so long that this master should support a peer's rebase. */
-  const isStuck = (head: BlockRef, target: BlockRef): boolean => {
-    if (target.number <= head.number) behind = undefined
-    else if (behind?.head !== head.hash) behind = { head: head.hash, sinceMs: clock.nowMs() }
-    return behind !== undefined && clock.nowMs() - behind.sinceMs >= rebaseWaitMs()
-  }
-
   /** Publishes a rebase. If the record is not accepted or not read back yet, the next head retries. */
   const writeRebase = async (after: BlockRef, target: BlockRef, signal: AbortSignal): Promise<void> => {
-    const { base, baseHeader, startBlock } = await chain.newFeed(readBack.proposedBases())
+    const { base, baseHeader, startBlock } = await chain.newFeed('gap')
     assert(startBlock !== undefined, 'only an attached feed has gaps')
     if (base.number <= after.number) {
       tooEarlyAt = { client: target.hash, feed: after.hash }
       return tooEarly.report({ feedEnd: describeBlock(after), blocksNeeded: after.number + 1 - base.number })
     }
-    if (base.hash === readBack.proposedBase()) return
     log.warn('no master has the state to execute the next blocks; skipping the feed ahead to a newer block', {
       feedEnd: describeBlock(after),
       resumesAt: describeBlock(base),
@@ -127,7 +112,7 @@ export function crossGaps(
   /** Reopens the executor after a rebase, and along with healing. Queued frames would be refused in both cases. */
   const followFeed = async (): Promise<void> => {
     const { base, after = base } = readBack.base()
-    const healingTo = readBack.trust().healingTo()
+    const healingTo = readBack.healingTo()
     if (base.hash === openedAt && healingTo === openedHealingTo && walk.head().number > healingTo) return
     deps.onSkip(base.hash === openedAt ? walk.head().number : after.number)
     if (base.hash !== openedAt) healing.end()
@@ -140,13 +125,12 @@ export function crossGaps(
   /** Heals or skips the gap, unless a peer is likely to close it. */
   const cross = async (target: BlockRef, signal: AbortSignal): Promise<'gap'> => {
     const head = readBack.heads()?.head as BlockRef
-    const isBegun = walk.head().number <= readBack.trust().healingTo()
-    const isOwnTurn =
-      !mayPeerFill(peerFillWaitMs / 2) ||
-      (isBegun && (readBack.hasMovedHead() || readBack.trust().agree() > 1))
+    const isBegun = walk.head().number <= readBack.healingTo()
+    const isOwnTurn = !mayPeerFill(peerFillWaitMs / 2) || (isBegun && readBack.hasMovedHead())
     const mayHeal = isOwnTurn && (isBegun || readBack.mayRebase())
     if (mayHeal && (await healing.attempt(target.number - head.number, signal))) return 'gap'
-    const waitMs = rebaseWaitMs()
+    // One step of healing may take longer than the wait for a peer's frames, but it may also hang.
+    const waitMs = peerFillWaitMs + (isPeerHealing() ? stateWaitMs : 0)
     if (mayHeal && !mayPeerFill(waitMs) && readBack.mayRebase()) await writeRebase(head, target, signal)
     else waiting.report({ feedEnd: describeBlock(head) })
     return 'gap'
@@ -157,10 +141,10 @@ export function crossGaps(
     isHealing: () => healing.isActive(),
     async advance(target, signal) {
       await followFeed()
-      if (isHealing(readBack) && readBack.trust().dispute() === undefined) return cross(target, signal)
+      if (isHealing(readBack)) return cross(target, signal)
       const isUnchanged =
         tooEarlyAt?.client === target.hash && tooEarlyAt.feed === readBack.heads()?.head.hash
-      if (isUnchanged && !readBack.isRebaseVoteNeeded()) return 'gap'
+      if (isUnchanged) return 'gap'
       const outcome = await walk.advance(target, signal).catch((error: unknown) => {
         if (WAITS_FOR_STATE.includes(faultCode(error) ?? '')) healing.stall()
         if (faultCode(error) === 'master/store-not-ready') healing.awaitStore()
@@ -168,12 +152,6 @@ export function crossGaps(
       })
       const head = readBack.heads()?.head
       assert(head !== undefined, 'a joined feed has a head')
-      // A master that has the gap too decides for itself, because it may be able to heal it.
-      const hasGap = outcome === 'gap' && walk.head().number <= head.number
-      if (isStuck(head, target) && !hasGap && readBack.isRebaseVoteNeeded()) {
-        await writeRebase(head, target, signal)
-        return 'gap'
-      }
       if (outcome !== 'gap') {
         if (outcome === 'reached') {
           lastProgress = undefined
@@ -199,7 +177,7 @@ export function crossGaps(
 
 /** Returns whether the feed's head is in a gap that a master has begun to heal. */
 function isHealing(readBack: ReadBack): boolean {
-  return (readBack.heads()?.head.number ?? 0) <= readBack.trust().healingTo()
+  return (readBack.heads()?.head.number ?? 0) <= readBack.healingTo()
 }
 
 interface Stall {
@@ -275,16 +253,14 @@ class Healing {
     try {
       await orAborted((this.#healer ??= createHealer()).step(signal), signal)
       this.#first ??= { lag, atMs: clock.nowMs() }
-      return isWithin(2 * peerFillWaitMs, 'published') // the frames may be refused, or lack votes
+      return isWithin(2 * peerFillWaitMs, 'published') // the frames may be refused
     } catch (error) {
       if (!(error instanceof Fault) || isOutage(error) || signal.aborted) throw error
       const waitsForState = WAITS_FOR_STATE.includes(error.code)
       // After each step, a store needs a moment to apply the frames.
       if (!waitsForState || clock.nowMs() - sinceMs >= peerFillWaitMs)
         this.#problem.report({ reason: error.message })
-      // With a quorum, a rebase is only a vote, which masters that are healing ignore.
-      if (waitsForState || (isHealing(readBack) && readBack.trust().agree() === 1))
-        return isWithin(stateWaitMs, error.code)
+      if (waitsForState || isHealing(readBack)) return isWithin(stateWaitMs, error.code)
       return !CANNOT_HEAL.includes(error.code) && isWithin(2 * peerFillWaitMs, error.code)
     }
   }

@@ -42,7 +42,7 @@ test('a step only probes the node’s trie while the store is ahead of the feed'
       readBack: {
         heads: () => ({ head, floor: head }),
         canonical: () => [head],
-        trust: () => ({ agree: () => 1, revision: () => 0, healingTo: () => 0, levelOf() {} }),
+        healingTo: () => 0,
       },
     }
     const step = new Healer(deps as unknown as HealerDeps).step(new AbortController().signal)
@@ -100,12 +100,8 @@ function healerOf(roots: readonly Uint8Array[], { storeHead = 0, isRefused = fal
       heads: () => ({ head, floor: head }),
       canonical: () => [head],
       ownHead: () => ownHead,
-      trust: () => ({
-        agree: () => 1,
-        revision: () => 0,
-        healingTo: () => (ownHead ? lostTo : -1),
-        levelOf: () => (isRefused ? undefined : 'healed'),
-      }),
+      healingTo: () => (ownHead ? lostTo : -1),
+      levelOf: () => (isRefused ? undefined : 'healed'),
     },
   } as unknown as HealerDeps)
   return async () => (

@@ -9,9 +9,6 @@
  *
  * As in geth's trie healing, the trie itself records the progress. The pivot may therefore move, and any master can
  * take the next step.
- *
- * If masters must agree, the first blocks may have frames that lack this master's vote. No other frame can replace
- * them, so the master confirms them first.
  */
 import { type BlockRef, describeBlock, sameBlock } from '#chain/block/block-ref.ts'
 import { refOf } from '#chain/block/frame.ts'
@@ -48,7 +45,7 @@ const PIVOT_DEPTH_MAX = 64
 const STALE_PIVOT_FACTOR = 1.5
 /** The node has one request for trie nodes at a time, for at most this share of the time (promise P11). */
 const DUTY_CYCLE_PERCENT = 50
-/** Blocks in one step, after which the master attends to fences and to its peers again. */
+/** Blocks in one step, after which the master attends to its peers again. */
 const STEP_BLOCKS_MAX = 128
 /** How far to look for a block that a store has in common with the feed and the node. A new trie may have only one. */
 const ANCESTOR_DEPTH_MAX = 64
@@ -58,7 +55,7 @@ export interface HealerDeps {
   readonly client: ExecutionClient
   readonly chain: Pick<ChainSource, 'profile' | 'store' | 'retention' | 'peer' | 'readReplicaTrie'>
   readonly executor: ExecutorClient
-  readonly readBack: Pick<ReadBack, 'canonical' | 'heads' | 'ownHead' | 'trust'>
+  readonly readBack: Pick<ReadBack, 'canonical' | 'heads' | 'ownHead' | 'healingTo' | 'levelOf'>
   readonly publisher: Pick<Publisher, 'frame' | 'flushed'>
   /** Called with the parent's number before blocks are published that have not been executed. */
   readonly onSkip: (after: number) => void
@@ -106,14 +103,9 @@ export class Healer {
     if (isAhead && sameBlock(parent, at.block) && (await this.#republish(at, head, signal)) > feedHead.number)
       return
     const applies = sameBlock(parent, feedHead) && !isAhead
-    // On another branch, the confirmed blocks alone may be too few to move the feed's head.
-    if (!isAhead && (await this.#confirm(position, at.revision, signal)) && applies) return
-    const child = await this.#fetchHeader(parent.number + 1)
-    // If masters must agree, the first frame of a block decides whether it ends the gap.
-    const proposed = readBack.trust().levelOf(child.hash)
-    const pivot = proposed === 'healed' ? child : await this.#fetchHeader(await this.#choosePivot(position))
+    const pivot = await this.#fetchHeader(await this.#choosePivot(position))
     // No block follows the node's head that could carry a remainder.
-    const leaves = proposed === 'healed' || child.number === nodeHead ? Infinity : this.#leaves
+    const leaves = parent.number + 1 === nodeHead ? Infinity : this.#leaves
     const leavesMax = applies ? leaves : 1 // one leaf shows that the node serves its trie
     const { accounts, isComplete } = await this.#diff(at, { pivot, leavesMax }, signal)
     onSkip(parent.number)
@@ -122,11 +114,7 @@ export class Healer {
     // ahead of the feed returns to it once that is as high.
     let emptyTo = Math.min(nodeHead, Math.max(head, feedHead.number + 1))
     if (applies) {
-      last = await this.#publishChild(
-        parent,
-        accounts,
-        isComplete && proposed !== 'healing' ? pivot : undefined,
-      )
+      last = await this.#publishChild(parent, accounts, isComplete ? pivot : undefined)
       if (isComplete) emptyTo = Math.min(pivot.number - 1, parent.number + STEP_BLOCKS_MAX)
     }
     while (last.number < emptyTo && !signal.aborted) last = await this.#publishChild(last, [])
@@ -140,10 +128,9 @@ export class Healer {
    */
   async #findState(feedHead: BlockRef): Promise<StoredState & Pick<TrieNodes, 'head'>> {
     const { readBack } = this.#deps
-    const revision = readBack.trust().revision()
     const read = async (block: BlockRef) => {
-      const { root, head } = await this.#readTrie({ block, revision, wanted: [] })
-      return { block, revision, root, head }
+      const { root, head } = await this.#readTrie({ block, wanted: [] })
+      return { block, root, head }
     }
     try {
       return await read(feedHead)
@@ -171,7 +158,7 @@ export class Healer {
   async #republish(from: StoredState, storeHead: number, signal: AbortSignal): Promise<number> {
     const { readBack, publisher, log } = this.#deps
     const { number } = from.block
-    if (number <= readBack.trust().healingTo()) return number
+    if (number <= readBack.healingTo()) return number
     if (!equalBytes(from.root, (await this.#fetchHeader(number)).stateRoot)) return number
     let at = from
     while (at.block.number < storeHead) {
@@ -184,34 +171,6 @@ export class Healer {
     await publisher.flushed()
     log.info('republished blocks that the feed has lost', { from: number + 1, to: at.block.number })
     return at.block.number
-  }
-
-  /**
-   * Votes for the frames after `parent` that claim to reach their blocks' states, and returns whether there were any.
-   *
-   * A frame only supplies trie nodes, which the node's header authenticates. The delta in the vote is this master's
-   * own difference between two tries, so it confirms no frame that has more or less in it.
-   */
-  async #confirm({ parent, nodeHead }: Position, revision: number, signal: AbortSignal): Promise<boolean> {
-    const { readBack, publisher, log } = this.#deps
-    if (readBack.trust().agree() === 1) return false
-    const stored = await this.#readTrie({ block: parent, revision, wanted: [] }).catch(ignoreFault)
-    if (stored === undefined) return false
-    let at: StoredState = { block: parent, revision, root: stored.root, mayBeUnconfirmed: true }
-    while (at.block.number < Math.min(nodeHead, parent.number + STEP_BLOCKS_MAX) && !signal.aborted) {
-      const child = await this.#fetchHeader(at.block.number + 1)
-      const hasExactFrame = (readBack.trust().levelOf(child.hash) ?? 'healing') !== 'healing'
-      const next = hasExactFrame ? await this.#publishStored(at, child, signal) : undefined
-      if (next === undefined) break
-      at = next
-    }
-    if (at.block === parent) return false
-    await publisher.flushed()
-    log.info('confirmed blocks whose states the node has pruned', {
-      from: parent.number + 1,
-      to: at.block.number,
-    })
-    return true
   }
 
   /** Publishes `child` with the difference between two stored tries. Returns its state, or undefined if no store has it. */
@@ -237,9 +196,7 @@ export class Healer {
     const { readBack, clock } = this.#deps
     for (let polls = 0; polls < READ_BACK.pollsMax; polls++) {
       if (readBack.ownHead()?.hash === block.hash)
-        return (
-          readBack.trust().levelOf(block.hash) !== undefined && block.number > readBack.trust().healingTo()
-        )
+        return readBack.levelOf(block.hash) !== undefined && block.number > readBack.healingTo()
       await clock.sleep(READ_BACK.intervalMs, signal)
     }
     return false

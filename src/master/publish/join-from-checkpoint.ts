@@ -1,6 +1,6 @@
 /**
  * Lets a master that starts while the feed is unreachable serve gateways nevertheless. Its checkpoint names the
- * cluster, and has the quorum, the disputes and the fences. The master publishes nothing until it has joined the feed.
+ * cluster. The master publishes nothing until it has joined the feed.
  */
 import { Fault, faultCode } from '#lib/fault.ts'
 import type { Scope } from '#lib/scope.ts'
@@ -31,7 +31,7 @@ export function joinFromCheckpoint(session: Session, { statusSource, accept }: D
     const readBack = new ReadBack(options.id, random, { onAlarm() {}, onLease() {} })
     readBack.restore(checkpoint.state)
     const founded = readBack.generation()
-    if (founded === undefined || readBack.trust().isFenced(options.id)) return
+    if (founded === undefined) return
     const { cluster, body } = founded
     const { chainId, genesisHash, generation } = body
     if (cluster !== (options.cluster ?? cluster) || generation < (options.generation ?? 1)) return

@@ -21,7 +21,6 @@ const CLUSTER_ID_BYTES = 8
 interface JoinOptions {
   readonly cluster: string | undefined
   readonly generation?: number
-  readonly agree?: number | undefined
 }
 
 interface JoinDeps {
@@ -36,7 +35,7 @@ interface JoinDeps {
  * Adopts or creates the feed's generation, checks it against the options, and returns the store identity.
  * It waits out a loss of the feed.
  *
- * @throws Fault master/foreign-generation, master/foreign-cluster, master/old-schema, master/quorum-mismatch,
+ * @throws Fault master/foreign-generation, master/foreign-cluster, master/old-schema,
  *   and the errors of `chain` and FeedLink.recover
  */
 export async function joinFeed(
@@ -59,7 +58,6 @@ export async function joinFeed(
   assert(found !== undefined, 'an appended generation is read back')
   await chain.accept(found.body)
   checkSchema(readBack.schema())
-  checkAgreement(found.body.settings.agree, options.agree)
   if (options.cluster !== undefined && options.cluster !== found.cluster)
     throw new Fault(
       'master/foreign-cluster',
@@ -94,8 +92,7 @@ async function writeGeneration(
       : { ...(await chain.newFeed()), generation: options.generation ?? 1 }
   await link.readToEnd() // waiting for the node may have taken hours
   if (readBack.generation() !== undefined) return
-  const settings = { ...feed.settings, agree: options.agree ?? feed.settings.agree }
-  await link.append([encodeRecord(readBack.envelope({ ...feed, settings }, cluster))])
+  await link.append([encodeRecord(readBack.envelope(feed, cluster))])
   await link.readToEnd()
 }
 
@@ -108,14 +105,5 @@ function checkSchema(schema = RECORD_VERSIONS_WRITTEN.to): void {
     'master/old-schema',
     `the feed has schema ${schema}, but a master of this release writes ${rangeText(RECORD_VERSIONS_WRITTEN)}: run "drover feed upgrade" with the previous release, then restart this master`,
     { schema },
-  )
-}
-
-function checkAgreement(feed: number, wanted = feed): void {
-  if (wanted === feed) return
-  throw new Fault(
-    'master/quorum-mismatch',
-    `the feed was created with --master-quorum ${feed}, but this master has --master-quorum ${wanted}: omit the option, or start a new feed`,
-    { feed, wanted },
   )
 }

@@ -38,8 +38,6 @@ export interface PublisherDeps {
   readonly recentBlocks?: RecentBlocks | undefined
   /** Returns the estimated block time, if there is one. */
   readonly blockTimeMs?: () => number | undefined
-  /** Included in votes if masters must agree. */
-  readonly clientId?: string
   readonly partBytesMax?: number | undefined
   /** Returns when the node's head was received, in Unix milliseconds, or undefined if it is no longer the head. */
   readonly receivedAtMs?: (head: BlockRef) => number | undefined
@@ -127,7 +125,7 @@ export class Publisher {
   }
 
   /**
-   * Drops the queued frames and head events after a rebase or a fence. Blocks that are still needed are
+   * Drops the queued frames and head events after a rebase, or along with healing. Blocks that are still needed are
    * verified again.
    */
   restart(): void {
@@ -235,13 +233,11 @@ export class Publisher {
     const receivedAtMs = body.kind === 'headEvent' ? this.#deps.receivedAtMs?.(body.head) : undefined
     const suggestedTip = body.kind === 'headEvent' ? this.#deps.suggestedTip?.(body.head) : undefined
     const previousHead = body.kind === 'headEvent' ? this.#deps.previousHead?.(body.head) : undefined
-    const isVote = (body.kind === 'headEvent' || body.kind === 'rebase') && readBack.trust().agree() > 1
     const annotated = {
       ...body,
       ...(receivedAtMs !== undefined && { receivedAtMs }),
       ...(suggestedTip !== undefined && { suggestedTip }),
       ...(previousHead !== undefined && { previousHead }),
-      ...(isVote && { client: this.#deps.clientId }),
     } as RecordBody
     return { ...readBack.envelope(annotated), writtenAtMs: Math.floor(clock.wallMs()) }
   }

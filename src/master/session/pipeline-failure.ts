@@ -11,7 +11,7 @@ const TURN_MS = masterLimits.restartTurnMs.value
 const FIRST_TURN_MS = 5_000
 /** After these faults, a master must not act as a member of its cluster at all. */
 const EXCLUDING =
-  /^(options\/|handshake\/|store\/(foreign|locked)|master\/(fenced|duplicate-id|foreign-|quorum-mismatch|old-schema))/
+  /^(options\/|handshake\/|store\/(foreign|locked)|master\/(duplicate-id|foreign-|old-schema))/
 
 /** Returns true if a master may go on forwarding after this failure of its pipeline. */
 export function mayOutlive({ options }: Session, error: unknown): boolean {

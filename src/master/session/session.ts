@@ -22,7 +22,7 @@ import type { ExecutorClient } from '#master/execute/messages.ts'
 import type { ProfileTracker } from '#master/profile/tracker.ts'
 import type { ChainSource } from '#master/source/chain-source.ts'
 import type { MasterConditions, MasterMetrics } from '#master/metrics.ts'
-import type { DisputeReport, StopReport, UntrustedRules } from '#link/codec/master-status.ts'
+import type { StopReport, UntrustedRules } from '#link/codec/master-status.ts'
 import type { RulesTracker } from '#master/source/chain-config.ts'
 import type { SettingsTracker } from '#master/profile/settings-tracker.ts'
 import type { SharedFinality } from './shared-finality.ts'
@@ -136,8 +136,8 @@ export interface Session {
   stopped?: StopReport | undefined
   /** Why the rules at the node's head are not trusted, if that is so. */
   untrustedRules?: UntrustedRules | undefined
-  /** The dispute that is stalling the head, if any. */
-  dispute?: DisputeReport | undefined
+  /** Names two masters that have derived different changes for a block, and the first key that differs. */
+  mismatch?: string | undefined
   /** Sends a heartbeat immediately, if the feed is connected. */
   heartbeatNow: () => void
   /** Pushes this master's new status to gateways immediately. */

@@ -112,15 +112,6 @@ function runningNode({ head, finalized }: { head: number; finalized?: number }, 
 /** Fetches the input of the preferred prover. */
 const fetch = (chain: ChainSource, hash: BlockHash) => chain.provers()[0].fetch(hash)
 
-test('newFeed picks the highest proposed start block that is deep enough and whose state is retained', async () => {
-  const { identify, headers } = runningNode({ head: 300 })
-  const chain = await identify()
-  const chosen = async (...numbers: number[]) =>
-    (await chain.newFeed(numbers.map((number) => (headers[number] as Header).hash))).base.number
-  assert.deepEqual([await chosen(), await chosen(230, 240), await chosen(100, 230, 290)], [236, 240, 230])
-  assert.equal((await chain.newFeed([`0x${'ab'.repeat(32)}` as never])).base.number, 236, 'of another chain')
-})
-
 async function newFeed(client: ReturnType<typeof runningNode>): Promise<Generation> {
   return (await client.identify()).newFeed()
 }

@@ -2,7 +2,7 @@
  * Binds a master to its node's chain: identifies the chain, creates or accepts a feed for it, tracks its rules, and
  * creates its provers. A master keeps no chain of its own, and always resumes at the end of the feed.
  */
-import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
+import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Generation } from '#feed/records/records.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
@@ -54,10 +54,10 @@ export interface ChainSource extends Pick<ProverDeps, 'isFarBehind' | 'prefetche
   /**
    * Builds the generation record of a new feed. A rebase after a gap uses the same start block.
    *
-   * @param proposed start blocks that masters have proposed for that gap
+   * @param occasion `gap` if it is for a rebase
    * @throws the errors of ExecutionClient.call
    */
-  newFeed(proposed?: readonly BlockHash[]): Promise<Generation>
+  newFeed(occasion?: 'gap'): Promise<Generation>
   /**
    * Checks that this master can continue a feed that another master or an earlier run created.
    *
@@ -79,8 +79,7 @@ export interface ChainSource extends Pick<ProverDeps, 'isFarBehind' | 'prefetche
   wasCreatedTooEarly(): Promise<boolean>
 }
 
-export interface ChainDeps
-  extends Omit<ProverDeps, 'profile' | 'retention' | 'store' | 'revision' | 'isFarBehind'> {
+export interface ChainDeps extends Omit<ProverDeps, 'profile' | 'retention' | 'store' | 'isFarBehind'> {
   /** `waitMs` is how long a gap waits for the store. */
   readonly local?: { readonly host: LocalStoreHost; readonly waitMs: number } | undefined
   readonly readReplicaTrie?: ReadReplicaTrie | undefined
@@ -110,11 +109,10 @@ export async function identifyChain(
   let tracker: RulesTracker | undefined
   const feedHead = (): number => feed?.heads()?.head.number ?? 0
   const lag = async (): Promise<number> => ((await fetchRef(client, 'latest'))?.number ?? 0) - feedHead()
-  const revision = (): number => feed?.trust().revision() ?? 0
   const startsOnStore = genesis !== undefined && store !== undefined && !chain.isDev
   const isFarBehind = (): boolean => startsOnStore && profile.now().head - feedHead() > OLD_BLOCK_DEPTH
   const sharedPeer = new ClientPeer(client, deps, signal)
-  const provers = await createProvers(client, { ...deps, revision, isFarBehind, sharedPeer }, signal)
+  const provers = await createProvers(client, { ...deps, isFarBehind, sharedPeer }, signal)
   const maySkip = genesis === undefined && !chain.isDev
   return {
     chainId: chain.chainId,
@@ -127,13 +125,13 @@ export async function identifyChain(
     storeWaitMs: maySkip && local ? local.waitMs : Number.POSITIVE_INFINITY,
     retention: maySkip ? retention : undefined,
     provers: () => provers.filter((prover) => prover.isOffered?.() !== false) as [Prover, ...Prover[]],
-    async newFeed(proposed) {
+    async newFeed(occasion) {
       if (fromGenesis !== undefined) return withNetworkId(fromGenesis, client)
       // No store has the state of a new start block.
       if (!profile.servesState() && !profile.servesChanges() && !profile.now().notReadyReason)
         throw noStateFault(profile.now())
       const first = { ...chain, ...(await firstRules(client, chain, tracker)) }
-      return withNetworkId(await newAttachedFeed(client, first, deps, proposed), client)
+      return withNetworkId(await newAttachedFeed(client, first, deps, occasion), client)
     },
     accept: (found) => (fromGenesis ? acceptGenesisFeed(found, fromGenesis) : accept(found, chain, client)),
     async open(readBack, executor, upTo = Number.POSITIVE_INFINITY) {

@@ -20,7 +20,7 @@ export function genesisFeed(genesis: GenesisBlock, baseHeader: Header, isDev = f
     base: refOf(baseHeader),
     baseHeader: baseHeader.rlp,
     baseStateRoot: toHex(genesis.header.stateRoot),
-    settings: { agree: 1, ...(isDev && { allowRewind: true }) },
+    settings: isDev ? { allowRewind: true } : {},
   }
 }
 

@@ -29,8 +29,6 @@ export type ProverDeps = ProofDeps &
     readonly genesis?: GenesisBlock | undefined
     readonly store: LocalStore | undefined
     readonly fetchReplicaState?: FetchReplicaState | undefined
-    /** Returns the feed's revision, as far as this master has read it. */
-    readonly revision: () => number
   }
 
 /**

@@ -11,7 +11,7 @@ import { Fault } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Generation } from '#feed/records/records.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import { fetchHeader, fetchHeaderAt, fetchRef } from '#master/client/fetch.ts'
+import { fetchHeaderAt, fetchRef } from '#master/client/fetch.ts'
 import { devStartBlock } from './dev-node.ts'
 import { fetchWitness } from '#master/client/fetch-witness.ts'
 import { isTimeout } from '#master/client/calls.ts'
@@ -62,7 +62,7 @@ export async function newAttachedFeed(
   client: ExecutionClient,
   { chainId, genesisHash, chainConfig, rulesSince = 0, isDev }: AttachedChain,
   deps: StartDeps,
-  proposed?: readonly BlockHash[],
+  occasion?: 'gap',
 ): Promise<Generation> {
   const { log, profile } = deps
   const tags = isDev ? ['latest'] : ['latest', 'safe', 'finalized']
@@ -79,7 +79,6 @@ export async function newAttachedFeed(
     : await chooseExecutableStart(client, deps, {
         head: head.number,
         finalized: finalized?.number,
-        proposed: await numbersOf(client, proposed ?? []),
       })
   const base = await firstHeaderSince(client, isDev ? 0 : rulesSince, { from: number, to: head.number })
   // A node refuses the blocks that it has pruned. The oldest one that it keeps has the hash of one more.
@@ -90,7 +89,7 @@ export async function newAttachedFeed(
     isDev ? 1 : Math.max(1, Math.min(known, HASHES_BELOW)),
   )
   // At a gap this is only a candidate, and crossGaps logs the outcome.
-  log[proposed === undefined ? 'info' : 'debug']('chose start block for the feed', {
+  log[occasion === 'gap' ? 'debug' : 'info']('chose start block for the feed', {
     block: base.number,
     hash: base.hash,
     reason: base.number === number ? reason : 'the rules of earlier blocks are not known',
@@ -100,7 +99,7 @@ export async function newAttachedFeed(
     chainId,
     genesisHash,
     generation: 1,
-    settings: { agree: 1, ...(isDev && { allowRewind: true }) },
+    settings: isDev ? { allowRewind: true } : {},
     base: refOf(base),
     baseHeader: base.rlp,
     baseStateRoot: toHex(base.stateRoot),
@@ -167,20 +166,8 @@ async function firstHeaderSince(
   return found
 }
 
-/** Returns the numbers of those blocks that are canonical on the node. */
-async function numbersOf(client: ExecutionClient, hashes: readonly BlockHash[]): Promise<number[]> {
-  const numbers: number[] = []
-  for (const hash of hashes) {
-    const header = await fetchHeader(client, hash)
-    if (header !== undefined && (await fetchRef(client, header.number))?.hash === hash)
-      numbers.push(header.number)
-  }
-  return numbers
-}
-
 /**
- * Picks the number of the start block. Masters that must agree would never converge if their nodes retained
- * different states or one always lagged, so each picks the highest proposed block that it can use.
+ * Picks the number of the start block.
  *
  * @param numbers.oldest the oldest state that the node retains
  */
@@ -188,15 +175,10 @@ export function chooseStartBlock(numbers: {
   readonly head: number
   readonly finalized: number | undefined
   readonly oldest: number
-  readonly proposed?: readonly number[]
 }): { readonly number: number; readonly reason: string } {
-  const { head, finalized, oldest, proposed = [] } = numbers
+  const { head, finalized, oldest } = numbers
   const spare = Math.min(SPARE_BLOCKS, Math.ceil((head - oldest) * SPARE_SHARE))
   const lowest = oldest === 0 ? 0 : Math.min(oldest + spare, Math.max(oldest, head - 1))
-  // One node must not make the others start at a block that may still reorg.
-  const highest = Math.max(head - REORG_DEPTH_BLOCKS / 2, finalized ?? 0, lowest)
-  const usable = proposed.filter((number) => number >= lowest && number <= highest)
-  if (usable.length > 0) return { number: Math.max(...usable), reason: 'a master has proposed it' }
   if (finalized !== undefined && finalized >= lowest) return { number: finalized, reason: 'it is finalized' }
   const reason =
     finalized === undefined ? 'nothing is finalized' : `the state of finalized block ${finalized} is pruned`

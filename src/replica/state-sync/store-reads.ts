@@ -4,7 +4,7 @@
  */
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { Fault } from '#lib/fault.ts'
-import { decodeState, type FeedState, UNDISPUTED } from '#feed/fork-choice/machine-state.ts'
+import { decodeState } from '#feed/fork-choice/machine-state.ts'
 import { hasApplied, type StateSyncMarker } from '#store/base-state/sync-marker.ts'
 import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
 import type { Snapshot } from '#store/snapshot.ts'
@@ -56,17 +56,10 @@ export function requireApplied(store: Pick<Store, 'snapshot'>, block: BlockRef):
   })
 }
 
-/**
- * Reads the fences and disputes from the stored fork-choice state (docs/concepts/verification.md). A fence replaces a block's
- * frame without changing its hash.
- */
-export function readDisputeState(
-  snapshot: Snapshot,
-): Pick<FeedState, 'revision' | 'voidFrom'> & { readonly isDisputed: boolean } {
+/** Returns true if the store has read that two masters differ about a block, so that its own changes may be wrong. */
+export function hasMismatch(snapshot: Snapshot): boolean {
   const stored = snapshot.machine()
-  const { revision, voidFrom, dispute } =
-    stored === undefined ? UNDISPUTED : decodeState(decodeFeedProgress(stored).machine).state
-  return { revision, voidFrom, isDisputed: voidFrom !== undefined || dispute !== undefined }
+  return stored !== undefined && decodeState(decodeFeedProgress(stored).machine).state.mismatch !== undefined
 }
 
 /** Creates the Fault state-sync/not-ready, which rejects a request that may succeed later. */

@@ -15,7 +15,6 @@ import { FIRST_KEY } from '#store/base-state/entries.ts'
 import { decodeJoinPoint } from '#store/base-state/join-point.ts'
 import { FIRST_ROW, OVERLAY } from '#store/base-state/local-layer.ts'
 import { Tag } from '#store/rows/rows.ts'
-import { inSnapshot } from '#store/store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { silent } from '#io/logger.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
@@ -23,7 +22,6 @@ import { RoundTrip } from '#net/round-trip.ts'
 import { Failover } from './failover.ts'
 import { memberSource } from './member-source.ts'
 import { fetchAccounts } from './snap/pages.ts'
-import { stateBefore } from './serve/prestates.ts'
 import { parseEnode } from '#devp2p/enode.ts'
 import { readPeerHello } from '#devp2p/peer.ts'
 import { createChangingChain, type TestBlock } from './testing/changing-chain.ts'
@@ -356,24 +354,22 @@ test('a join point is offered only at a finalized canonical block', async () => 
   assert.ok(offered.size > 1, 'a newer join point replaces the first')
 })
 
-test('after a fence, a replica serves no state from void frames although their blocks stay canonical', async () => {
+test('a replica gives its changes to no other once masters differ about a block', async () => {
   const world = new World(0, { finality: 8, kept: 20 })
   const r1 = new Replica(world).start()
   await world.untilSynced()
   await world.blocks(3)
-  const voidFrom = world.chain.length - 6
-  world.trust = { revision: 1, voidFrom }
-  await world.blocks(12)
-  await assert.rejects(r1.request('joinPoint', {}), /no join point/)
-  await assert.rejects(r1.request('rows', { from: FIRST_ROW }), /dispute/)
-  const block = { rlp: new Uint8Array(0), senders: [], chainConfig: '', revision: 2 }
-  await assert.rejects(r1.request('prestate', block), /same fences/)
-  const before = (number: number) =>
-    inSnapshot(r1.store, (snapshot) =>
-      stateBefore((world.chain[number] as TestBlock).header, snapshot, new Map()),
-    )
-  before(voidFrom)
-  assert.throws(() => before(voidFrom + 1), /has not applied the parent/)
+  await r1.request('rows', { from: FIRST_ROW })
+  const block = (world.chain[1] as TestBlock).header
+  world.mismatch = {
+    block: { number: block.number, hash: block.hash },
+    producer: 'm2',
+    level: 'root',
+    against: 'm1',
+    levelAgainst: 'root',
+  }
+  await world.blocks(1)
+  await assert.rejects(r1.request('rows', { from: FIRST_ROW }), /masters differ/)
 })
 
 test('a replica that starts later does not write its overlay to a full disk', async () => {

@@ -12,7 +12,7 @@ export const REPLICA_CONDITIONS = [
   'feed/stale',
   'replica/behind',
   'replica/catching-up',
-  'feed/disputed',
+  'feed/masters-differ',
   'feed/damaged',
   'feed/unreachable',
   'feed/truncated',
@@ -57,7 +57,7 @@ export function createApplierMetrics(meter: Meter) {
       'Rejected frames: those that failed verification.',
     ),
     feedAlarms: meter.counter('drover_replica_feed_alarms_total', 'Fork choice alarms, by code.', {
-      code: ['duplicateId', 'dispute', 'conflictsWithFinalized', 'ancestorPruned', 'producerEvicted'],
+      code: ['duplicateId', 'mismatch', 'conflictsWithFinalized', 'ancestorPruned', 'producerEvicted'],
     }),
     generation: meter.gauge('drover_replica_generation', 'Feed generation that the store follows.'),
     head: meter.gauge('drover_replica_head_block', 'Replica head, as a block number.'),

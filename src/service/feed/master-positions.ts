@@ -27,7 +27,7 @@ export type MasterPosition =
       readonly id: string
       /** The position after its checkpoint: the first record that it must read after a restart. */
       readonly needsFrom: number
-      /** IDs of the masters that it has seen on the feed within about a day, except fenced ones. */
+      /** IDs of the masters that it has seen on the feed within about a day. */
       readonly seen: readonly string[]
       /** Of each master that it has seen: `serving`, or why not. */
       readonly states: Readonly<Record<string, string>>

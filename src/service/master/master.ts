@@ -140,7 +140,6 @@ export async function runMaster({
       random,
       renderMetrics: () => runtime.meter.render(),
       maintenance: () => started?.maintenance,
-      fencing: () => started?.fencing(),
     })
     const listener = await runtime.listen(
       {

@@ -19,7 +19,7 @@ test("previousTraceFormat reads the format of the generation before, which is re
   for (const [i, format] of ['geth', undefined].entries()) {
     const [old, next] = [generationPath(dir.path, i + 1), generationPath(dir.path, i + 2)]
     assert.equal(previousTraceFormat(next, i + 2), undefined)
-    const settings = { agree: 1, ...traceFormatField(format) }
+    const settings = traceFormatField(format)
     const generation = toHex(encodeRecord({ ...record, body: { ...record.body, settings } }))
     mkdirSync(old, { recursive: true })
     writeFileSync(join(old, CHECKPOINT_FILE), encodeCheckpoint({ state: { generation } } as Checkpoint))

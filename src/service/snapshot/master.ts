@@ -69,6 +69,5 @@ export async function replayAsMaster(
   }
   const checkpoint = createCheckpoint(await feed.identity(), readBack) ?? from
   if (checkpoint === undefined) throw new Fault('feed/foreign', 'the feed is empty: check --feed')
-  // The snapshot contains no frame that a fence invalidated.
-  return encodeCheckpoint({ ...checkpoint, state: { ...checkpoint.state, redo: undefined } })
+  return encodeCheckpoint(checkpoint)
 }

@@ -1,6 +1,6 @@
 /**
  * Pins one block of a running store while a snapshot of it is taken. Each read is a short transaction that
- * first checks that the block is still canonical and that no master has been fenced.
+ * first checks that the block is still canonical.
  */
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { Fault } from '#lib/fault.ts'
@@ -28,10 +28,7 @@ export interface PinnedBlock {
  * @throws Fault snapshot/not-ready
  */
 export function pinHead(store: Pick<Store, 'snapshot'>): PinnedBlock {
-  const { point, revision } = inSnapshot(store, (view) => ({
-    point: pointOf(view),
-    revision: readForkChoiceState(view).revision,
-  }))
+  const point = inSnapshot(store, pointOf)
   const { number, hash } = point.header
   return {
     point,
@@ -46,7 +43,6 @@ export function pinHead(store: Pick<Store, 'snapshot'>): PinnedBlock {
         // A new store cannot undo its first block, even briefly.
         if (willBeUndone || view.hashAt(number) !== hash || removedFrame(view, hash) !== undefined)
           throw storeMoved(`block ${describeBlock(point.header)} was reorged out`)
-        if (readForkChoiceState(view).revision !== revision) throw storeMoved('a master was fenced')
         return read(view)
       }),
   }
@@ -62,8 +58,8 @@ function pointOf(view: Snapshot): JoinPoint {
     throw notReady('store has not read a feed: pass the --datadir of a replica')
   if (view.catchingUpTo !== undefined || view.isInGap(view.heads.head.number))
     throw notReady('replica is catching up')
-  const { dispute, voidFrom } = readForkChoiceState(view)
-  if (dispute !== undefined || voidFrom !== undefined) throw notReady('masters dispute a block')
+  if (readForkChoiceState(view).mismatch !== undefined)
+    throw notReady('masters differ about a block, so the state may be wrong: start a new generation')
   const copied = view.stateSyncMarker()
   if (view.hasPartialState && !view.baseMarker() && !(copied && isEnd(copied.next)))
     throw notReady(
@@ -76,7 +72,7 @@ function pointOf(view: Snapshot): JoinPoint {
   return point
 }
 
-/** Decodes the store's fork-choice state, which includes its fences and disputes. */
+/** Decodes the store's fork-choice state. */
 export function readForkChoiceState(view: Snapshot) {
   return decodeState(decodeFeedProgress(view.machine() as Uint8Array).machine).state
 }

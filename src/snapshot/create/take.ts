@@ -53,7 +53,7 @@ export interface TakeDeps extends StateDeps, LayerDeps, VerifyDeps {
 
 /**
  * Takes, verifies and publishes a snapshot of the store's head, and returns its manifest. Starts over, a
- * limited number of times, if a reorg, a fence or pruning invalidates the block, or a prune deletes its chunks.
+ * limited number of times, if a reorg or pruning invalidates the block, or a prune deletes its chunks.
  *
  * @param waitMs how long to wait for the block to be finalized
  * @param dropsBlocks allows a snapshot that lacks old blocks which the previous one has

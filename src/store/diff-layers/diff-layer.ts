@@ -22,8 +22,8 @@ export interface Sizes {
   readonly count: number
   readonly keyBytes: number
   /**
-   * Identifies the list (see `DiffLayerStatus.undone`). The block hash cannot, because after a fence the same
-   * block may have different changes.
+   * Identifies the list (see `DiffLayerStatus.undone`). The block hash cannot, because a feed that has lost a
+   * block may heal it with different changes.
    */
   readonly undone: number
 }

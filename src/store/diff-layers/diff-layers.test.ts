@@ -235,7 +235,7 @@ class Pair {
       }
     })
   }
-  /** Replaces the head block. Without a trie the new block has the same hash, as after a fence. */
+  /** Replaces the head block. Without a trie the new block has the same hash, as after a feed has lost and healed it. */
   replaceHead(): void {
     this.undo(1)
     this.apply()

@@ -8,7 +8,6 @@ import {
   REMOVED_BLOCKS_MAX,
   REMOVED_SECONDS_MAX,
   removedFrame,
-  invalidateRemoved,
 } from './removed-blocks.ts'
 
 const hashOf = (n: number): BlockHash => `0x${String(n).padStart(64, '0')}` as BlockHash
@@ -41,13 +40,4 @@ test('the oldest removed blocks are dropped when there are too many', () => {
   const { keep, has } = rig()
   for (let n = 0; n <= REMOVED_BLOCKS_MAX; n++) keep(n)
   assert.deepEqual([0, 1, REMOVED_BLOCKS_MAX].map(has), [false, true, true])
-})
-
-test('invalidateRemoved makes removed blocks unreadable from the fenced number on', () => {
-  const { rows, table, keep, has } = rig()
-  for (const n of [3, 1, 2]) keep(n)
-  invalidateRemoved(table, 2)
-  assert.deepEqual([1, 2, 3].map(has), [true, false, false])
-  pruneRemoved(table, 4 + REMOVED_SECONDS_MAX)
-  assert.equal(rows.size, 0)
 })

@@ -54,18 +54,6 @@ export function retainRemoved(writer: Writer, { hash, timestamp, number }: Entry
 }
 
 /**
- * Deletes the retained frames from block number `from` on, because they may be wrong after a fence. Their
- * queue entries expire as usual.
- */
-export function invalidateRemoved(writer: Writer, from: number): void {
-  const { first, next } = read<QueueBounds>(writer, ENDS_KEY) ?? { first: 0, next: 0 }
-  for (let index = first; index < next; index++) {
-    const { hash, number } = read<Entry>(writer, entryKey(index)) as Entry
-    if (number >= from) writer.removeSide(frameKey(hash))
-  }
-}
-
-/**
  * Deletes a few of the oldest frames if they have expired or the queue is over its limit.
  *
  * @param nowSeconds the timestamp of the head block

@@ -15,13 +15,9 @@ import { keccak256 } from '#wasm/keccak.ts'
 export const TRIE_NODES_MAX = 256
 
 export interface TrieNodesRequest {
-  /** A block and the feed's revision, which together identify the frames that the store must have applied. */
   readonly block: BlockRef
-  readonly revision: number
   /** For each node, a hashed key whose path passes through it, and its hash. */
   readonly wanted: readonly Row[]
-  /** Also accepts a block whose frame lacks its quorum. Only a master's local store can serve that. */
-  readonly mayBeUnconfirmed?: true
 }
 
 export interface TrieNodes {
@@ -35,10 +31,9 @@ export interface TrieNodes {
 /** Returns the root and the requested nodes of the trie after a block, or the reason why it cannot. */
 export function readTrieNodes(
   snapshot: Snapshot,
-  { block, revision, wanted }: TrieNodesRequest,
-  storedRevision: number,
+  { block, wanted }: TrieNodesRequest,
 ): TrieNodes | { readonly reason: string } {
-  const isAtBlock = snapshot.hashAt(block.number) === block.hash && storedRevision === revision
+  const isAtBlock = snapshot.hashAt(block.number) === block.hash
   if (!isAtBlock || snapshot.catchingUpTo !== undefined)
     return { reason: `the store has not applied block ${describeBlock(block)}` }
   const rows = snapshot.trieRows(block.number)
@@ -52,7 +47,7 @@ export function readTrieNodes(
 }
 
 /** Returns those of the wanted nodes that a trie has. */
-export function findNodes(rows: TrieReader, wanted: TrieNodesRequest['wanted']): Uint8Array[] {
+function findNodes(rows: TrieReader, wanted: TrieNodesRequest['wanted']): Uint8Array[] {
   return wanted.slice(0, TRIE_NODES_MAX).flatMap(({ key, value: hash }) => {
     const { account, slot } = splitKey(key)
     const path = slot.length > 0 ? prove(rows, storageOwner(account), slot) : prove(rows, ACCOUNTS, account)

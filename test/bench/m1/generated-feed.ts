@@ -47,7 +47,7 @@ export function generateFeed(
       base: refOf(header),
       baseHeader: header.rlp,
       baseStateRoot: toHex(header.stateRoot),
-      settings: { agree: 1 },
+      settings: {},
     }),
     next() {
       const frame = next()

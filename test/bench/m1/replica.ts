@@ -40,7 +40,7 @@ export function generation(): Uint8Array {
     base: refOf(header),
     baseHeader: header.rlp,
     baseStateRoot: toHex(header.stateRoot),
-    settings: { agree: 1 },
+    settings: {},
   })
 }
 
@@ -56,7 +56,7 @@ export function recordsOf(frame: Frame, finalized: Frame | undefined, compress: 
   })
   const final = finalized && refOf(finalized.block.header)
   const finality = final && { safe: final, finalized: final }
-  return [...parts, { kind: 'headEvent', head: refOf(header), checked: [], ...finality } as const].map(record)
+  return [...parts, { kind: 'headEvent', head: refOf(header), ...finality } as const].map(record)
 }
 
 export interface BenchReplica {

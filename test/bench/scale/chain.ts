@@ -53,7 +53,7 @@ export function firstRecords(stateRoot: Uint8Array): Uint8Array[] {
     chainId: CHAIN_ID,
     genesisHash: header.hash,
     generation: 1,
-    settings: { agree: 1 },
+    settings: {},
     base: refOf(header),
     baseHeader: header.rlp,
     baseStateRoot: toHex(stateRoot),

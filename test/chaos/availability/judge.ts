@@ -31,7 +31,6 @@ export type Impairment =
   | `${Machine} gateway ${'dead' | 'cut off'}`
   | 'control store down'
 
-/** No fault of the rig causes P9's fourth exception, a dispute or a missing quorum of masters. */
 export type Exception =
   | 'no reachable gateway has a master with the head'
   | 'a gateway is cut off from its group'

@@ -57,7 +57,7 @@ test('the dashboard and drover status report each failure state', {
   })
 })
 
-// With anvil a dispute stops nothing, so this case has its own cluster.
+// The masters of anvil may differ, so this case has its own cluster.
 test('the dashboard reports that a node lies to one of two masters', needs('geth'), async () => {
   await using stack = new AsyncDisposableStack()
   const world = stack.adopt(await startWorld(), ({ net }) => net.stop())

@@ -1,12 +1,11 @@
 /**
- * Two masters with `--master-quorum 2`, one on geth and one on reth, must derive the same state changes from their
+ * Two masters, one on geth and one on reth, must derive the same state changes from their
  * nodes' witnesses for every block of an adversarial chain.
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { compareChains } from '#test/e2e/geth/compare.ts'
-import { bodiesOf } from '#test/e2e/master/feed.ts'
-import { type Cluster, startCluster } from '#test/support/cluster.ts'
+import { startCluster } from '#test/support/cluster.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { sized } from '#test/support/size.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
@@ -32,16 +31,24 @@ test(`masters on geth and on ${RETH_OR_STAND_IN} agree on ${BLOCKS} adversarial 
     genesisFile: rig.genesisFile,
     masters: 2,
     replicas: 1,
-    masterOptions: () => ['--master-quorum', '2'],
     replicaOptions: ['--rpc-threads', '1'],
   })
   stack.defer(cluster.stop)
-  const untilServed = (): Promise<unknown> =>
-    waitFor(`block ${network.chain.length}`, HEAD_MS, () => servesTip(cluster.gateway.url, rig)).catch(
-      (cause: unknown) => {
-        throw new Error(cluster.masters.map(({ log }) => log.slice(-3_000)).join('\n'), { cause })
-      },
+  const gauges = (name: string): Promise<number[]> =>
+    Promise.all(
+      cluster.operators.map(async (url) => {
+        const text = await (await fetch(`${url}/metrics`)).text()
+        return Number(new RegExp(`^drover_master_${name} (\\S+)`, 'm').exec(text)?.[1] ?? 0)
+      }),
     )
+  const haveDerived = async () =>
+    (await gauges('head_block')).every((head) => head === network.chain.length) || undefined
+  const untilServed = (): Promise<unknown> =>
+    waitFor(`block ${network.chain.length}`, HEAD_MS, () =>
+      haveDerived().then((all) => all && servesTip(cluster.gateway.url, rig)),
+    ).catch((cause: unknown) => {
+      throw new Error(cluster.masters.map(({ log }) => log.slice(-3_000)).join('\n'), { cause })
+    })
 
   await untilServed()
   let reorgs = 0
@@ -53,27 +60,10 @@ test(`masters on geth and on ${RETH_OR_STAND_IN} agree on ${BLOCKS} adversarial 
   }
   await untilServed()
 
-  const derived = await deltaHashesByClient(cluster)
-  const [first, second] = derived.values()
-  assert.equal(derived.size, 2)
-  for (const { number, hash } of network.chain) {
-    assert.ok(first?.has(hash), `both masters derived block ${number}`)
-    assert.equal(second?.get(hash), first?.get(hash), `the state changes of block ${number}`)
-  }
+  // A master that takes a block from the feed has not derived it.
+  assert.deepEqual(await gauges('blocks_imported_total'), [0, 0])
+  for (const { log } of cluster.masters) assert.doesNotMatch(log, /mismatch|feed\/masters-differ/)
   assert.deepEqual(rig.client.rejected, [])
   await compareChains(network.builder, cluster.gateway.url, BLOCKS - 5, BLOCKS)
   t.diagnostic(`${network.chain.length} blocks and ${reorgs} reorgs`)
 })
-
-/** Reads from the feed which state changes each node's master derived itself, by block hash. */
-async function deltaHashesByClient(cluster: Cluster): Promise<Map<string | undefined, Map<string, string>>> {
-  const feed = await cluster.openFeed()
-  const events = await bodiesOf(feed, 'headEvent')
-  await feed.close()
-  return new Map(
-    [...Map.groupBy(events, ({ client }) => client)].map(([client, own]) => [
-      client,
-      new Map(own.flatMap(({ checked }) => checked.map(({ block, deltaHash }) => [block.hash, deltaHash]))),
-    ]),
-  )
-}

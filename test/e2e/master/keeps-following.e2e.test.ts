@@ -183,8 +183,14 @@ test('the head moves although a block cannot be executed', needs('geth'), async 
         })
   }
 
-  await t.test('a master with rules and one without agree in a quorum', async () => {
-    await follow(await setupOf('witness', {}), await setupOf('witness', { lie: WITHOUT_RULES }))
+  await t.test('a master with rules and one without derive the same changes', async () => {
+    const setups = [await setupOf('witness', {}), await setupOf('witness', { lie: WITHOUT_RULES })]
+    await using masters = startMasters(setups)
+    const head = (await framesAtHead(masters)).at(-1)?.block.header.number
+    const { hasMismatch } = await masters.until('both masters at the head', (view) =>
+      view.reported.filter((number) => number === head).length === setups.length ? view : undefined,
+    )
+    assert.equal(hasMismatch, false)
   })
 
   const hidden = causesAt(second)['a fork that no config names'] as Cause

@@ -210,7 +210,6 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
         rlp: fromHex(String(await result(rig.twin, 'debug_getRawBlock', ['latest']))),
         senders: transactions.map(({ from }) => fromHex(from)),
         chainConfig: JSON.stringify(JSON.parse(readFileSync(rig.genesisFile, 'utf8')).config),
-        revision: 0,
       })
       assert.ok(rows.length > 0)
     },

@@ -181,7 +181,7 @@ test('a replica that cannot reach the head serves finalized blocks, but is not r
     kind: 'generation',
     chainId: config.chainId,
     generation: 1,
-    settings: { agree: 1 },
+    settings: {},
     genesisHash: header.hash,
     base: refOf(header),
     baseHeader: header.rlp,

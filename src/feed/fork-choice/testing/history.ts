@@ -1,13 +1,12 @@
 /**
  * A text notation for feed histories in tests. A block is written as its number and the name of its branch,
  * `5b`, or as `5` on the trunk. Each command produces one record, except `chain` (several) and `incarnation` (none):
- * - `generation P [quorum=N] [rewind] [base=B [safe=B] [finalized=B]]`: `base` makes it an attached feed, and `rewind`
+ * - `generation P [rewind] [base=B [safe=B] [finalized=B]]`: `base` makes it an attached feed, and `rewind`
  *   the feed of a dev node
- * - `rebase P after=B base=B [safe=B] [finalized=B] [client=C]`
+ * - `rebase P after=B base=B [safe=B] [finalized=B]`
  * - `frame P BLOCK PARENT [PART/OF] [delta=D] [level=L]`
  * - `chain P FROM TO`
- * - `head P BLOCK [safe=B] [finalized=B] [checked=B[:D],…] [level=L] [client=C] [claims=B,…]`
- * - `fence P MASTER FROM`
+ * - `head P BLOCK [safe=B] [finalized=B] [claims=B,…]`
  * - `heartbeat P [PHASE] [head=B] [client=C] [claims]`
  * - `lease P ID [client=C]` and `release P ID`
  * - `raise P SCHEMA`: all other records have schema 2
@@ -21,7 +20,7 @@ import { Fault } from '#lib/fault.ts'
 import type { FeedEffect } from '#feed/fork-choice/effects.ts'
 import { createFeedMachine, type FeedMachine } from '#feed/fork-choice/machine.ts'
 import type { Envelope, FeedRecord, FramePart, Phase, RecordBody } from '#feed/records/records.ts'
-import { describeDispute } from '#feed/fork-choice/disputes/disputes.ts'
+import { describeMismatch } from '#feed/fork-choice/mismatch.ts'
 import type { Level } from '#chain/block/frame.ts'
 
 interface ProducerIncarnation {
@@ -79,10 +78,7 @@ const BODIES: Record<string, (args: readonly string[], producer: string) => Reco
       base: refNamed(base ?? '0'),
       baseHeader: new Uint8Array(),
       baseStateRoot: hashOf(base ?? '0'),
-      settings: {
-        agree: Number(option(args, 'quorum') ?? 1),
-        ...(args.includes('rewind') && { allowRewind: true }),
-      },
+      settings: args.includes('rewind') ? { allowRewind: true } : {},
       ...(base && { startBlock: { chainConfig: '{}', hashesBelow: new Uint8Array(), ...finalityIn(args) } }),
     }
   },
@@ -93,13 +89,11 @@ const BODIES: Record<string, (args: readonly string[], producer: string) => Reco
       after: refNamed(after),
       base: refNamed(base),
       baseHeader: new Uint8Array(),
-      ...clientIn(args),
       startBlock: { chainConfig: '{}', hashesBelow: new Uint8Array(), ...finalityIn(args) },
     }
   },
   frame: frameOf,
   head(args) {
-    const checked = (option(args, 'checked')?.split(',') ?? []).map((text) => text.split(':'))
     const claims = option(args, 'claims')
       ?.split(',')
       .map((name) => refNamed(name).hash)
@@ -108,16 +102,9 @@ const BODIES: Record<string, (args: readonly string[], producer: string) => Reco
       ...(claims && { claims }),
       head: refNamed(args[0] ?? ''),
       ...finalityIn(args),
-      ...clientIn(args),
-      checked: checked.map(([block = '', delta = 'd']) => ({
-        block: refNamed(block),
-        deltaHash: hashOf(delta),
-        level: (option(args, 'level') ?? 'root') as Level,
-      })),
     }
   },
   heartbeat: heartbeatOf,
-  fence: ([master = '', from]) => ({ kind: 'fence', master, from: Number(from) }),
   lease: ([id = '', ...args]) => ({
     kind: 'maintenanceLease',
     lease: BigInt(id),
@@ -128,11 +115,6 @@ const BODIES: Record<string, (args: readonly string[], producer: string) => Reco
     override: false,
   }),
   release: ([id = '']) => ({ kind: 'maintenanceRelease', lease: BigInt(id) }),
-}
-
-function clientIn(args: readonly string[]): { client?: string } {
-  const client = option(args, 'client')
-  return client === undefined ? {} : { client }
 }
 
 function finalityIn(args: readonly string[]): { safe?: BlockRef; finalized?: BlockRef } {
@@ -213,8 +195,8 @@ export function runHistory(commands: readonly string[], machine: FeedMachine = c
     const floor = heads.floor.hash === heads.finalized.hash ? '' : ` floor ${nameOf(heads.floor)}`
     output.push(`now head ${head} safe ${safe} finalized ${finalized}${floor} leader ${leader}`)
   }
-  const dispute = machine.dispute()
-  if (dispute !== undefined) output.push(describeDispute(dispute))
+  const mismatch = machine.mismatch()
+  if (mismatch !== undefined) output.push(describeMismatch(mismatch))
   return output.join('\n')
 }
 
@@ -238,8 +220,6 @@ function print(effect: FeedEffect): string {
       return `side dropped ${names(effect.blocks)}`
     case 'rebased':
       return `rebased to ${nameOf(effect.rebase.base)}`
-    case 'fenced':
-      return `fenced ${effect.master} from ${effect.from}  void ${names(effect.blocks)}`
     case 'alarm':
       return `ALARM ${effect.alarm.code} ${effect.alarm.producer}`
   }

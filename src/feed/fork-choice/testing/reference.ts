@@ -4,7 +4,7 @@
  * blocks, 64 producers) and no effects.
  */
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
-import type { CheckedBlock, FeedRecord, Fence, FramePart, HeadEvent, Rebase } from '#feed/records/records.ts'
+import type { FeedRecord, FramePart, HeadEvent, Rebase } from '#feed/records/records.ts'
 
 export interface Decisions {
   head: BlockRef
@@ -12,20 +12,18 @@ export interface Decisions {
   finalized: BlockRef
   floor: BlockRef
   leader: string | undefined
+  /** The first block of which a frame has had another delta than the first complete one. */
+  mismatch: BlockRef | undefined
 }
 
 interface ReferenceState extends Decisions {
   /** The highest number that the head has had. */
   top: number
   readonly allowRewind: boolean
-  readonly agree: number
   /** From the base up to the head. */
   chain: readonly BlockRef[]
-  /** The frames that survived the last fence. */
-  kept: readonly FramePart[]
-  /** The head has a void frame. */
-  isVoid: boolean
-  dispute: { readonly block: BlockRef; readonly by: string } | undefined
+  /** The floor's number before the record at each position. */
+  readonly floors: number[]
 }
 
 type Positioned<Body> = FeedRecord & { readonly position: number; readonly body: Body }
@@ -47,24 +45,18 @@ export function decideSlowly(records: readonly FeedRecord[]): Decisions {
     leader: undefined,
     top: base.number,
     allowRewind: settings.allowRewind === true,
-    agree: settings.agree,
     chain: [base],
-    kept: [],
-    isVoid: false,
-    dispute: undefined,
+    floors: [base.number],
+    mismatch: undefined,
   }
-  const proposed = new Map<string, Rebase>()
-  const fences: Fence[] = []
   for (let end = 2; end <= records.length; end++) {
-    const all = acceptedRecords(records.slice(0, end)).filter(
-      ({ producer }) => !fences.some(({ master }) => master === producer),
-    )
+    now.floors.push(now.floor.number)
+    const all = acceptedRecords(records.slice(0, end))
     const record = all.find(({ position }) => position === end - 1)
     if (
       record?.body.kind === 'rebase' &&
       startBlock !== undefined &&
-      isRebaseValid(now, record.producer, record.body, all) &&
-      hasVotes(now, record as Positioned<Rebase>, proposed)
+      isRebaseValid(now, record.producer, record.body, all)
     ) {
       ;({ base } = record.body)
       voidTo = record.position
@@ -72,17 +64,9 @@ export function decideSlowly(records: readonly FeedRecord[]): Decisions {
     }
     const accepted = all.filter(({ body, position }) => position > voidTo || body.kind === 'heartbeat')
     const before = accepted.filter(({ position }) => position < end - 1)
-    if (record?.body.kind === 'fence') {
-      const { master, from } = record.body
-      if (fences.some((each) => each.master === master && each.from <= from)) continue
-      fence(now, record.body, accepted)
-      fences.push(record.body)
-      proposed.clear()
-      voidTo = record.position
-    } else if (record !== undefined) {
-      if (!now.allowRewind || now.agree > 1) compare(now, record, accepted)
-      if (now.dispute === undefined) decide(now, base, accepted, before, record)
-    }
+    if (record === undefined) continue
+    if (!now.allowRewind) compare(now, record, accepted)
+    decide(now, base, accepted, before, record)
   }
   return now
 }
@@ -103,90 +87,32 @@ function acceptedRecords(records: readonly FeedRecord[]): Positioned<FeedRecord[
 }
 
 /**
- * Checks that the head is still the one before the gap, and that too few other masters are serving and not
- * silent.
+ * Checks that the head is still the one before the gap, and that no other master is serving and not silent.
  */
 function isRebaseValid(
-  { head, top, agree, dispute }: ReferenceState,
+  { head, top }: ReferenceState,
   own: string,
   { after, base }: Rebase,
   accepted: AcceptedRecords,
 ): boolean {
-  const counted = accepted.filter(({ producer }) => agree === 1 || producer !== own)
   const isServing = (id: string): boolean => {
     const records = accepted.filter(({ producer }) => producer === id)
     const heartbeats = records.flatMap(({ body }) => (body.kind === 'heartbeat' ? [body] : []))
-    return heartbeats.at(-1)?.phase === 'serving' && !isSilent(id, counted)
+    return heartbeats.at(-1)?.phase === 'serving' && !isSilent(id, accepted)
   }
   const others = new Set(accepted.map(({ producer }) => producer).filter((id) => id !== own))
-  return (
-    sameBlock(after, head) &&
-    base.number > top &&
-    [...others].filter(isServing).length < agree &&
-    dispute === undefined
-  )
+  return sameBlock(after, head) && base.number > top && ![...others].some(isServing)
 }
 
-function hasVotes(
-  { agree }: ReferenceState,
-  { producer, body }: Positioned<Rebase>,
-  proposed: Map<string, Rebase>,
-): boolean {
-  if (body.client === undefined) return agree === 1
-  proposed.set(producer, body)
-  const same = [...proposed.values()].filter(
-    ({ after, base }) => sameBlock(after, body.after) && sameBlock(base, body.base),
-  )
-  return new Set(same.map(({ client }) => client)).size >= agree
-}
-
-function fence(now: ReferenceState, { master, from }: Fence, accepted: AcceptedRecords): void {
-  const frames = now.isVoid ? now.kept : [...now.kept, ...completeFrames(accepted)]
-  const sound = now.chain.slice(1).filter(({ number }) => number < from || number <= now.floor.number)
-  now.kept = sound.flatMap((block) => frames.find((frame) => sameBlock(frame.block, block)) ?? [])
-  now.isVoid = now.kept.length < now.chain.length - 1
-  if (now.leader === master) now.leader = undefined
-  if (now.dispute?.by === master || !now.kept.some(({ block }) => block.hash === now.dispute?.block.hash))
-    now.dispute = undefined
-}
-
-/** Detects a dispute. Only blocks that are canonical, or can still become so, can be disputed. */
-function compare(
-  now: ReferenceState,
-  { producer, body }: AcceptedRecords[number],
-  accepted: AcceptedRecords,
-): void {
-  const frames = [...now.kept, ...completeFrames(accepted)]
-  const completes = completeFrames(accepted).length > completeFrames(accepted.slice(0, -1)).length
-  const isNamed = body.kind === 'framePart' && (body.index === 0 || completes)
-  const reported: readonly CheckedBlock[] = body.kind === 'headEvent' ? body.checked : isNamed ? [body] : []
-  for (const { block, deltaHash } of reported) {
-    const matters =
-      block.number > now.floor.number || now.chain.slice(1).some((each) => sameBlock(each, block))
-    const first = frames.find((frame) => sameBlock(frame.block, block))
-    if (matters && first !== undefined && first.deltaHash !== deltaHash)
-      now.dispute ??= { block, by: producer }
-  }
-}
-
-/** Returns the first frame of each block, if enough masters and nodes have confirmed it since it was completed. */
-function agreedFrames({ agree, kept }: ReferenceState, accepted: AcceptedRecords): FramePart[] {
+/** Compares a frame with the first one of its block, when it begins and when it is complete. */
+function compare(now: ReferenceState, { body }: AcceptedRecords[number], accepted: AcceptedRecords): void {
   const frames = completeFrames(accepted)
-  const isAgreed = (frame: (typeof frames)[number]): boolean => {
-    const [masters, clients] = [new Set<string>(), new Set<string>()]
-    for (const { body, producer, position } of accepted) {
-      if (body.kind !== 'headEvent' || body.client === undefined || position < frame.position) continue
-      const confirms = body.checked.some(
-        ({ block, deltaHash }) => sameBlock(block, frame.block) && deltaHash === frame.deltaHash,
-      )
-      if (!confirms || masters.has(producer) || clients.has(body.client)) continue
-      masters.add(producer)
-      clients.add(body.client)
-    }
-    return masters.size >= agree
-  }
-  const firsts = frames.filter((frame) => frames.find(({ block }) => sameBlock(block, frame.block)) === frame)
-  return [...kept, ...(agree === 1 ? firsts : firsts.filter(isAgreed))]
+  const completes = frames.length > completeFrames(accepted.slice(0, -1)).length
+  if (body.kind !== 'framePart' || (body.index > 0 && !completes)) return
+  const first = frames.find(({ block }) => sameBlock(block, body.block))
+  // A frame is refused if its block is at or below the floor.
+  const wasAccepted = first !== undefined && first.block.number > (now.floors[first.position] as number)
+  if (wasAccepted && first.deltaHash !== body.deltaHash) now.mismatch ??= body.block
 }
 
 function rebase(now: ReferenceState, { base, startBlock }: Rebase): void {
@@ -198,8 +124,7 @@ function rebase(now: ReferenceState, { base, startBlock }: Rebase): void {
   now.finalized = highest(candidates.slice(0, 2))
   if (startBlock.safe !== undefined || now.safe.number > 0)
     now.safe = highest([now.finalized, ...candidates.slice(2)])
-  Object.assign(now, { head: base, floor: base, top: base.number, leader: undefined })
-  Object.assign(now, { chain: [base], kept: [], isVoid: false })
+  Object.assign(now, { head: base, floor: base, top: base.number, leader: undefined, chain: [base] })
 }
 
 type AcceptedRecords = readonly Positioned<FeedRecord['body']>[]
@@ -211,8 +136,8 @@ function decide(
   before: AcceptedRecords,
   record: AcceptedRecords[number],
 ): void {
-  const frames = agreedFrames(now, accepted)
-  const framesBefore = agreedFrames(now, before)
+  const frames = completeFrames(accepted)
+  const framesBefore = completeFrames(before)
   const isReady = (event: Positioned<HeadEvent>): boolean => {
     if (event === record) return true
     if (record.body.kind === 'heartbeat') return event.producer === record.producer
@@ -278,9 +203,7 @@ function evaluateSlowly(
     block.number < (base as BlockRef).number || chain.some((each) => sameBlock(each, block))
   const isKnown = on(old, event.head)
   if (!isKnown && !on(path, now.floor)) return // 1
-  if (now.isVoid && event.head.number < now.head.number) return
-  if (now.isVoid || (isKnown ? isRewind() : moves())) {
-    now.isVoid = false
+  if (isKnown ? isRewind() : moves()) {
     now.head = event.head
     now.leader = producer
     now.top = Math.max(now.top, event.head.number)

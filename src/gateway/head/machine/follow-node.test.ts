@@ -54,7 +54,7 @@ function run(phases: readonly Phase[], policy: FollowPolicy = 'auto', start: 'co
 const B = { clientId: 'b' }
 const LONG = 60_000
 const FOLLOWING: Phase = { nodes: [chainAt(110)], forMs: 5_100, serves: 'node 110' }
-const DISPROVED = { veto: 'disproved', provenNumber: 105 } as const
+const DISPROVED = { isDisproved: true, provenNumber: 105 } as const
 
 const CASES: Readonly<Record<string, readonly Phase[]>> = {
   'a quiet chain and a node that is behind leave the head alone': [
@@ -121,23 +121,9 @@ const CASES: Readonly<Record<string, readonly Phase[]>> = {
     { nodes: [chainAt(111, { provenNumber: 110 })], forMs: 900, serves: 'node 110' },
     { forMs: 200, serves: 'node 111' },
   ],
-  'nothing is followed in a dispute of masters or of replicas': [
-    {
-      nodes: [chainAt(110, { veto: 'disputed' }), chainAt(110, { ...B, fork: 106 })],
-      forMs: LONG,
-      serves: 'feed 105',
-    },
+  'nothing is followed in a dispute of replicas': [
     { nodes: [chainAt(111)], isDisputed: true, forMs: LONG, serves: 'feed 105' },
     { isDisputed: false, forMs: 100, serves: 'node 111' },
-  ],
-  'a quorum counts different nodes that have the block': [
-    { nodes: [chainAt(110, { quorum: 2 }), chainAt(110, { quorum: 2 })], forMs: LONG, serves: 'feed 105' },
-    {
-      nodes: [chainAt(110, { quorum: 2 }), chainAt(110, { ...B, fork: 106 })],
-      forMs: LONG,
-      serves: 'feed 105',
-    },
-    { nodes: [chainAt(110, { quorum: 2 }), chainAt(108, B)], forMs: 5_100, serves: 'node 108' },
   ],
   'a node that contradicts the finalized block is ignored': [
     { nodes: [chainAt(110, { fork: 80 })], forMs: LONG, serves: 'feed 105' },

@@ -101,7 +101,7 @@ export class FollowNode {
     this.#available = nodes.filter(({ isAvailable }) => isAvailable)
     for (const [id, veto] of this.#vetoes)
       if (nodes.some((node) => lifts(node, veto))) this.#vetoes.delete(id)
-    for (const node of nodes) if (node.veto !== 'none') this.#vetoes.set(node.clientId, node)
+    for (const node of nodes) if (node.isDisproved) this.#vetoes.set(node.clientId, node)
     const heads = nodes.map(({ blocks }) => blocks[0].hash).join()
     if (heads !== this.#heads)
       this.#seenMs = new Map(
@@ -182,7 +182,7 @@ export class FollowNode {
     const head = this.#firstOfAvailable(known, replicas, isAtEnd)
     // The node that was followed may be away only for a moment.
     const isAhead = (node: Node): boolean =>
-      !node.isAvailable && node.veto === 'none' && node.blocks[0].number > (head?.head.number ?? 0)
+      !node.isAvailable && !node.isDisproved && node.blocks[0].number > (head?.head.number ?? 0)
     return nodes.some(isAhead) && nowMs < (this.#awaitedMs ??= nowMs) + STALL.minMs ? undefined : head
   }
 
@@ -251,24 +251,16 @@ export class FollowNode {
     return !(lacked && replicas.hold(own) && Math.max(ageOf(lacked), this.lagMs()) < this.#stallMs() / 2)
   }
 
-  /** N1: returns the newest block that a quorum of nodes has, and that no master has vetoed. */
+  /** N1: returns the newest block that a node has, and that no master has vetoed. */
   #candidate(served: DecidedHead | undefined): Candidate | undefined {
-    const quorum = Math.max(1, ...this.#view.nodes.map((node) => node.quorum))
     const nodes = this.#available.filter(
       (node) => !this.#isVetoed(node, served) && (!served || this.#mayLead(node, served)),
     )
-    const clientsWith = (block: BlockRef): Node[] => [
-      ...new Map(nodes.filter((node) => hasBlock(node, block)).map((node) => [node.clientId, node])).values(),
-    ]
-    const candidates = nodes.flatMap(({ blocks }): Candidate | [] => {
-      const head = blocks.find((block) => clientsWith(block).length >= quorum)
-      if (head === undefined || (head !== blocks[0] && head.number < (served?.head.number ?? 0))) return []
-      const having = clientsWith(head)
-      const agreed = (tag: 'safe' | 'finalized') =>
-        having.map((node) => lower(node[tag], head)).sort((a, b) => b.number - a.number)[
-          quorum - 1
-        ] as BlockRef
-      return { head, safe: agreed('safe'), finalized: agreed('finalized'), nodes: having }
+    const candidates = nodes.map(({ blocks: [head] }): Candidate => {
+      const having = nodes.filter((node) => hasBlock(node, head))
+      const highest = (tag: 'safe' | 'finalized') =>
+        having.map((node) => lower(node[tag], head)).reduce(higher)
+      return { head, safe: highest('safe'), finalized: highest('finalized'), nodes: having }
     })
     const rankOf = ({ head, nodes: [node] }: Candidate): number => {
       const isReorg = served && node && hasBlock(node, served.head) === false
@@ -282,7 +274,7 @@ export class FollowNode {
     return [...this.#vetoes.values()].some((other) => {
       // Once a proven block is served at that height, the veto concerns only its own node.
       const isOverruled = other.clientId !== node.clientId && passed > other.provenNumber
-      return other.veto === 'disputed' || !(isOverruled || forkOf(node, other) <= other.provenNumber + 1)
+      return !(isOverruled || forkOf(node, other) <= other.provenNumber + 1)
     })
   }
 
@@ -330,10 +322,10 @@ export class FollowNode {
   }
 }
 
-/** Returns true if a report ends a veto: the feed has gone on after a dispute, or that node's chain is proven after all. */
-function lifts({ clientId, blocks, provenNumber, veto }: Node, vetoing: Node): boolean {
+/** Returns true if a report ends a veto: that node's chain is proven after all. */
+function lifts({ clientId, blocks, provenNumber, isDisproved }: Node, vetoing: Node): boolean {
   const isProven = clientId === vetoing.clientId && blocks.some(({ number }) => number === provenNumber)
-  return veto === 'none' && provenNumber > vetoing.provenNumber && (vetoing.veto === 'disputed' || isProven)
+  return !isDisproved && provenNumber > vetoing.provenNumber && isProven
 }
 
 /** Returns true if the replicas have a lower safe block than a node head that was served. */

@@ -55,21 +55,21 @@ async function withReplicas(...replicas: readonly (Prestate | 'unreachable')[]) 
 
 test('one replica with the full state is enough to fill a gap', async () => {
   assert.equal(
-    (await (await withReplicas('unreachable', SYNCING, FULL_STATE)).request(first, 0))?.accounts.size,
+    (await (await withReplicas('unreachable', SYNCING, FULL_STATE)).request(first))?.accounts.size,
     1,
   )
 })
 
 test('a master does not wait for replicas in state sync, whose node has pruned that state too', async () => {
-  assert.equal(await (await withReplicas(SYNCING, SYNCING)).request(first, 0), undefined)
+  assert.equal(await (await withReplicas(SYNCING, SYNCING)).request(first), undefined)
 })
 
 test('each block waits a limited time for an unreachable replica', async () => {
   const { request, clock } = await withReplicas(SYNCING, 'unreachable')
-  await assert.rejects(request(first, 0), { code: 'master/no-replica' })
+  await assert.rejects(request(first), { code: 'master/no-replica' })
   await clock.advance(WAIT_MS)
-  assert.equal(await request(first, 0), undefined)
-  await assert.rejects(request(second, 0), { code: 'master/no-replica' })
+  assert.equal(await request(first), undefined)
+  await assert.rejects(request(second), { code: 'master/no-replica' })
 })
 
 test('calls in a row wait only once for each replica whose dial times out', async () => {
@@ -80,7 +80,7 @@ test('calls in a row wait only once for each replica whose dial times out', asyn
     await clock.advance(1_000)
     throw new Fault('net/timeout', 'no response')
   }
-  const call = () => assert.rejects(request(first, 0), { code: 'master/no-replica', message: /no response/ })
+  const call = () => assert.rejects(request(first), { code: 'master/no-replica', message: /no response/ })
   for (let i = 0; i < 10; i++) await call()
   assert.equal(dials, 3)
   await clock.advance(3_000)
@@ -94,7 +94,6 @@ test('replicaProver recovers the senders from signatures instead of trusting the
   const block = { ...first.block, transactions: [signed], senders: [new Uint8Array(20)] }
   const prover = replicaProver(undefined as never, {
     fetchReplicaState: (await withReplicas(FULL_STATE)).request,
-    revision: () => 0,
     log: silent,
   })
   const echo = { request: async (_: string, requested: object) => ({ frame: requested }) } as never
@@ -112,7 +111,7 @@ test('a master discovers replicas through gossip only without --state-from', asy
     findStateServers: async () => ['unix:r1'],
   }
   const request = (...stateFrom: string[]) =>
-    createReplicaStateFetcher({ ...options, stateFrom }, deps, new AbortController().signal)?.(first, 0)
+    createReplicaStateFetcher({ ...options, stateFrom }, deps, new AbortController().signal)?.(first)
   assert.equal((await request())?.accounts.size, 1)
   assert.equal(await request('unix:r0'), undefined)
 })

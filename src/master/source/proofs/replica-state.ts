@@ -31,18 +31,16 @@ const FILLING_GAP = "node has pruned the state for the next blocks; executing th
  *
  * @throws Fault master/no-replica while an unreachable replica may still come back
  */
-export type FetchReplicaState = (input: DecodedInput, revision: number) => Promise<UnprovenState | undefined>
+export type FetchReplicaState = (input: DecodedInput) => Promise<UnprovenState | undefined>
 
 interface ReplicaProverDeps {
   readonly fetchReplicaState: FetchReplicaState
-  /** Returns the feed's revision, as far as this master has read it. */
-  readonly revision: () => number
   readonly log: Logger
 }
 
 export function replicaProver(
   client: ExecutionClient,
-  { fetchReplicaState, revision, log }: ReplicaProverDeps,
+  { fetchReplicaState, log }: ReplicaProverDeps,
 ): Prover {
   let lastNumber = Number.NEGATIVE_INFINITY
   return {
@@ -54,7 +52,7 @@ export function replicaProver(
     },
     async prove(input, executor) {
       const block = withRecoveredSenders(input.block as Block)
-      const unprovenState = await fetchReplicaState({ ...input, block }, revision())
+      const unprovenState = await fetchReplicaState({ ...input, block })
       if (unprovenState === undefined) return PRUNED
       const { number } = block.header
       if (number > lastNumber + 1) log.warn(FILLING_GAP, { block: number })
@@ -110,10 +108,10 @@ export function createReplicaStateFetcher(
   if (options.stateFrom.length === 0 && options.findStateServers === undefined) return undefined
   const call = createReplicaCaller(options, deps, signal)
   let waiting: { readonly number: number; readonly untilMs: number } | undefined
-  return async ({ block, chainConfig = '' }, revision) => {
+  return async ({ block, chainConfig = '' }) => {
     const { found, reasons } = await call(async (request) => {
       const { senders } = block
-      const { rows } = await request('prestate', { rlp: encodeBlock(block), senders, chainConfig, revision })
+      const { rows } = await request('prestate', { rlp: encodeBlock(block), senders, chainConfig })
       return rows.length === 0 ? undefined : decodePrestate(rows)
     })
     if (found !== undefined) return found

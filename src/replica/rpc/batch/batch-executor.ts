@@ -7,7 +7,7 @@ import type { CallOptions } from '#replica/rpc/call/run-call.ts'
 import { declareCallMetrics } from '#replica/rpc/call/call-metrics.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
-import { createRevisionReader, withInvalidation } from '#replica/rpc/view/fork-choice-state.ts'
+import { createRevisionReader, withInvalidation } from '#replica/rpc/view/revision.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { createSharedSnapshots } from '#replica/rpc/view/shared-snapshot.ts'
 import {

@@ -18,7 +18,7 @@ import { createChainBuilder, makeAddress, type NextBlock } from '#store/testing/
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { METHODS } from '#rpc/method-table.ts'
-import { invalidateRemoved, retainRemoved } from '#store/progress/removed-blocks.ts'
+import { retainRemoved } from '#store/progress/removed-blocks.ts'
 import { encodeFrame } from '#feed/codec/frame.ts'
 import type { RequestContext } from './batch-execution.ts'
 import {
@@ -362,17 +362,15 @@ test('every eth_ method gives a gateway the same response at its head after a re
   }
 })
 
-test('a removed head is not served for other namespaces, after a long reorg or after a fence', async () => {
-  const served = async (depth: number, method: string, isFenced = false): Promise<boolean> => {
-    const { reorg, switchTo, head, request, write } = beforeReorg()
+test('a removed head is not served for other namespaces or after a long reorg', async () => {
+  const served = async (depth: number, method: string): Promise<boolean> => {
+    const { reorg, switchTo, head, request } = beforeReorg()
     switchTo(depth, reorg(depth, 1))
-    if (isFenced) write((writer) => invalidateRemoved(writer, 10))
     return 'items' in (await request(call(method, 'latest'), { head }))
   }
   assert.equal(await served(8, 'eth_getHeaderByNumber'), true)
   assert.equal(await served(9, 'eth_getHeaderByNumber'), false)
   assert.equal(await served(1, 'debug_getRawHeader'), false)
-  assert.equal(await served(1, 'eth_getHeaderByNumber', true), false)
 })
 
 test("a block above the announced head fails immediately with geth's errors", async () => {

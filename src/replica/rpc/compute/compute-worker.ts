@@ -39,11 +39,7 @@ import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { openRenewingSnapshot } from '#replica/rpc/view/renewing-snapshot.ts'
 import { SLICE_MS } from '#replica/rpc/limits.ts'
 import { assert } from '#lib/assert.ts'
-import {
-  createRevisionReader,
-  frameRevisionOf,
-  withInvalidation,
-} from '#replica/rpc/view/fork-choice-state.ts'
+import { createRevisionReader, withInvalidation } from '#replica/rpc/view/revision.ts'
 import { currentSettings } from '#replica/rpc/view/current-settings.ts'
 
 /** Size of a compute thread's LRU cache of per-block results. The fees of 1,024 blocks take 5 MB. */
@@ -119,8 +115,6 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
     const { pageCache } = view.snapshot
     const isAborted = (pageCache.isAborted = () => runningMs() > untilMs || cancelled.is(job))
     try {
-      if (from !== undefined && from['frameRevision'] !== frameRevisionOf(view.snapshot))
-        throw new HeadUnavailable(head.head)
       const context: RpcContext = {
         snapshot: view.snapshot,
         head,
@@ -177,7 +171,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
         kind: 'responded',
         item,
         slices,
-        ...(attempt.next && { next: { ...attempt.next, frameRevision: frameRevisionOf(view.snapshot) } }),
+        ...(attempt.next && { next: attempt.next }),
         ...(attempt.spool && { spool: attempt.spool }),
       } as const
       post(outcome, attempt.isOwn || item !== attempt.item ? buffersOf(outcome) : undefined)

@@ -13,8 +13,6 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { openStore } from '#store/open-store.ts'
 import { encodeFrame } from '#feed/codec/frame.ts'
-import { encodeState, type FeedState } from '#feed/fork-choice/machine-state.ts'
-import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
 import { retainRemoved } from '#store/progress/removed-blocks.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
@@ -611,18 +609,14 @@ test('a streamed result is aborted if the store no longer has its block', async 
   await assert.rejects(async () => item.stream.next(), /removed by a deep reorg/)
 })
 
-test('a streamed result is aborted by a fence that keeps its head, but not by a new fork', async () => {
-  const { add, askOne, write, sharedStatus } = replica(undefined, inPages)
+test('a streamed result is not aborted by a new fork', async () => {
+  const { add, askOne, sharedStatus } = replica(undefined, inPages)
   add()
   const item = await askOne('test_trace')
   assert.equal(item?.kind, 'streamed')
   await item.stream.next()
   sharedStatus.incrementForksRevision()
-  await item.stream.next()
-  const machine = encodeState({ state: { revision: 1, producers: new Map() } as FeedState, side: [] })
-  const progress = encodeFeedProgress({ decidedAt: 0, lastDigest: new Uint8Array(32), machine })
-  write((writer) => writer.setMachine(1, progress))
-  await assert.rejects(async () => item.stream.next(), /fenced/)
+  assert.ok(await item.stream.next())
 })
 
 test('a paused scan resumes from its progress, after the calls that have queued meanwhile', async () => {

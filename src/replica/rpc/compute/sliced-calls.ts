@@ -24,7 +24,7 @@ import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Methods } from '#replica/rpc/call/handler.ts'
 import { type CallAttempt, failure, internalFailure, runCallInSteps } from '#replica/rpc/call/run-call.ts'
 import { replicaRpcLimits, SLICE_MS } from '#replica/rpc/limits.ts'
-import type { RevisionOf } from '#replica/rpc/view/fork-choice-state.ts'
+import type { RevisionOf } from '#replica/rpc/view/revision.ts'
 import {
   openRenewingSnapshot,
   type RenewalDeps,

@@ -83,7 +83,7 @@ export function snapshotsForPage(
 const REASONS = {
   responded: 'its next page failed',
   tooLow: 'its block is no longer served',
-  notHeld: 'its head was pruned, fenced or removed by a deep reorg, or the store is still catching up',
+  notHeld: 'its head was pruned or removed by a deep reorg, or the store is still catching up',
   full: 'too many heavy calls are queued',
   late: 'too many heavy calls are queued',
   failed: 'its next page failed',

@@ -10,7 +10,7 @@ import type { Snapshot } from '#store/snapshot.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import { createRevisionReader } from './fork-choice-state.ts'
+import { createRevisionReader } from './revision.ts'
 import { HeadUnavailable } from './rpc-context.ts'
 import { openRenewingSnapshot } from './renewing-snapshot.ts'
 

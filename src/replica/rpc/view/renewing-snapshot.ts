@@ -9,7 +9,7 @@ import type { Pace } from '#lib/pace.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Store } from '#store/store.ts'
-import type { RevisionOf } from './fork-choice-state.ts'
+import type { RevisionOf } from './revision.ts'
 import { HeadUnavailable, canServeHead } from './rpc-context.ts'
 import { SNAPSHOT_MS_MAX } from '#replica/rpc/limits.ts'
 

@@ -2,7 +2,7 @@
 
 /**
  * Where the next page starts. Plain data that can cross threads, opaque to all but the method that created
- * it. The compute worker adds `frameRevision`, so that all pages are read from the same frames.
+ * it.
  */
 export type Cursor = Readonly<Record<string, number>>
 

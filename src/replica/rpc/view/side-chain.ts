@@ -16,7 +16,6 @@ import type { Snapshot } from '#store/snapshot.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { ResultCache } from './result-cache.ts'
-import { unconfirmedBlocks } from './fork-choice-state.ts'
 
 const BLOCKS_MAX = replicaRpcLimits.sideChainBlocksMax.value
 /** The longest branch that an RPC thread decodes and applies itself. Nearly all reorgs are this short. */
@@ -32,7 +31,7 @@ export interface Branch {
 /**
  * Builds a view of the side chain that ends in the given block.
  *
- * @returns undefined if the branch is not stored, has too few confirmations from masters, or has yet to be
+ * @returns undefined if the branch is not stored, or has yet to be
  *   served. Above the served head, only blocks that a reorg to a shorter chain has removed are served.
  */
 export function branchTo(
@@ -44,8 +43,6 @@ export function branchTo(
   const frames = framesTo(hash, served.number, reads, blocksMax)
   const last = frames?.at(-1)
   if (frames === undefined || last === undefined) return undefined
-  const unconfirmed = unconfirmedBlocks(reads.snapshot)
-  if (frames.some(({ block }) => unconfirmed.has(block.header.hash))) return undefined
   const base = startingAt((frames[0] as Frame).block.header, reads.snapshot)
   return { snapshot: branchSnapshot(base, frames, reads.pace), head: refOf(last.block.header) }
 }

@@ -14,7 +14,7 @@ import { getParts, replaceParts } from '#store/parts.ts'
 import { removedFrame } from '#store/progress/removed-blocks.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Store } from '#store/store.ts'
-import { notReady, readDisputeState, withSyncedState } from '#replica/state-sync/store-reads.ts'
+import { notReady, withSyncedState } from '#replica/state-sync/store-reads.ts'
 
 /** The pause after a join point doubles, so that it is short while a cluster is being set up and replicas join. */
 export const JOIN_POINT_INTERVAL = { minMs: 1_000, maxMs: 600_000 }
@@ -32,17 +32,15 @@ export function createJoinPointUpdater(
     clock,
   }: { readonly store: Pick<Store, 'snapshot'>; readonly copy: KeyValue; readonly clock: Clock },
 ): () => void {
-  let candidate: (JoinPoint & { readonly revision: number }) | undefined
+  let candidate: JoinPoint | undefined
   const backoff = new Backoff(interval)
   let dueMs = clock.nowMs()
   return () =>
     withSyncedState(store, (snapshot, mark) => {
       if (clock.nowMs() < dueMs) return
-      const { revision, isDisputed } = readDisputeState(snapshot)
       const point = candidate
-      if (point?.revision !== revision || !hasStayed(point.header, snapshot)) {
-        const fresh = isDisputed ? undefined : snapshot.joinPoint()
-        candidate = fresh && { ...fresh, revision }
+      if (point === undefined || !hasStayed(point.header, snapshot)) {
+        candidate = snapshot.joinPoint()
         return
       }
       if (point.header.number > snapshot.heads.finalized.number) return

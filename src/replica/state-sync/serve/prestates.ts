@@ -13,7 +13,7 @@ import type { StateView } from '#chain/state-view.ts'
 import { recordPrestate } from '#evm/stateless/prestate.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { unpaced } from '#lib/pace.ts'
-import { notReady, readDisputeState, requireTrusted } from '#replica/state-sync/store-reads.ts'
+import { notReady, requireTrusted } from '#replica/state-sync/store-reads.ts'
 import { isEnd } from '#store/base-state/entries.ts'
 import { type BlockChanges, stateAfter } from '#store/branch-snapshot.ts'
 import type { Snapshot } from '#store/snapshot.ts'
@@ -27,9 +27,8 @@ export function createPrestateHandler(
   store: Pick<Store, 'snapshot'>,
 ): NonNullable<StateHandlers['prestate']> {
   const recent = new Map<BlockHash, BlockChanges>()
-  let recentRevision = 0
   let recentRepairedAt = 0
-  return ({ rlp, senders, chainConfig, revision }) =>
+  return ({ rlp, senders, chainConfig }) =>
     inSnapshot(store, (snapshot) => {
       const mark = snapshot.stateSyncMarker()
       const { repairedAt } = snapshot
@@ -37,10 +36,7 @@ export function createPrestateHandler(
       if (snapshot.catchingUpTo !== undefined || !(mark ?? snapshot.baseMarker()))
         throw notReady('replica has no synced state for its chain')
       if (snapshot.holds === 'index' || (mark && !isEnd(mark.next))) return { rows: [] }
-      if (readDisputeState(snapshot).revision !== revision)
-        throw notReady('replica and master have not read the same fences')
-      if (recentRevision !== revision || recentRepairedAt !== repairedAt) recent.clear()
-      recentRevision = revision
+      if (recentRepairedAt !== repairedAt) recent.clear()
       recentRepairedAt = repairedAt
       const block = { ...blockFromRlp(decodeRlp(rlp)), senders }
       if (senders.length !== block.transactions.length || senders.some(({ length }) => length !== 20))
@@ -55,8 +51,7 @@ export function createPrestateHandler(
 }
 
 /**
- * Returns the state at the parent of `header`, from the store and the cached blocks in `recent`. Frames that
- * a fence has voided count as not applied.
+ * Returns the state at the parent of `header`, from the store and the cached blocks in `recent`.
  * @throws Fault state-sync/not-ready
  */
 export function stateBefore(
@@ -66,8 +61,7 @@ export function stateBefore(
 ): StateView {
   const between: BlockChanges[] = []
   let oldest = header
-  const { voidFrom = Number.POSITIVE_INFINITY } = readDisputeState(snapshot)
-  while (oldest.number > voidFrom || snapshot.hashAt(oldest.number - 1) !== oldest.parentHash) {
+  while (snapshot.hashAt(oldest.number - 1) !== oldest.parentHash) {
     const parent = recent.get(oldest.parentHash)
     if (parent === undefined) throw notReady(`replica has not applied the parent of block ${header.number}`)
     between.unshift(parent)

@@ -15,12 +15,7 @@ import { inSnapshot, type Store } from '#store/store.ts'
 import { createStateResponder, type StateHandlers } from '#link/codec/state-sync.ts'
 import { CODES_MAX } from '#replica/state-sync/limits.ts'
 import { blockToRead } from '#replica/state-sync/source.ts'
-import {
-  notReady,
-  readDisputeState,
-  requireTrusted,
-  withSyncedState,
-} from '#replica/state-sync/store-reads.ts'
+import { hasMismatch, notReady, requireTrusted, withSyncedState } from '#replica/state-sync/store-reads.ts'
 import { offeredJoinPoint } from './join-points.ts'
 import { createPrestateHandler } from './prestates.ts'
 import { readTrieNodes } from '#store/trie/read-nodes.ts'
@@ -66,7 +61,7 @@ export function createStateServer(
         requireTrusted(snapshot)
         // Only after a complete sync does this replica have the code of every account at the rows' block.
         if (!isEnd(mark.next)) throw notReady('replica has not finished state sync')
-        if (readDisputeState(snapshot).isDisputed) throw notReady('masters dispute a block')
+        if (hasMismatch(snapshot)) throw notReady('masters differ about a block, so its state may be wrong')
         const at = blockToRead(snapshot)
         const { rows, next = NOTHING } = snapshot.localRows(at.number, { from, rowsMax: ROWS_MAX })
         return { first: snapshot.first().number, readAt: refOf(at), rows, next }
@@ -84,7 +79,7 @@ export function createStateServer(
         // A build that has not begun waits for state, which cannot be synced during a gap.
         if (trie.kind === 'building' ? trie.leaves === 0 : trie.kind !== 'verified')
           return { root: NOTHING, nodes: [], head: 0 }
-        const found = readTrieNodes(snapshot, request, readDisputeState(snapshot).revision)
+        const found = readTrieNodes(snapshot, request)
         if ('reason' in found) throw notReady(found.reason)
         return found
       }),

@@ -10,7 +10,7 @@ import { type Fields, silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { encodeState, type FeedState, UNDISPUTED } from '#feed/fork-choice/machine-state.ts'
+import { encodeState, type FeedState } from '#feed/fork-choice/machine-state.ts'
 import { checkSyncedState } from '#store/base-state/check-synced-state.ts'
 import type { RepairMarker } from '#store/base-state/repair-marker.ts'
 import { fractionBelow } from '#store/base-state/entries.ts'
@@ -52,7 +52,7 @@ export class World {
   readonly node: SnapNode
   readonly #finality: number
   hasFreeSpace = true
-  trust: Partial<FeedState> = UNDISPUTED
+  mismatch: FeedState['mismatch']
   /** Counts requests for a state that the node had already pruned. */
   forgotten = 0
 
@@ -276,7 +276,7 @@ export class Replica {
       const finalized = refOf((chain[this.#world.finalized(to)] as TestBlock).header)
       writer.setFinality({ finalized, safe: finalized, verified: finalized })
       const machine = encodeState({
-        state: { ...this.#world.trust, producers: new Map() } as FeedState,
+        state: { mismatch: this.#world.mismatch, producers: new Map() } as FeedState,
         side: [],
       })
       writer.setMachine(

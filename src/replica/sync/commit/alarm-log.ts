@@ -13,7 +13,7 @@ const REMEMBERED_MAX = 256
 /** `error` if an operator must act, `warn` if the problem is transient. */
 const severity = {
   duplicateId: 'error',
-  dispute: 'error',
+  mismatch: 'error',
   conflictsWithFinalized: 'error',
   ancestorPruned: 'warn',
   producerEvicted: 'warn',

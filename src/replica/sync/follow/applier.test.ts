@@ -15,11 +15,13 @@ import { createLineage } from '#rpc/subscriptions/machine/lineage.ts'
 import { openStore } from '#store/open-store.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Store } from '#store/store.ts'
-import { pruneRemoved, removedFrame } from '#store/progress/removed-blocks.ts'
+import { pruneRemoved } from '#store/progress/removed-blocks.ts'
 import { dumpTables } from '#store/testing/dump.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { hasMismatch } from '#replica/state-sync/store-reads.ts'
+import { inSnapshot } from '#store/store.ts'
 import { Applier, type ApplierOptions, type ApplierDeps } from './applier.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
@@ -39,9 +41,6 @@ import {
   word,
 } from '#replica/sync/testing/feed.ts'
 import { allRows, plansOf, publishHistory } from '#replica/sync/testing/history.ts'
-import { toHex } from '#lib/bytes.ts'
-import { branchTo } from '#replica/rpc/view/side-chain.ts'
-import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { sized } from '#test/support/size.ts'
 
 const options: ApplierOptions = {
@@ -346,7 +345,7 @@ test('neither a burst of blocks nor a restart shortens the hold of a lower head'
 
 test('a lower head from a dev node is held back too, but for a shorter time', async () => {
   const feed = new Feed()
-  await feed.begin(1, true)
+  await feed.begin(true)
   const chain = feed.branch(undefined, '', 4)
   await feed.publish('m1', ...chain.flatMap((frame) => partsOf(frame)), headAt(chain[3] as Frame))
   const { take, head, clock, applier } = await replica(feed)
@@ -551,26 +550,6 @@ test('a feed with another genesis, a replaced feed and a truncated feed are each
   await assert.rejects(open(feed.log), { code: 'feed/too-old' })
 })
 
-test('a block that two nodes confirm is verified as agreed, and an unconfirmed one cannot be read by hash', async () => {
-  const feed = new Feed()
-  await feed.begin(2)
-  const [first, sibling] = [feed.block(undefined, 'a', 1, 'none'), feed.block(undefined, 'b', 2)]
-  const vote = (client: string, frame: Frame): Promise<void> => {
-    const checked = [{ block: refAt(frame), deltaHash: toHex(frame.deltaHash), level: frame.level }]
-    return feed.publish(client, ...partsOf(frame), { kind: 'headEvent', head: refAt(frame), checked, client })
-  }
-  await vote('m3', sibling)
-  await vote('m1', first)
-  await vote('m2', first)
-  const one = await replica(feed)
-  await one.take()
-  one.see((snapshot) => {
-    assert.deepEqual([snapshot.heads.head, snapshot.heads.verified.number], [refAt(first), 1])
-    const reads = { snapshot, cache: createResultCache(0, one.meter), pace: () => {} }
-    assert.equal(branchTo(refAt(sibling).hash, refAt(first), reads), undefined)
-  })
-})
-
 test('a log index that is far behind reports its time per block', async () => {
   const feed = new Feed()
   await feed.begin()
@@ -587,31 +566,16 @@ test('a log index that is far behind reports its time per block', async () => {
   assert.equal(sharedStatus.indexUs(), 5_000)
 })
 
-test('a fence immediately voids frames that are no longer canonical', async () => {
+test('the first frame of a block stays applied, and a mismatch is stored at once', async () => {
   const feed = new Feed()
   await feed.begin()
-  const { take, see: look } = await replica(feed)
-  const [left, stays] = [feed.block(undefined, 'a', 1), feed.block(undefined, 'b', 2)]
-  for (const frame of [left, stays]) {
-    await feed.publish('m1', ...partsOf(frame), headAt(frame))
-    await take()
-  }
-  const isKept = () => look((snapshot) => removedFrame(snapshot, left.block.header.hash) !== undefined)
-  assert.ok(isKept())
-  await feed.publish('m2', { kind: 'fence', master: 'm1', from: 1 })
-  await take()
-  assert.ok(!isKept())
-})
-
-test('a fence ends the halt at a bad frame, and the valid frame of the same block is applied', async () => {
-  const feed = new Feed()
-  await feed.begin()
-  const { take, head, applier } = await replica(feed)
+  const { take, head, store } = await replica(feed)
   const frame = feed.block(undefined, '', 1)
-  await feed.publish('m1', ...damaged(partsOf(frame)), headAt(frame))
+  const { delta, deltaHash } = feed.block(undefined, 'other', 11)
+  await feed.publish('m1', ...partsOf(frame), headAt(frame))
   await take()
-  assert.match(applier.halted() ?? '', /^block 1 /)
-  await feed.publish('m2', { kind: 'fence', master: 'm1', from: 1 }, ...partsOf(frame), headAt(frame))
+  assert.equal(inSnapshot(store, hasMismatch), false)
+  await feed.publish('m2', ...partsOf({ ...frame, delta, deltaHash }))
   await take()
-  assert.deepEqual([head(), applier.halted()], [refAt(frame), undefined])
+  assert.deepEqual([head(), inSnapshot(store, hasMismatch)], [refAt(frame), true])
 })

@@ -10,14 +10,14 @@
  * can be retried.
  *
  * The applier never chooses a head itself. It halts at a decision whose frame fails verification, and then
- * keeps reading without writing for as long as a fence or a reorg can still remove that frame.
+ * keeps reading without writing for as long as a reorg can still remove that frame.
  */
 import { type HeadMove, MOVE_BLOCKS_MAX, RETAINED_MOVES_MAX } from '#chain/block/head-move.ts'
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
 import type { Horizon } from '#lib/options.ts'
 import type { LogRecord } from '#io/record-log/record-log.ts'
-import type { Dispute, FeedEffect, CompleteFrame } from '#feed/fork-choice/effects.ts'
+import type { FeedEffect, CompleteFrame, Mismatch } from '#feed/fork-choice/effects.ts'
 import type { FeedHeads, FeedMachine } from '#feed/fork-choice/machine.ts'
 import type { RecordBody } from '#feed/records/records.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
@@ -97,7 +97,8 @@ export class Applier {
   readonly #compactor: Compactor
   #pending = new PendingHeadChange()
   #pendingRows = 0
-  #finalityMoved = false
+  /** True if finality has moved, or a mismatch must be stored. */
+  #mustCommit = false
   /** Heads for the next `moved`. */
   #decided: HeadContext[] = []
   /** Moves for the next `moved`. Moves to a held-back head wait until that head is committed. */
@@ -140,7 +141,7 @@ export class Applier {
   halted(): string | undefined {
     return this.#halted?.reason
   }
-  /** Returns true if no fence can replace the bad frame any more. Further records are then ignored. */
+  /** Returns true if no reorg can remove the bad frame any more. Further records are then ignored. */
   isPermanentlyHalted(): boolean {
     if (this.#halted === undefined) return false
     const { floor, head } = this.#decidedHeads()
@@ -149,8 +150,8 @@ export class Applier {
   followsDevNode(): boolean {
     return this.#machine.allowRewind()
   }
-  dispute(): Dispute | undefined {
-    return this.#machine.dispute()
+  mismatch(): Mismatch | undefined {
+    return this.#machine.mismatch()
   }
   /**
    * Returns true if the store was reset to a newer start block. A new applier must continue from its
@@ -163,7 +164,7 @@ export class Applier {
    * While a lower head is held back, returns the milliseconds until `flush` is due even if no record arrives.
    */
   heldForMs(): number | undefined {
-    return this.#hold.isHolding() && !this.#isStopped() ? this.#holdMs() : undefined
+    return this.#hold.isHolding() && this.#halted === undefined ? this.#holdMs() : undefined
   }
 
   /** Processes records and commits their decisions. Retrying a batch that failed resumes where it stopped. */
@@ -202,12 +203,12 @@ export class Applier {
     this.#finishPlan()
     const decided = this.#decided
     this.#decided = []
-    if (this.#isStopped() || this.#isHeld()) return // gateways are not notified of a held-back head
+    if (this.#halted !== undefined || this.#isHeld()) return // gateways are not notified of a held-back head
     const bad = this.#pending.apply.find(({ hash }) => this.#sideChain.rejectionReason(hash) !== undefined)
     if (bad !== undefined) return this.#halt(bad)
-    const isDecided = !this.#pending.isEmpty() || this.#finalityMoved
+    const isDecided = !this.#pending.isEmpty() || this.#mustCommit
     if (isDecided || this.#isBufferFull()) this.#write()
-    if (this.#isStopped()) return
+    if (this.#halted !== undefined) return
     const { sharedStatus, metrics, moved } = this.#deps
     sharedStatus.setApplied(this.#position)
     metrics.position.set(this.#position)
@@ -283,42 +284,27 @@ export class Applier {
         return
       case 'headMoved':
         if (effect.undo.some(({ number }) => number === this.#halted?.number)) this.#halted = undefined
-        this.#pending.move(effect.undo, effect.apply, effect.voidFrom)
+        this.#pending.move(effect.undo, effect.apply)
         this.#moves.push(position, effect)
         for (const block of [...effect.undo, ...effect.apply])
           this.#pendingRows += estimateRows(this.#frames.decoded(block))
         this.#decidedAt = position
         return
       case 'finalityMoved':
-        this.#finalityMoved = true
+        this.#mustCommit = true
         this.#decidedAt = position
         return
       case 'sideDropped':
         this.#pending.drop(effect.blocks)
         return
-      case 'fenced':
-        return this.#handleFence(effect)
       case 'alarm':
-        // Older alarms were reported in their time. A dispute that is still open is a condition.
+        this.#mustCommit ||= effect.alarm.code === 'mismatch'
+        // Older alarms were reported in their time.
         if (this.#deps.sharedStatus.isReady()) this.#reportAlarm(effect.alarm)
         return
       case 'adopted':
         assert(false, 'a feed is adopted only when its store is created')
     }
-  }
-
-  #handleFence({ master, from, blocks }: Extract<FeedEffect, { kind: 'fenced' }>): void {
-    this.#deps.log.warn(
-      'master was fenced: frames from other masters replace its frames from this block on',
-      {
-        master,
-        from,
-      },
-    )
-    this.#sideChain.discard(blocks, from)
-    this.#pending.fenced()
-    this.#finalityMoved = true // forces a commit, so that the void frames leave the store now
-    if (this.#halted && from <= this.#halted.number) this.#halted = undefined
   }
 
   #isBehindHalt({ block, parent }: CompleteFrame): boolean {
@@ -327,11 +313,6 @@ export class Applier {
       this.#sideChain.rejectionReason(parent) !== undefined ||
       this.#pending.apply.some(({ hash }) => hash === parent)
     )
-  }
-  /** Returns true if the next commit would need a bad or void frame. */
-  #isStopped(): boolean {
-    const voidFrom = this.#machine.voidFrom() ?? Number.POSITIVE_INFINITY
-    return this.#halted !== undefined || (this.#pending.apply.at(-1)?.number ?? 0) >= voidFrom
   }
   #holdMs(): number {
     const maxMs = this.#machine.allowRewind() ? REWIND_HOLD_MS : Number.POSITIVE_INFINITY
@@ -400,7 +381,7 @@ export class Applier {
     this.#sideChain.written(this.#pending.obsoleteAfter())
     this.#pending = new PendingHeadChange()
     this.#pendingRows = 0
-    this.#finalityMoved = false
+    this.#mustCommit = false
     this.#frames.committed()
   }
 }
@@ -410,12 +391,8 @@ class HeadMoveQueue {
   #moves: HeadMove[] = []
 
   push(position: number, { join, undo, apply, isDirect }: Extract<FeedEffect, { kind: 'headMoved' }>): void {
-    // A block whose frame is merely replaced stays canonical, and its header commits to the same logs.
-    const same = apply.filter(({ hash }, i) => hash === undo.at(-1 - i)?.hash)
-    const [removed, added] = [undo.slice(0, undo.length - same.length), apply.slice(same.length)]
-    const count = removed.length + added.length
-    if (count === 0) return
-    const change = count > MOVE_BLOCKS_MAX ? 'cut' : { join: same.at(-1) ?? join, removed, added }
+    const change =
+      undo.length + apply.length > MOVE_BLOCKS_MAX ? 'cut' : { join, removed: undo, added: apply }
     if (this.#moves.push({ position, change, ...(isDirect && { isDirect }) }) > RETAINED_MOVES_MAX)
       this.#moves.shift()
   }

@@ -133,9 +133,6 @@ export class CatchUpBatch {
       case 'sideDropped':
         for (const { hash } of effect.blocks) this.#frames.delete(hash)
         return this.#pending.drop(effect.blocks)
-      case 'fenced':
-        for (const { hash } of effect.blocks) this.#frames.delete(hash)
-        return sideChain.discard(effect.blocks, effect.from)
       case 'alarm': // reported in its time
       case 'finalityMoved': // read from fork choice at the end
         return
@@ -157,7 +154,7 @@ export class CatchUpBatch {
       if (rows === undefined) return this.#giveUp(block)
       const isNext = this.#verified.hash === this.#bulk.last().hash
       this.#bulk.add(rows)
-      if (isNext && isProven(rows.level, this.#start.machine.agree())) this.#verified = block
+      if (isNext && isProven(rows.level)) this.#verified = block
       this.#applied.set(block.hash, { number: block.number, timestamp: rows.timestamp })
       this.#start.sideChain.forget(block.hash)
       this.#frames.delete(block.hash)

@@ -287,7 +287,7 @@ for (const reader of [undefined, {}])
  */
 async function attachedFeed(unfit: number): Promise<Feed> {
   const feed = new Feed(createChainBuilder({ number: 300 }))
-  await feed.begin(1, false, { chainConfig: '{"chainId":1}', hashesBelow: new Uint8Array(255 * 32) })
+  await feed.begin(false, { chainConfig: '{"chainId":1}', hashesBelow: new Uint8Array(255 * 32) })
   const frames = Array.from({ length: 12 }, (_, i) => {
     const cleared = i % 3 === 0 ? [address(1)] : []
     const frame = feed.chain.next({ accounts: [{ address: address(1), after: undefined }], cleared })

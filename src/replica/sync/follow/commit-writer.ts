@@ -7,7 +7,7 @@
  * The undoing and applying of blocks is in src/replica/sync/reorg/.
  */
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
-import { type Frame, isProven, type Level } from '#chain/block/frame.ts'
+import type { Frame } from '#chain/block/frame.ts'
 import { assert } from '#lib/assert.ts'
 import type { WriteSpace } from '#io/storage/key-value.ts'
 import type { Clock } from '#io/clock.ts'
@@ -222,8 +222,7 @@ export class CommitWriter {
 
   #undoAndApply(writer: StoreWriter, blocks: HeadChangeBlocks): UndoApplyResult {
     const frameOf = (block: BlockRef): Frame => this.#deps.frames.read(block, writer)
-    const isEnough = (level: Level): boolean => isProven(level, this.#machine.agree())
-    const parts = { compress: this.#deps.compress, isProven: isEnough, frameOf }
+    const parts = { compress: this.#deps.compress, frameOf }
     const result = undoAndApply(writer, blocks, this.#heads.verified, this.#rowsMax(), parts)
     const { head } = this.#decidedHeads()
     assert(!result.isDone || writer.head().hash === head.hash, "the store's head matches fork choice")

@@ -3,7 +3,7 @@
  * happens here; the applier itself is synchronous.
  */
 import type { GenesisSource } from '#chain/fork/genesis.ts'
-import { describeDispute } from '#feed/fork-choice/disputes/disputes.ts'
+import { describeMismatch } from '#feed/fork-choice/mismatch.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Memory } from '#io/memory.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
@@ -71,6 +71,7 @@ export async function followFeed(
   const batches = feed.tail(applier.position(), anySignal(signal, stop.signal))[Symbol.asyncIterator]()
   const progress = createProgress(applier, deps)
   await retryWhileDiskFull(() => applier.flush(), deps, signal) // reports the position even without records
+  updateConditions(applier, conditions)
   progress.setReadyIfCaughtUp()
   let nextBatch = batches.next()
   try {
@@ -91,7 +92,7 @@ export async function followFeed(
       // A dev node may change its state without a block. Its master then does without the store, and nobody need act.
       const halted = deps.isLocalStore && applier.followsDevNode() && applier.halted()
       if (halted) throw new Fault('store/state-root', halted)
-      updateHaltConditions(applier, conditions)
+      updateConditions(applier, conditions)
       deps.forks?.updateConditions()
       if (applier.isPermanentlyHalted()) return await aborted(signal)
       progress.setReadyIfCaughtUp()
@@ -106,10 +107,14 @@ export async function followFeed(
   }
 }
 
-function updateHaltConditions(applier: Applier, conditions: FollowContext['conditions']): void {
-  const [reason, dispute] = [applier.halted(), applier.dispute()]
+function updateConditions(applier: Applier, conditions: FollowContext['conditions']): void {
+  const [reason, mismatch] = [applier.halted(), applier.mismatch()]
   conditions.set('replica/bad-frame', reason !== undefined, reason === undefined ? {} : { reason })
-  conditions.set('feed/disputed', dispute !== undefined, dispute && { dispute: describeDispute(dispute) })
+  conditions.set(
+    'feed/masters-differ',
+    mismatch !== undefined,
+    mismatch && { mismatch: describeMismatch(mismatch) },
+  )
 }
 
 /**

@@ -82,7 +82,7 @@ class Replay {
   /** Blocks that have a frame in the side-chain store, which the feed may not know. */
   readonly #side: BlockRef[]
   #decidedAt: number
-  /** A fence, or the healing of a gap, has voided the store's frames from this number on. */
+  /** The healing of a gap has voided the store's frames from this number on. */
   #voidFrom: number | undefined
   /** True if the feed has another state at the store's floor, because either has that block in a gap. */
   #hasOtherFloor = false
@@ -96,7 +96,6 @@ class Replay {
     this.#isNeeded = options.isLocalStore === true
     this.#storedChain = new Set(machine.canonical().map(({ hash }) => hash))
     this.#floor = sideBlocksRetainedAbove((machine.heads() as FeedHeads).floor.number, heads.head.number)
-    this.#voidFrom = machine.voidFrom()
     this.#side = machine.side().map(({ block }) => block)
     this.#machine = from === undefined ? createFeedMachine() : machineAt(from)
     this.#decidedAt = from?.decidedAt ?? 0
@@ -124,7 +123,7 @@ class Replay {
     const lead = head.number - this.#stored.heads.head.number
     const awaitsFinality = finalized.number < this.#stored.heads.finalized.number && !this.#isNeeded
     if (lead < (awaitsFinality ? FINALITY_WAIT_BLOCKS : 0)) return false
-    if (this.#machine.voidFrom() === undefined && this.#commit(record)) return true
+    if (this.#commit(record)) return true
     if (lead > RETAINED_BLOCKS) throw replaced('has a chain that this store cannot follow')
     return false
   }
@@ -175,10 +174,6 @@ class Replay {
         return sideChain.dropParts(effect.producer)
       case 'frameComplete':
         return this.#addFrame(effect.frame)
-      case 'fenced':
-        if (this.#stored.machine.isFenced(effect.master)) return
-        this.#voidFrom = Math.max(this.#floor + 1, Math.min(effect.from, this.#voidFrom ?? Infinity))
-        return sideChain.discard(effect.blocks, effect.from)
     }
   }
 
@@ -192,7 +187,7 @@ class Replay {
     }
     if (this.#hasOtherFloor && level === 'healing') return sideChain.dropParts(producer)
     if (block.number <= this.#floor || this.#has(block)) return sideChain.dropParts(producer)
-    if (sideChain.rejectionReason(block.hash) !== undefined) sideChain.discard([block], block.number)
+    if (sideChain.rejectionReason(block.hash) !== undefined) sideChain.discard(block.hash)
     this.#frames.add(frame)
     this.#side.push(block)
   }

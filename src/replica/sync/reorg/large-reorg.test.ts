@@ -19,9 +19,8 @@ import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-
 import { catchUp } from '#replica/sync/follow/catch-up.ts'
 import { linkStatus } from '#replica/rpc/server/link-status.ts'
 import { prepareStore } from '#replica/sync/follow/starting-point.ts'
-import { address, damaged, Feed, headAt, partsOf, stored, word } from '#replica/sync/testing/feed.ts'
+import { address, Feed, headAt, partsOf, stored, word } from '#replica/sync/testing/feed.ts'
 import { allRows, plansOf, publishHistory } from '#replica/sync/testing/history.ts'
-import { comparable, dumpTables } from '#store/testing/dump.ts'
 import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 
 const options: ApplierOptions = {
@@ -278,31 +277,6 @@ test('a long branch from one record is split at the row limit, and a short one t
     assert.equal(heads.filter((number) => number > 0).length, transactions, heads.join())
   }
 })
-
-for (const kind of ['wrong', 'damaged'] as const)
-  test(`a store killed at any point while fencing ${kind} frames ends up identical to one that never saw them`, async () => {
-    const [honest, fenced] = [new Feed(), new Feed()]
-    const frames = honest.branch(undefined, 'a', 4)
-    const { delta, deltaHash } = honest.block(undefined, 'lie', 11)
-    for (const feed of [honest, fenced]) await feed.begin()
-    for (const [i, frame] of frames.entries()) {
-      await honest.publish('m1', ...partsOf(frame), headAt(frame))
-      const bad = kind === 'wrong' ? partsOf({ ...frame, delta, deltaHash }) : damaged(partsOf(frame))
-      await fenced.publish('m1', ...(i < 2 ? partsOf(frame) : bad), headAt(frame))
-    }
-    await fenced.publish('m2', { kind: 'fence', master: 'm1', from: 2 })
-    for (const frame of frames.slice(1)) await fenced.publish('m2', ...partsOf(frame), headAt(frame))
-    const rowsOf = (kv: KeyValue) => ({ ...comparable(dumpTables(kv)), side: dumpTables(kv).side })
-    const expected = memoryKeyValue()
-    await runReplica(honest, expected)
-    for (const runOptions of [{ rowsMax: 1 }, { rowsMax: 70, atOnce: 5 }, {}, { atOnce: 100 }])
-      for (let transactions = 1, isWhole = false; !isWhole; transactions++) {
-        const kv = memoryKeyValue()
-        isWhole = await runReplica(fenced, kv, { ...runOptions, transactions })
-        await runReplica(fenced, kv, runOptions)
-        assert.deepEqual(rowsOf(kv), rowsOf(expected), JSON.stringify({ ...runOptions, transactions }))
-      }
-  })
 
 test('a burst of blocks with one head event each never takes the replica out of service', async () => {
   const feed = new Feed()

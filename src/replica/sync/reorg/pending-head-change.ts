@@ -14,7 +14,7 @@ export class PendingHeadChange {
   readonly apply: BlockRef[] = []
   /** Side-chain frames that can be deleted once the head change is committed. */
   readonly dropped = new Set<BlockHash>()
-  /** The store's blocks from this number on have frames that a fence has voided. */
+  /** The store's blocks from this number on have frames that the feed has lost and replaced (rejoin.ts). */
   #voidFrom: number | undefined
 
   /** Restores the head change that was unfinished when the replica stopped. */
@@ -29,7 +29,7 @@ export class PendingHeadChange {
 
   /** Merges one head move into the pending change. */
   move(undo: readonly BlockRef[], apply: readonly BlockRef[], voidFrom?: number): void {
-    if (voidFrom !== undefined) this.#void(voidFrom)
+    this.#voidFrom ??= voidFrom
     for (const block of undo) {
       const last = this.apply.at(-1)
       if (last === undefined) this.undo.push(block)
@@ -44,16 +44,6 @@ export class PendingHeadChange {
       if (back !== undefined && sameBlock(back, block) && !isVoid) this.undo.pop()
       else this.apply.push(block)
     }
-  }
-  /**
-   * Records a fence. It voids all non-canonical frames, including those that the store has not undone yet.
-   */
-  fenced(): void {
-    const lowest = this.undo.at(-1)
-    if (lowest !== undefined) this.#void(lowest.number)
-  }
-  #void(from: number): void {
-    this.#voidFrom = Math.min(from, this.#voidFrom ?? from)
   }
   drop(blocks: readonly BlockRef[]): void {
     for (const { hash } of blocks) this.dropped.add(hash)

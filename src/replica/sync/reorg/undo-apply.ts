@@ -9,7 +9,7 @@
  * commits a block of 45,000 rows.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { Frame, Level } from '#chain/block/frame.ts'
+import { type Frame, isProven } from '#chain/block/frame.ts'
 import { fromHex } from '#lib/bytes.ts'
 import type { Compressor } from '#io/compress.ts'
 import { pruneRemoved, retainRemoved } from '#store/progress/removed-blocks.ts'
@@ -22,7 +22,6 @@ export type HeadChangeBlocks = Pick<CommitPlan, 'undo' | 'apply' | 'dropped' | '
 
 export interface UndoApplyDeps {
   readonly compress: Compressor
-  readonly isProven: (level: Level) => boolean
   /** Returns the frame of a block to apply. */
   readonly frameOf: (block: BlockRef, writer: StoreWriter) => Frame
 }
@@ -45,7 +44,7 @@ export function undoAndApply(
   initialPlan: HeadChangeBlocks,
   initialVerified: BlockRef,
   rowsMax: number,
-  { compress, isProven, frameOf }: UndoApplyDeps,
+  { compress, frameOf }: UndoApplyDeps,
 ): UndoApplyResult {
   let plan = initialPlan
   const { voidFrom = Number.POSITIVE_INFINITY } = plan

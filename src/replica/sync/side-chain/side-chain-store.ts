@@ -6,11 +6,10 @@
  * restart finds exactly the data that fork choice expects. A failed transaction leaves the side-chain store
  * unchanged and can be retried.
  */
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import type { BlockHash } from '#chain/block/block-ref.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { assert, assertStored } from '#lib/assert.ts'
 import { concatBytes, fromHex, fromUtf8, utf8 } from '#lib/bytes.ts'
-import { invalidateRemoved } from '#store/progress/removed-blocks.ts'
 
 /** Reads side-chain rows from a snapshot or a transaction. */
 interface SideReader {
@@ -33,8 +32,6 @@ export class SideChainStore {
   readonly #unfinished = new Map<string, Unfinished>()
   /** Stored rows that are no longer needed. */
   #stale: Uint8Array[] = []
-  /** The lowest block number that a fence has voided since the last commit. */
-  #voidFrom: number | undefined
   #newBytes = 0
 
   /**
@@ -105,14 +102,10 @@ export class SideChainStore {
     this.#frames.delete(hash)
   }
 
-  /** Removes void frames. New frames for the same blocks may arrive before the next commit. */
-  discard(blocks: readonly BlockRef[], from: number): void {
-    this.#voidFrom = Math.min(from, this.#voidFrom ?? from)
-    for (const { hash } of blocks) {
-      this.#frames.delete(hash)
-      this.#rejected.delete(hash)
-      this.#stale.push(fromHex(hash), rejectionKey(hash))
-    }
+  /** Forgets that a block's frame was rejected, because a feed that has lost it now has another. */
+  discard(hash: BlockHash): void {
+    this.#rejected.delete(hash)
+    this.#stale.push(rejectionKey(hash))
   }
 
   /** Returns the number of bytes buffered since the last commit. */
@@ -125,7 +118,6 @@ export class SideChainStore {
    * `written` after the commit.
    */
   write(writer: SideWriter, obsolete: ReadonlySet<BlockHash>): void {
-    if (this.#voidFrom !== undefined) invalidateRemoved(writer, this.#voidFrom)
     for (const key of this.#stale) writer.removeSide(key)
     for (const [producer, { parts, stored }] of this.#unfinished)
       for (let index = stored; index < parts.length; index++)
@@ -139,7 +131,6 @@ export class SideChainStore {
   written(obsolete: ReadonlySet<BlockHash>): void {
     for (const hash of obsolete) this.#rejected.delete(hash)
     this.#stale = []
-    this.#voidFrom = undefined
     this.#newBytes = 0
     this.#frames.clear()
     for (const unfinished of this.#unfinished.values()) unfinished.stored = unfinished.parts.length

@@ -37,7 +37,7 @@ export class Feed {
    * Publishes the generation record.
    * @param startBlock makes it an attached feed, whose replicas start without state
    */
-  async begin(agree = 1, allowRewind = false, startBlock?: StartBlock): Promise<void> {
+  async begin(allowRewind = false, startBlock?: StartBlock): Promise<void> {
     const { header, config } = this.chain.genesis
     await this.publish('m1', {
       kind: 'generation',
@@ -47,7 +47,7 @@ export class Feed {
       base: refOf(header),
       baseHeader: header.rlp,
       baseStateRoot: toHex(header.stateRoot),
-      settings: { agree, ...(allowRewind && { allowRewind }) },
+      settings: allowRewind ? { allowRewind } : {},
       ...(startBlock && { startBlock }),
     })
   }
@@ -125,7 +125,7 @@ export function damaged(parts: readonly FramePart[]): FramePart[] {
 export function headAt(frame: Frame, finalized?: Frame): RecordBody {
   const mark = finalized && refOf(finalized.block.header)
   const marks = mark && { safe: mark, finalized: mark }
-  return { kind: 'headEvent', head: refOf(frame.block.header), checked: [], ...marks }
+  return { kind: 'headEvent', head: refOf(frame.block.header), ...marks }
 }
 
 export function heartbeatAt(head: BlockRef): RecordBody {

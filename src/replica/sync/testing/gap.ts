@@ -41,7 +41,7 @@ export async function feedWithGap(
     kind: 'generation',
     chainId: config.chainId,
     generation: 1,
-    settings: { agree: 1 },
+    settings: {},
     genesisHash: header.hash,
     baseStateRoot: toHex(header.stateRoot),
     ...baseOf(old),

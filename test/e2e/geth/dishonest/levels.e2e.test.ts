@@ -30,7 +30,6 @@ interface Setup {
 
 const SETUPS: readonly Setup[] = [
   { level: 'receipts', source: 'trace', fixed: AS_ANVIL },
-  { level: 'agreed', source: 'trace', fixed: AS_ANVIL },
   { level: 'root', source: 'execute', store: true },
   { level: 'root', source: 'witness' },
   {
@@ -54,7 +53,7 @@ test(
     for (const setup of SETUPS) {
       const { frame: truth, stop } = await follow(net, setup, undefined)
       assert.equal(stop, undefined)
-      assert.equal(truth?.level, setup.level === 'agreed' ? 'receipts' : setup.level)
+      assert.equal(truth?.level, setup.level)
       assert.equal(truth?.source, setup.source)
       for (const { lie, cells } of rows) {
         const found = await follow(net, setup, lie)
@@ -96,10 +95,7 @@ function isSame(frame: Frame | undefined, truth: Frame | undefined): boolean {
   return isDeepStrictEqual(frame && provenPartOf(frame), provenPartOf(truth ?? assert.fail()))
 }
 
-/**
- * Runs the masters of a new cluster until the block is its head, or until they stop below it. Only the first
- * master receives the lie.
- */
+/** Runs the master of a new cluster until the block is its head, or until it stops below it. */
 async function follow(net: Devnet, setup: Setup, lie: Lie = (truth) => truth) {
   let falsified = 0
   const counted: Lie = (json, call) => {
@@ -107,28 +103,24 @@ async function follow(net: Devnet, setup: Setup, lie: Lie = (truth) => truth) {
     if (forged !== json) falsified++
     return setup.hasRules === false ? WITHOUT_RULES(forged, call) : forged
   }
-  const lies = setup.level === 'agreed' ? [counted, undefined] : [counted]
-  const proxies = await Promise.all(lies.map((one) => startProxy(net.nodes[0]?.http ?? '', one, setup.fixed)))
+  const proxy = await startProxy(net.nodes[0]?.http ?? '', counted, setup.fixed)
   const edit =
     setup.hasRules === false ? (text: string) => text.replace('"chainId"', '"parlia":{},$&') : undefined
   const store = setup.store && { genesisFile: net.genesisFile, edit }
   try {
-    await using masters = startMasters(
-      proxies.map(({ url }) => ({ clientUrl: url, store, hasPeer: setup.source === 'walk' })),
-    )
+    await using masters = startMasters([{ clientUrl: proxy.url, store, hasPeer: setup.source === 'walk' }])
     return await masters.until(`the end of ${setup.level} by ${setup.source}`, (view) => {
       const frame = view.frames.get(FALSIFIED_BLOCK)
       if (view.head === FALSIFIED_BLOCK) return { falsified, frame }
-      if (view.isDisputed) return { falsified, stop: 'disputed' }
       // A master on a dev node only logs the block.
       const isLogged =
         setup.source === 'trace' && /staying at its parent|cannot decode block/.test(masters.logs())
       const stoppedAt = isLogged ? FALSIFIED_BLOCK : view.stoppedAt
       if (stoppedAt === undefined || view.head !== stoppedAt - 1) return undefined
-      const isPublished = setup.level !== 'agreed' && view.frames.has(stoppedAt)
+      const isPublished = view.frames.has(stoppedAt)
       return { falsified, stop: isPublished ? '**published**' : 'rejected' }
     })
   } finally {
-    for (const proxy of proxies) proxy.stop()
+    proxy.stop()
   }
 }

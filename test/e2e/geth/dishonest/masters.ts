@@ -43,21 +43,24 @@ export interface MasterSetup {
 export interface FeedView {
   readonly head: number | undefined
   readonly headHash: string | undefined
-  readonly isDisputed: boolean
+  /** True if two masters have published different changes for a block. */
+  readonly hasMismatch: boolean
+  /** The number of the block in each master's last head event. */
+  readonly reported: readonly (number | undefined)[]
   /** The block at which a master has stopped, according to its last heartbeat. */
   readonly stoppedAt: number | undefined
   /** The last frame of each block number. */
   readonly frames: ReadonlyMap<number, Frame>
 }
 
-/** Starts the masters of a feed, whose quorum is all of them. */
+/** Starts the masters of a feed. */
 export function startMasters(setups: readonly MasterSetup[], feed: RecordLog = createMemoryRecordLog()) {
   const read = createFeedReader(feed)
   const lines: string[] = []
   const note: Logger['error'] = (message, fields) => void lines.push(`${message} ${JSON.stringify(fields)}`)
   const log = { ...silent, error: note, warn: note, info: note }
   const abort = new AbortController()
-  const shared = { feed, log, agree: setups.length, signal: abort.signal }
+  const shared = { feed, log, signal: abort.signal }
   const running = Promise.all(setups.map((setup, i) => runMaster(setup, { ...shared, id: `m${i}` })))
   return {
     logs: (): string => lines.join('\n'),
@@ -99,7 +102,8 @@ function createFeedReader(feed: RecordLog): () => Promise<FeedView> {
     return {
       head: machine.heads()?.head.number,
       headHash: machine.heads()?.head.hash,
-      isDisputed: machine.dispute() !== undefined,
+      hasMismatch: machine.mismatch() !== undefined,
+      reported: [...stops.keys()].map((id) => machine.headOf(id)?.number),
       stoppedAt: [...stops.values()].find((number) => number !== undefined),
       frames,
     }
@@ -108,13 +112,7 @@ function createFeedReader(feed: RecordLog): () => Promise<FeedView> {
 
 async function runMaster(
   { clientUrl: url, store, hasPeer, trustRulesAt }: MasterSetup,
-  {
-    id,
-    feed,
-    log,
-    agree,
-    signal,
-  }: { id: string; feed: RecordLog; log: Logger; agree: number; signal: AbortSignal },
+  { id, feed, log, signal }: { id: string; feed: RecordLog; log: Logger; signal: AbortSignal },
 ): Promise<void> {
   const [clock, random, http] = [createClock(), createRandom(), createHttpClient()]
   const client = createExecutionClient(
@@ -132,7 +130,6 @@ async function runMaster(
       clientId: id,
       cluster: 'lied-to',
       heartbeatMs: 500,
-      agree,
       forgeFrom: undefined,
     },
     {

@@ -25,7 +25,7 @@ export declare type Record = Message<"drover.feed.v1.Record"> & {
 
   /**
    * The name of the body field in lower camel case: "generation", "framePart", "headEvent", "heartbeat",
-   * "maintenanceLease", "maintenanceRelease", "schemaRaise", "rebase" or "fence".
+   * "maintenanceLease", "maintenanceRelease", "schemaRaise" or "rebase".
    *
    * @generated from field: string kind = 2;
    */
@@ -115,12 +115,6 @@ export declare type Record = Message<"drover.feed.v1.Record"> & {
      */
     value: Rebase;
     case: "rebase";
-  } | {
-    /**
-     * @generated from field: drover.feed.v1.Fence fence = 24;
-     */
-    value: Fence;
-    case: "fence";
   } | { case: undefined; value?: undefined };
 };
 
@@ -268,14 +262,6 @@ export declare const StartBlockSchema: GenMessage<StartBlock>;
  */
 export declare type ClusterSettings = Message<"drover.feed.v1.ClusterSettings"> & {
   /**
-   * The number of masters, on different nodes, that must derive the same delta before a block becomes
-   * canonical.
-   *
-   * @generated from field: uint32 master_quorum = 1;
-   */
-  masterQuorum: number;
-
-  /**
    * Set for a dev node: its user may rewind it to an older block, and the cluster's head follows.
    *
    * @generated from field: bool allow_rewind = 2;
@@ -373,25 +359,11 @@ export declare type HeadEvent = Message<"drover.feed.v1.HeadEvent"> & {
   finalized?: BlockRef | undefined;
 
   /**
-   * The blocks that the producer has derived itself since its previous event.
-   *
-   * @generated from field: repeated drover.feed.v1.CheckedBlock checked = 4;
-   */
-  checked: CheckedBlock[];
-
-  /**
    * When the producer received this head from its node, in the format of Record.written_at_ms.
    *
    * @generated from field: uint64 received_at_ms = 5;
    */
   receivedAtMs: bigint;
-
-  /**
-   * The node that supplied the checked blocks, as in Heartbeat. Empty unless master_quorum is above 1.
-   *
-   * @generated from field: string client_id = 6;
-   */
-  clientId: string;
 
   /**
    * The priority fee that the node suggests at this head, in wei per gas. No decision depends on it.
@@ -422,32 +394,6 @@ export declare type HeadEvent = Message<"drover.feed.v1.HeadEvent"> & {
  * Use `create(HeadEventSchema)` to create a new message.
  */
 export declare const HeadEventSchema: GenMessage<HeadEvent>;
-
-/**
- * @generated from message drover.feed.v1.CheckedBlock
- */
-export declare type CheckedBlock = Message<"drover.feed.v1.CheckedBlock"> & {
-  /**
-   * @generated from field: drover.feed.v1.BlockRef block = 1;
-   */
-  block?: BlockRef | undefined;
-
-  /**
-   * @generated from field: bytes delta_hash = 2;
-   */
-  deltaHash: Uint8Array;
-
-  /**
-   * @generated from field: drover.feed.v1.Level level = 3;
-   */
-  level: Level;
-};
-
-/**
- * Describes the message drover.feed.v1.CheckedBlock.
- * Use `create(CheckedBlockSchema)` to create a new message.
- */
-export declare const CheckedBlockSchema: GenMessage<CheckedBlock>;
 
 /**
  * Shows that the producer is alive, and reports the status of its node.
@@ -864,13 +810,6 @@ export declare type Rebase = Message<"drover.feed.v1.Rebase"> & {
    * @generated from field: drover.feed.v1.StartBlock start_block = 4;
    */
   startBlock?: StartBlock | undefined;
-
-  /**
-   * As in HeadEvent.
-   *
-   * @generated from field: string client_id = 5;
-   */
-  clientId: string;
 };
 
 /**
@@ -878,30 +817,6 @@ export declare type Rebase = Message<"drover.feed.v1.Rebase"> & {
  * Use `create(RebaseSchema)` to create a new message.
  */
 export declare const RebaseSchema: GenMessage<Rebase>;
-
-/**
- * Excludes a master: its later records are ignored. It also invalidates all non-canonical frames, and the canonical
- * ones starting at block from_number.
- *
- * @generated from message drover.feed.v1.Fence
- */
-export declare type Fence = Message<"drover.feed.v1.Fence"> & {
-  /**
-   * @generated from field: string master = 1;
-   */
-  master: string;
-
-  /**
-   * @generated from field: uint64 from_number = 2;
-   */
-  fromNumber: bigint;
-};
-
-/**
- * Describes the message drover.feed.v1.Fence.
- * Use `create(FenceSchema)` to create a new message.
- */
-export declare const FenceSchema: GenMessage<Fence>;
 
 /**
  * All data of one block. Each section is compressed separately, so a reader that only needs logs does not have to
@@ -1335,11 +1250,6 @@ export enum Level {
    * @generated from enum value: LEVEL_RECEIPTS = 2;
    */
   RECEIPTS = 2,
-
-  /**
-   * @generated from enum value: LEVEL_AGREED = 3;
-   */
-  AGREED = 3,
 
   /**
    * @generated from enum value: LEVEL_ROOT = 4;

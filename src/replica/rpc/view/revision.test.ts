@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
-import { createRevisionReader, withInvalidation } from './fork-choice-state.ts'
+import { createRevisionReader, withInvalidation } from './revision.ts'
 import { createResultCache } from './result-cache.ts'
 
 test('the result cache is cleared when the fork schedule changes', () => {
@@ -13,7 +13,7 @@ test('the result cache is cleared when the fork schedule changes', () => {
   )
   const repairMarker = () => ({ verdict: 'trusted', attempts: 0, copyNumberMin: 0 }) as const
   const fee = (now: number) =>
-    cacheAt({ sequence: 1, machine: () => undefined, repairMarker }).get('fee', () => Uint8Array.of(now))?.[0]
+    cacheAt({ sequence: 1, repairMarker }).get('fee', () => Uint8Array.of(now))?.[0]
   assert.deepEqual([fee(1), fee(2)], [1, 1])
   sharedStatus.incrementForksRevision()
   assert.deepEqual([fee(2), fee(3)], [2, 2])

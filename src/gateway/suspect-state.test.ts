@@ -1,0 +1,91 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import '#test/support/wasm.ts'
+import { covers } from '#chain/part.ts'
+import { createPrng } from '#lib/prng.ts'
+import { exampleCalls } from '#rpc/compare/example-calls.ts'
+import { METHODS } from '#rpc/method-table.ts'
+import { partReadBy } from '#rpc/need.ts'
+import { Coverage } from './routing/coverage.ts'
+import { feedOf } from './routing/links.ts'
+import { openHarness, rpc } from './testing/harness.ts'
+import { block } from './testing/stub-replica.ts'
+
+const DIFFER = ['feed/masters-differ']
+const [ADDRESS, HASH] = [`0x${'1a'.repeat(20)}`, `0x${'2b'.repeat(32)}`]
+const BLOCK = {
+  number: '0x69',
+  hash: block(0x69).hash,
+  blockNumber: '0x69',
+  miner: ADDRESS,
+  timestamp: '0x1',
+  transactions: [{ hash: HASH, from: ADDRESS, to: ADDRESS, nonce: '0x0', transactionIndex: '0x0' }],
+}
+const BALANCE = rpc('eth_getBalance', [ADDRESS, 'latest'])
+
+/** Opens a gateway with a cache, whose replica and node put their names into each result. */
+async function openStage() {
+  const stage = await openHarness({
+    replicas: [{ respond: () => ({ result: { ...BLOCK, from: 'replica' } }) }],
+    masters: [() => ({ result: { ...BLOCK, from: 'node' } })],
+    cacheBytes: 1_000_000,
+    timeoutMs: 20_000,
+  })
+  const [replica, master] = [stage.replicas[0] ?? assert.fail(), stage.masters[0] ?? assert.fail()]
+  const report = async (member: { conditions?: readonly string[] }): Promise<void> => {
+    member.conditions = DIFFER
+    await stage.clock.advance(3_000)
+  }
+  return { ...stage, replica, master, report }
+}
+
+for (const role of ['replica', 'master'] as const)
+  test(`once a ${role} reports that masters differ, the node serves state, even if it is cached`, async () => {
+    await using stage = await openStage()
+    for (let i = 0; i < 3; i++) assert.equal((await stage.post(BALANCE)).json.result.from, 'replica')
+    await stage.report(stage[role])
+    assert.equal((await stage.post(BALANCE)).json.result.from, 'node')
+    const [balance, header] = (await stage.post([BALANCE, rpc('eth_getHeaderByNumber', ['latest'], 2)])).json
+    assert.deepEqual([balance.result.from, header.result.from], ['node', 'replica'])
+  })
+
+test('no method that reads state reaches a replica while masters differ', async () => {
+  await using stage = await openStage()
+  await stage.report(stage.replica)
+  const methods = Object.entries(METHODS).flatMap(([name, { where }]) =>
+    where === 'replica' && covers(partReadBy(name), 'state') ? name : [],
+  )
+  assert.ok(methods.length > 25)
+  for (const method of methods)
+    for (const { params } of [{ params: [] }, ...exampleCalls(method, BLOCK, createPrng(1))])
+      await stage.post(rpc(method, params))
+  assert.deepEqual(
+    methods.filter((method) => stage.replica.received.some(({ body }) => body.includes(`"${method}"`))),
+    [],
+  )
+})
+
+test('a read of suspect state fails with a retryable error if no node serves it', async () => {
+  await using stage = await openStage()
+  await stage.report(stage.replica)
+  const { error } = (await stage.post(rpc('drover_getStateChanges', [{}]))).json
+  assert.match(`${error.code} ${error.message}`, /^-32005 the state of the replicas may be wrong/)
+  await stage.master.port.close()
+  assert.equal((await stage.post(BALANCE)).json.error.code, -32005)
+})
+
+test('the state of another generation is not suspect', () => {
+  const linkOf = (generation: number, conditions: readonly string[]) => ({
+    member: { cluster: 'c', generation, feed: `feed ${generation}` } as Parameters<typeof feedOf>[0],
+    lastStatus: () => ({ status: { conditions } }),
+  })
+  const links = [linkOf(1, DIFFER), linkOf(2, [])]
+  const deps = { links: { all: () => links }, clock: { nowMs: () => 0 }, usesGossip: true }
+  const coverage = new Coverage(deps as unknown as ConstructorParameters<typeof Coverage>[0])
+  coverage.check()
+  const heads = { position: 1, head: block(1), safe: block(1), finalized: block(1) }
+  assert.deepEqual(
+    links.map(({ member }) => coverage.isSuspect({ ...heads, feed: feedOf(member) }, 'state')),
+    [true, false],
+  )
+})

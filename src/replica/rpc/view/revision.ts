@@ -1,0 +1,41 @@
+/** Determines when results that were read from an earlier snapshot of the store become stale. */
+import type { SharedStatus } from '#store/progress/shared-status.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import type { ResultCache } from './result-cache.ts'
+
+/** Two snapshots with the same revision agree about every block that both have. */
+export type RevisionOf = (snapshot: Revised) => string
+type Revised = Pick<Snapshot, 'sequence' | 'repairMarker'>
+
+/**
+ * Returns a function that reads a snapshot's revision, once per commit.
+ *
+ * A block's hash does not fix everything that is served for it. A repair withdraws or replaces the state below it, and a hard fork may be
+ * announced after its first block, which changes the rules of calls and the blob fees.
+ */
+export function createRevisionReader(sharedStatus: Pick<SharedStatus, 'forksRevision'>): RevisionOf {
+  let last = { sequence: -1, forks: 0, revision: '' }
+  return (snapshot) => {
+    const forks = sharedStatus.forksRevision()
+    if (snapshot.sequence !== last.sequence || forks !== last.forks) {
+      const { verdict, copyNumberMin } = snapshot.repairMarker()
+      const revision = [forks, verdict, copyNumberMin].join()
+      last = { sequence: snapshot.sequence, forks, revision }
+    }
+    return last.revision
+  }
+}
+
+/** Returns a function that provides the cache for a snapshot, clearing it first if the revision has changed. */
+export function withInvalidation(
+  cache: ResultCache,
+  revisionOf: RevisionOf,
+): (snapshot: Revised) => ResultCache {
+  let last: string | undefined
+  return (snapshot) => {
+    const revision = revisionOf(snapshot)
+    if (revision !== last) cache.clear()
+    last = revision
+    return cache
+  }
+}
