@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { ROOT } from '#tools/release/bundle.ts'
 
 /** It moves with each release, and until 0.3.0 with each change of format (docs/internals/releasing.md#the-baseline). */
-export const BASELINE = 'd31600818736172dde39a18298c5d757776e78a8'
+export const BASELINE = '6f627a65d0c7c54c1cde28ed5a1ea67f1b8d9866'
 
 /** Returns the reason why a commit cannot be built here, or undefined if it can. */
 export function whyMissing(commit: string): string | undefined {
