@@ -111,7 +111,7 @@ test(
     const inGeneration2 = (arg: string): string => (arg === cluster.feedAddress ? `${arg}?generation=2` : arg)
     const next = members.map(({ args }) => new DroverProcess(...args.map(inGeneration2)))
     await using stack = new AsyncDisposableStack()
-    for (const process of next) stack.defer(async () => void (await process.stop()))
+    for (const process of next) stack.defer(() => process.stop())
     await cluster.feed.withArgs('--generation', '2').start()
     await Promise.all([gateway, ...next].map((process) => process.start()))
     await Promise.all([plain.url, proving.url, url].map((at) => reaches(at, 3)))
