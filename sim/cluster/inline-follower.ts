@@ -2,7 +2,7 @@
  * Wires a production master's follower and executor together on a single event loop. For a dishonest master
  * it wraps the follower's frame source, so that it publishes forged frames.
  */
-import { createFollower, type Follower } from '#master/follower.ts'
+import { createMaster, type Master } from '#master/master.ts'
 import type { BestEffortCalls } from '#master/client/cancellable-calls.ts'
 import { createExecutor, type ExecutorDeps } from '#master/execute/executor.ts'
 import { type BlockRejection, type EncodedFrame, createExecutorClient } from '#master/execute/messages.ts'
@@ -28,7 +28,7 @@ export function createInlineFollower(
       readonly frameDelayMs?: () => number | undefined
       readonly onStop?: ((rejection: BlockRejection) => void) | undefined
     } & ExecutorDeps,
-): Follower {
+): Master {
   const [followerEnd, executorEnd] = mailboxPair<ChannelMessage>()
   let lastRejection: BlockRejection | undefined
   const post = (reply: ChannelMessage): void => {
@@ -49,7 +49,7 @@ export function createInlineFollower(
   }
   const metrics = { ...deps.metrics, blocksRejected: { ...blocksRejected, add } }
   createExecutor({ ...executorEnd, post }, deps)
-  return createFollower(options, {
+  return createMaster(options, {
     ...deps,
     metrics,
     executor: createExecutorClient(followerEnd),

@@ -9,10 +9,9 @@ import { decodeRecord, encodeRecord } from '#feed/codec/record.ts'
 import { openScope } from '#lib/scope.ts'
 import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
 import { ADMIN_BODY_BYTES_MAX } from '#master/limits.ts'
-import { startMasterLink } from '#master/forwarding/master-link.ts'
 import { watchClient } from '#master/forwarding/watched-client.ts'
 import type { BlockRejection, EncodedFrame } from '#master/execute/messages.ts'
-import type { Follower } from '#master/follower.ts'
+import type { Master } from '#master/master.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { createAdminHandler } from '#master/admin-server.ts'
 import type { SimClient } from '#sim/client/client.ts'
@@ -93,7 +92,7 @@ export function masterProgram(deps: MasterDeps): Program {
         { clock, random, http, webSocket: createWebSocketClient(incarnation, network), log },
       )
     const client = watchClient(connect(), clock)
-    let started: Follower | undefined
+    let started: Master | undefined
     deps.health.set(id, {
       describe: () => describeMaster(started),
       isReady: () => started !== undefined && started.maintenance.notReadyReason() === undefined,
@@ -156,17 +155,9 @@ export function masterProgram(deps: MasterDeps): Program {
       ...(deps.localStore && withStore(deps.localStore)),
     })
     started = master
-    startMasterLink(
+    master.serveGateways(
       { id, link: masterLinkAddress(id), secret: SECRET, forwardedCallsMax: FORWARDED_CALLS_MAX },
-      {
-        statusSource: master.statusSource,
-        client,
-        transport: createTransport(incarnation, network),
-        clock,
-        random,
-        log,
-        metrics,
-      },
+      { client, transport: createTransport(incarnation, network) },
       scope,
     )
     await master.run(incarnation.signal)

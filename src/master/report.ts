@@ -1,14 +1,14 @@
 /** What a master reports of itself for the cluster's status. */
-import type { Follower } from './follower.ts'
+import type { Master } from './master.ts'
 
-/** Describes a master. Its follower is undefined while the process starts. */
-export function describeMaster(follower: Follower | undefined) {
-  if (follower === undefined) return { notReadyReason: 'this master is starting' }
-  const conditions = follower.conditions()
-  const status = follower.statusSource.now()
+/** Describes a master. It is undefined while the process starts. */
+export function describeMaster(master: Master | undefined) {
+  if (master === undefined) return { notReadyReason: 'this master is starting' }
+  const conditions = master.conditions()
+  const status = master.statusSource.now()
   return {
     conditions,
-    notReadyReason: follower.maintenance.notReadyReason(),
+    notReadyReason: master.maintenance.notReadyReason(),
     head: status?.clientNumber,
     feedHead: status?.chain?.head.number,
     blocks: status?.recentBlocks?.list,

@@ -38,7 +38,8 @@ function master() {
       return true
     },
   }
-  const maintenance = new Maintenance(session, () => lines)
+  const maintenance = new Maintenance(session)
+  maintenance.setFeed(lines)
   const post = async (command: object) => {
     const { signal } = new AbortController()
     const request = { method: 'POST', target: '/maintenance', remote: '192.0.2.1', signal }

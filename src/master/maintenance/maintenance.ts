@@ -78,18 +78,22 @@ const CONFIRM_TIMEOUT_MS = masterLimits.maintenanceKeepAliveMs.value
 /** Requests, holds and ends this master's maintenance lease. */
 export class Maintenance {
   readonly #session: Session
-  readonly #getFeed: () => MaintenanceFeed | undefined
   readonly #pendingDecisions = new Map<bigint, (decision: MaintenanceDecision) => void>()
   readonly #alarms: LeaseAlarms
+  #feed: MaintenanceFeed | undefined
   #held: bigint | undefined
   #confirmedAtMs: number | undefined
   #confirmTimer: Timer | undefined
 
-  /** @param getFeed returns undefined while there is no connection to the feed */
-  constructor(session: Session, getFeed: () => MaintenanceFeed | undefined) {
+  constructor(session: Session) {
     this.#session = session
-    this.#getFeed = getFeed
     this.#alarms = new LeaseAlarms(session)
+  }
+
+  /** Takes over the open leases of a feed that the master has joined. Undefined ends the connection to it. */
+  setFeed(feed: MaintenanceFeed | undefined): void {
+    this.#feed = feed
+    for (const lease of feed?.leases.open() ?? []) this.apply({ kind: 'granted', lease })
   }
 
   /** Returns why this master's node should not receive calls, or undefined if it is ready. */
@@ -102,7 +106,7 @@ export class Maintenance {
    * granted later is ended immediately.
    */
   async begin(request: MaintenanceRequest, signal: AbortSignal): Promise<MaintenanceDecision> {
-    const feed = this.#getFeed()
+    const feed = this.#feed
     if (feed === undefined) return NOT_READY
     if (this.#session.maintaining)
       return { kind: 'rejected', reason: 'this master is already under maintenance' }
@@ -140,7 +144,7 @@ export class Maintenance {
 
   /** Force-releases any master's lease on behalf of an operator. Resolves with false if it is not open. */
   async release(lease: bigint): Promise<boolean> {
-    const feed = this.#getFeed()
+    const feed = this.#feed
     if (feed?.leases.open().some(({ id }) => id === lease) !== true) return false
     return feed.append({ kind: 'maintenanceRelease', lease })
   }
@@ -153,7 +157,7 @@ export class Maintenance {
    */
   status(lease?: bigint): MaintenanceStatus {
     if (lease === this.#held) this.#confirmedAtMs = this.#session.deps.clock.nowMs()
-    const feed = this.#getFeed()
+    const feed = this.#feed
     return {
       master: this.#session.options.id,
       ready: feed !== undefined,
@@ -181,7 +185,7 @@ export class Maintenance {
    */
   apply(effect: LeaseEffect): void {
     const { log, metrics } = this.#session.deps
-    if (this.#getFeed() === undefined) return // from before this master started
+    if (this.#feed === undefined) return // from before this master started
     switch (effect.kind) {
       case 'granted': {
         const { id, holder, client, reason } = effect.lease
@@ -206,7 +210,7 @@ export class Maintenance {
         this.#alarms.raiseTooFewClients(effect.lease, effect.serving)
         break
     }
-    metrics.maintenanceLeases.set(this.#getFeed()?.leases.open().length ?? 0)
+    metrics.maintenanceLeases.set(this.#feed?.leases.open().length ?? 0)
   }
 
   async #requestLease(

@@ -41,7 +41,7 @@ function master() {
     },
   } as unknown as Session
   void watchHealth(session, stop.signal)
-  const maintenance = new Maintenance(session, () => undefined)
+  const maintenance = new Maintenance(session)
   const ready = (): string => {
     const response = handleReadyRequest(maintenance)
     return `${response.status} ${response.body as string}`

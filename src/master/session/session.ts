@@ -12,23 +12,23 @@ import type { Random } from '#io/random.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import type { Disk } from '#io/storage/disk.ts'
 import type { Phase } from '#feed/records/records.ts'
-import type { ClientCareTracker } from './client-care-status.ts'
-import type { AnnouncedHeads } from '#master/announced-heads.ts'
-import type { Notify } from '#master/notify.ts'
+import { type ClientCareTracker, createClientCareTracker } from './client-care-status.ts'
+import { AnnouncedHeads } from '#master/announced-heads.ts'
+import { createNotify, type Notify } from '#master/notify.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import type { ClientHead } from '#master/client/fetch.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'
 import type { ExecutorClient } from '#master/execute/messages.ts'
 import type { ProfileTracker } from '#master/profile/tracker.ts'
 import type { ChainSource } from '#master/source/chain-source.ts'
-import type { MasterConditions, MasterMetrics } from '#master/metrics.ts'
+import { createMasterConditions, type MasterConditions, type MasterMetrics } from '#master/metrics.ts'
 import type { StopReport, UntrustedRules } from '#link/codec/master-status.ts'
 import type { RulesTracker } from '#master/source/chain-config.ts'
 import type { SettingsTracker } from '#master/profile/settings-tracker.ts'
 import type { SharedFinality } from './shared-finality.ts'
 import type { ClientChain } from '#chain/block/client-chain.ts'
 import type { MasterOptions } from '#master/options.ts'
-import type { RecentBlocks } from './recent-blocks.ts'
+import { RecentBlocks } from './recent-blocks.ts'
 
 export interface FollowerOptions extends MasterOptions {
   /** A 32-bit number that identifies the locked data directory, by which a master recognises its earlier runs. */
@@ -147,6 +147,31 @@ export interface Session {
    * not connected.
    */
   flushBeforeExit: () => Promise<void>
+}
+
+/** Creates the session of a master that is starting. Later steps fill in what they provide. */
+export function createSession(
+  options: FollowerOptions,
+  deps: FollowerDeps,
+  statusChanged: () => void,
+): Session {
+  return {
+    options,
+    deps,
+    headChanged: createNotify(),
+    announced: new AnnouncedHeads(),
+    clientCare: createClientCareTracker(deps.log),
+    conditions: createMasterConditions({ ...deps, changed: statusChanged }),
+    clusterHead: () => undefined,
+    recentBlocks: new RecentBlocks(),
+    lastRecordAtMs: deps.clock.nowMs(),
+    phase: 'syncing',
+    maintaining: false,
+    isDevNode: false,
+    heartbeatNow() {},
+    statusChanged,
+    flushBeforeExit: async () => {},
+  }
 }
 
 /** Changes the phase and announces it. `draining` is final: work that ends during the shutdown cannot undo it. */

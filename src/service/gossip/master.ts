@@ -5,7 +5,7 @@
 import { toJsonInteger } from '#lib/json-integer.ts'
 import { genesisTextReader } from '#runtime/genesis-file.ts'
 import type { Runtime } from '#runtime/runtime.ts'
-import type { Follower } from '#master/follower.ts'
+import type { Master } from '#master/master.ts'
 import type { MasterOptions } from '#master/options.ts'
 import {
   bestStateServers,
@@ -126,7 +126,7 @@ export function createMasterMember(
      * Joins gossip once the cluster ID has been read from the feed, so that another cluster's gossip network
      * rejects this master.
      */
-    async run(port: ProcessPort, statusSource: Follower['statusSource'], signal: AbortSignal): Promise<void> {
+    async run(port: ProcessPort, statusSource: Master['statusSource'], signal: AbortSignal): Promise<void> {
       const identity = await orAborted(statusSource.joined, signal)
       if (identity === undefined) return
       const { cluster, chainId, generation } = identity

@@ -14,7 +14,7 @@ import { type Logger, silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { createExecutionClient } from '#master/client/client.ts'
-import { type Follower } from '#master/follower.ts'
+import { type Master } from '#master/master.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import type { FollowerOptions } from '#master/session/session.ts'
 import type { Store } from '#store/store.ts'
@@ -27,7 +27,7 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 export { stored }
 
 export interface RunningMaster {
-  readonly follower: Follower
+  readonly follower: Master
   readonly store: Store
   readonly metrics: string
   /** Settles when the master exits on its own, and rejects with the reason. */

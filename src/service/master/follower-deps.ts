@@ -1,0 +1,116 @@
+/** What a master's follower gets from its process: its options, the feed, the executor thread and the data directory. */
+import { MessageChannel } from 'node:worker_threads'
+import type { Invocation } from '#cluster-file/machine.ts'
+import { lockDirectory } from '#io/node/disk/directory-lock.ts'
+import { createDisk } from '#io/node/disk/disk.ts'
+import { createMailbox } from '#io/node/thread/mailbox.ts'
+import { floorOf } from '#io/storage/disk-floor.ts'
+import { readOrDamaged } from '#io/storage/unreadable.ts'
+import { openScope } from '#lib/scope.ts'
+import { createExecutorClient } from '#master/execute/messages.ts'
+import { masterLimits } from '#master/limits.ts'
+import { HEARTBEAT_MS, type MasterOptions } from '#master/options.ts'
+import { CHECKPOINT_FILE } from '#master/publish/checkpoint.ts'
+import type { FollowerDeps, FollowerOptions } from '#master/session/session.ts'
+import { type ChainDeps, identifyChain } from '#master/source/chain-source.ts'
+import { createReplicaStateFetcher, createReplicaTrieReader } from '#master/source/proofs/replica-state.ts'
+import { WitnessPrefetcher } from '#master/source/witness-prefetcher.ts'
+import type { masterCommandOptions } from '#options/roles/master.ts'
+import { clientHostOf, resolveClientId } from '#runtime/client-address.ts'
+import {
+  type FeedOpener,
+  feedOpener,
+  type FeedSettings,
+  resolveCluster,
+  resolveGeneration,
+} from '#runtime/feed.ts'
+import { directoryKey } from '#runtime/member-id.ts'
+import type { Runtime } from '#runtime/runtime.ts'
+import { clearSpools, openWitnessSpools } from '#runtime/spools.ts'
+import { startThread } from '#runtime/worker.ts'
+import type { createMasterMember } from '#service/gossip/master.ts'
+import { restoreMaster } from '#service/snapshot/master.ts'
+import type { NodeConnections } from './node-connections.ts'
+import { previousTraceFormat } from './previous-generation.ts'
+
+type Values = Invocation<typeof masterCommandOptions>['values'] & { readonly id: string }
+
+export function followerOptions(values: MasterOptions & FeedSettings): FollowerOptions {
+  return {
+    ...values,
+    datadirKey: directoryKey(values.dataPath),
+    cluster: resolveCluster(values),
+    generation: resolveGeneration(values),
+    traceFormat: previousTraceFormat(values.dataPath, resolveGeneration(values)),
+    outlivesPipeline: true,
+    heartbeatMs: HEARTBEAT_MS,
+    clientId: resolveClientId(values),
+    ...(values.peerClients && {
+      peering: { clientHost: clientHostOf(values.clientUrl) },
+    }),
+  }
+}
+
+/** Validates the feed's options, and returns a function that opens it. Its first call restores a snapshot. */
+export function masterFeedOpener(values: Values, runtime: Runtime): FollowerDeps['openLog'] {
+  let openLog: FeedOpener | undefined
+  const openerFor = (chainId: bigint): FeedOpener =>
+    feedOpener(values.feed, values, {
+      chainId,
+      mayCreate: true,
+      role: 'master',
+      peers: runtime.peers,
+      warn: (message) => runtime.log.warn(message),
+    })
+  openerFor(0n) // validates the feed options early; the chain ID may only be known from the node
+  let isRestored = values.snapshots.length === 0
+  return async (chainId) => {
+    openLog ??= openerFor(chainId)
+    if (!isRestored) await restoreMaster(values, openLog, runtime)
+    isRestored = true
+    return openLog()
+  }
+}
+
+/** Starts the executor thread, whose failure ends only the master's pipeline. */
+export async function startExecutor(options: Values, { meter, scope }: Runtime) {
+  const { port1, port2: follower } = new MessageChannel()
+  const executorScope = openScope('executor')
+  scope.defer(() => executorScope.close())
+  const meterPort = meter.connectThread()
+  await startThread(executorScope, {
+    name: 'executor',
+    entry: new URL('./workers/executor.ts', import.meta.url),
+    data: { options, follower, meterPort },
+    transfer: [follower, meterPort],
+  })
+  scope.defer(() => port1.close())
+  return { executor: createExecutorClient(createMailbox(port1)), executorFailed: executorScope.failed }
+}
+
+interface ChainInputs extends NodeConnections, Pick<ChainDeps, 'genesis' | 'expected' | 'local'> {
+  readonly findStateServers: ReturnType<typeof createMasterMember>['findStateServers']
+}
+
+/** Locks the data directory, and collects everything that blocks can be proven from. */
+export async function openSources(values: Values, inputs: ChainInputs, runtime: Runtime) {
+  const { clock, log, secret, scope } = runtime
+  const { client, heavy = client, findStateServers } = inputs
+  const replicas = { ...values, secret, findStateServers }
+  const folder = createDisk(values.dataPath, floorOf('metadata'))
+  scope.defer(lockDirectory(values.dataPath, { code: 'store/locked', what: "master's data" }))
+  clearSpools(values)
+  const spools = openWitnessSpools(values, masterLimits.prefetchedWitnessBytesMax.value)
+  const chainDeps = {
+    ...inputs,
+    heavy,
+    prefetcher: new WitnessPrefetcher({ client, heavy, spools, clock, log }),
+    fetchReplicaState: createReplicaStateFetcher(replicas, runtime, scope.signal),
+    readReplicaTrie: createReplicaTrieReader(replicas, runtime, scope.signal),
+    isMember: (await readOrDamaged(folder, CHECKPOINT_FILE)) !== undefined,
+    trustRulesAt: values.trustRulesAt,
+    clock,
+    log,
+  }
+  return { folder, identifyChain: (signal: AbortSignal) => identifyChain(client, chainDeps, signal) }
+}

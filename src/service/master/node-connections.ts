@@ -1,0 +1,78 @@
+/** A master's connections to its node: for its own calls, forwarded calls, subscriptions, the Engine API and P2P. */
+import { randomBytes } from 'node:crypto'
+import { createPeerDialer } from '#devp2p/rlpx/dialer.ts'
+import { silent } from '#io/logger.ts'
+import { createHttpClient } from '#io/node/http/client.ts'
+import { jsonWebToken } from '#io/node/http/json-web-token.ts'
+import { createThreadRoomCheck } from '#io/node/memory/memory.ts'
+import { FORWARDED_CALL_MS_MAX } from '#master/client-limits.ts'
+import { createBestEffortCalls } from '#master/client/cancellable-calls.ts'
+import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
+import { ConnectionPool } from '#master/client/connection-pool.ts'
+import { createEngineClient, type EngineClient } from '#master/client/engine-client.ts'
+import { createResponsePacer } from '#master/client/response-pacer.ts'
+import { watchClient } from '#master/forwarding/watched-client.ts'
+import { ACCESS_LIST_TIMEOUT_MS } from '#master/limits.ts'
+import type { MasterOptions } from '#master/options.ts'
+import { createClientSubscriptions } from '#master/pending/client-subscriptions.ts'
+import { createPendingListener } from '#master/pending/listen.ts'
+import { clientHostOf, createSocketClient } from '#runtime/client-address.ts'
+import type { Runtime } from '#runtime/runtime.ts'
+import { loadJwtSecret } from '#runtime/secret.ts'
+import { KeccakStream } from '#wasm/keccak-stream.ts'
+
+export type NodeConnections = ReturnType<typeof connectClient>
+
+/** Creates the connections through which a master calls its node, one for each kind of call. */
+export function connectClient(values: MasterOptions, { clock, random, log, scope }: Runtime) {
+  const http = createHttpClient()
+  scope.defer(() => http.close())
+  const isHttp = values.clientUrl.startsWith('http')
+  const clientDeps = { clock, random, http, webSocket: createSocketClient(), log }
+  const clientUrls = { url: values.clientUrl }
+  const sizeLimits = { responseBytesMax: values.responseBytesMax, hasRoom: createThreadRoomCheck() }
+  const connect = (timeoutMs = values.clientTimeoutMs, to = log): ExecutionClient =>
+    createExecutionClient({ ...clientUrls, timeoutMs, sizeLimits }, { ...clientDeps, log: to })
+  const client = watchClient(connect(), clock)
+  // Large responses get their own connection, so that they do not block other calls. HTTP does not need
+  // one.
+  const heavy = isHttp ? undefined : connect()
+  const connectBestEffort = (): ExecutionClient => connect(ACCESS_LIST_TIMEOUT_MS, silent)
+  const bestEffortCalls = createBestEffortCalls(connectBestEffort, { isPersistent: !isHttp, clock })
+  const engine = openEngineClient(values, { http, clock })
+  const listenForPending = () =>
+    createPendingListener({ ...clientUrls, timeoutMs: values.clientTimeoutMs }, { ...clientDeps, client })
+  const subscribe = createClientSubscriptions(
+    { ...clientUrls, timeoutMs: values.clientTimeoutMs },
+    clientDeps,
+  )
+  const dialer = createPeerDialer(randomBytes(32), () => new KeccakStream())
+  const peer = { dialer, clientHost: clientHostOf(values.clientUrl) }
+  return { client, heavy, bestEffortCalls, engine, peer, listenForPending, subscribe }
+}
+
+/** Creates the connections for forwarded calls. They share no queue or timeout with the master's own. */
+export function connectForForwarding(values: MasterOptions, { clock, scope }: Runtime) {
+  const http = createHttpClient()
+  scope.defer(() => http.close())
+  const pool = new ConnectionPool(
+    { url: values.clientUrl, timeoutMs: FORWARDED_CALL_MS_MAX, pacer: createResponsePacer(clock) },
+    { clock, http, webSocket: createSocketClient() },
+  )
+  scope.defer(() => pool.close())
+  return pool
+}
+
+/**
+ * Creates the Engine API client, or returns undefined without `--engine`. @throws Fault master/engine-secret
+ */
+function openEngineClient(
+  values: Pick<MasterOptions, 'engineUrl' | 'engineJwtPath' | 'clientTimeoutMs'>,
+  deps: Parameters<typeof createEngineClient>[1],
+): EngineClient | undefined {
+  const { engineUrl: url, engineJwtPath: path, clientTimeoutMs: timeoutMs } = values
+  if (url === undefined) return undefined
+  const secret = loadJwtSecret(path)
+  const token = (issuedAtSeconds: number): string => jsonWebToken(secret, issuedAtSeconds)
+  return createEngineClient({ url, token, timeoutMs }, deps)
+}
