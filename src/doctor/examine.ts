@@ -27,7 +27,7 @@ import { checkExpectedChain, type ExpectedChain } from '#master/source/chain-che
 import { fetchRules, requireAgreement, type RulesSubject } from '#master/source/chain-config.ts'
 import { probeChangeSources } from '#master/source/change-sources.ts'
 import { describeRejections } from '#master/source/choose-rules.ts'
-import { isTransientClientError } from '#master/session/session.ts'
+import { isTransientClientError } from '#master/client/transient-errors.ts'
 import { checkDiskSpace, type DiskPlan } from './disk-space.ts'
 import { checkHeadAge } from './head-age.ts'
 import { describeLocalProving } from './local-proving.ts'

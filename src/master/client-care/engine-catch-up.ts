@@ -20,7 +20,8 @@ import type { FeedFrame } from '#master/execute/messages.ts'
 import type { FrameReader } from '#master/feed/feed-frames.ts'
 import { isTransient } from '#master/feed/feed-link.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
-import { isTransientClientError, type Session } from '#master/session/session.ts'
+import { isTransientClientError } from '#master/client/transient-errors.ts'
+import { type Session } from '#master/session/session.ts'
 import { CatchUpPolicy, type CatchUpStep } from './catch-up-policy.ts'
 
 /** Cap of the backoff between attempts that move nothing. */

@@ -25,9 +25,12 @@ import { fetchBlockWithoutRules } from '#master/client/fetch-without-rules.ts'
 import type { EncodedFrame, ExecutorClient } from '#master/execute/messages.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import { explainStop, type ProofFailure } from '#master/profile/remedies.ts'
-import { isTransientClientError } from '#master/session/session.ts'
-import type { BlockRules as ScheduledRules } from '#master/source/chain-config.ts'
-import type { ChainSource } from '#master/source/chain-source.ts'
+import { isTransientClientError } from '#master/client/transient-errors.ts'
+import type { BlockRules as ScheduledRules, RulesTracker } from '#master/source/chain-config.ts'
+import type { ProfileTracker } from '#master/profile/tracker.ts'
+import type { LocalStore } from '#master/source/local-store.ts'
+import type { ProverDeps } from '#master/source/provers.ts'
+import type { StateRetention } from '#master/source/state-retention.ts'
 import {
   type Attempt,
   type Contents,
@@ -66,7 +69,24 @@ const UNKNOWN_FORMAT = {
   computed: 'nothing',
 }
 
-type Chain = Omit<ChainSource, 'chainId' | 'peer' | 'readReplicaTrie' | 'newFeed' | 'accept' | 'open'>
+/** What proving needs of the chain that a master is bound to. */
+export interface ProvingChain extends Pick<ProverDeps, 'isFarBehind' | 'prefetcher'> {
+  readonly profile: ProfileTracker
+  readonly store: LocalStore | undefined
+  /** How long a gap waits for the store. */
+  readonly storeWaitMs: number
+  /** Undefined if the feed starts at genesis, because it cannot skip a gap. */
+  readonly retention: Pick<StateRetention, 'gapIfPruned' | 'oldest'> | undefined
+  /** Returns the provers that are on offer now, in the order of preference. The first executes blocks. */
+  provers(): readonly [Prover, ...Prover[]]
+  /** Returns the tracker of the chain's rules. Call it only after the chain has been opened. */
+  rules(): RulesTracker
+  /**
+   * Returns whether the feed is still at block 0, and the node has synced since. A new node does not report its sync
+   * at first, so a feed may be created too early. That feed must skip ahead.
+   */
+  wasCreatedTooEarly(): Promise<boolean>
+}
 
 export interface BlockProverDeps {
   readonly client: ExecutionClient
@@ -112,7 +132,7 @@ interface Suspect {
 
 /** Proves the blocks of one chain in order, and remembers which provers have worked. */
 export class BlockProver {
-  readonly #chain: Chain
+  readonly #chain: ProvingChain
   readonly #deps: BlockProverDeps
   readonly #isDev: boolean
   readonly #wrongJson: ProblemLog
@@ -126,7 +146,7 @@ export class BlockProver {
   #rejected: BlockHash | undefined
   #suspect: Suspect | undefined
 
-  constructor(chain: Chain, deps: BlockProverDeps) {
+  constructor(chain: ProvingChain, deps: BlockProverDeps) {
     this.#chain = chain
     this.#deps = deps
     this.#isDev = chain.profile.now().isDev

@@ -3,7 +3,8 @@
  * learns of it, and why the rules at the head are not trusted.
  */
 import { describeFork, isTimeFork } from '#chain/fork/rules.ts'
-import { isTransientClientError, type Session } from './session.ts'
+import { isTransientClientError } from '#master/client/transient-errors.ts'
+import { type Session } from './session.ts'
 
 const CHECK_INTERVAL_MS = 5_000
 

@@ -2,7 +2,8 @@
 import { createProblemLog } from '#io/logger.ts'
 import { Backoff } from '#lib/backoff.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
-import { isRefusal, isTransientClientError, type Session } from './session.ts'
+import { isTransientClientError } from '#master/client/transient-errors.ts'
+import { isRefusal, type Session } from './session.ts'
 
 /** Cap of the backoff while the node refuses a call that the master needs to start. */
 const STARTUP_RETRY_MS_MAX = 10_000

@@ -15,6 +15,7 @@ import { probeChangeSources } from './change-sources.ts'
 import type { Candidate, ClientChain } from './choose-rules.ts'
 import { acceptGenesisFeed, genesisFeed } from './genesis-feed.ts'
 import { LocalStore, type LocalStoreHost } from './local-store.ts'
+import type { ProvingChain } from '#master/prove/block-prover.ts'
 import type { Prover } from './prover.ts'
 import { createProvers, noStateFault, type ProverDeps } from './provers.ts'
 import { canStart, lacksOnlyExecutionState, lacksRecentBlocks } from '#master/profile/profile.ts'
@@ -38,19 +39,11 @@ const INITIAL_SYNC_BLOCKS_MIN = 100_000
 /** Some archive nodes build the witness of an old block by reverting every newer one. */
 const OLD_BLOCK_DEPTH = 1_024
 
-export interface ChainSource extends Pick<ProverDeps, 'isFarBehind' | 'prefetcher'> {
+export interface ChainSource extends ProvingChain {
   readonly chainId: bigint
-  readonly profile: ProfileTracker
-  readonly store: LocalStore | undefined
-  /** How long a gap waits for the store. */
-  readonly storeWaitMs: number
-  /** Undefined if the feed starts at genesis, because it cannot skip a gap. */
-  readonly retention: Pick<StateRetention, 'gapIfPruned' | 'oldest'> | undefined
   /** The connection to the node's P2P port. */
   readonly peer: Pick<ClientPeer, 'request'>
   readonly readReplicaTrie: ReadReplicaTrie | undefined
-  /** Returns the provers that are on offer now, in the order of preference. The first executes blocks. */
-  provers(): readonly [Prover, ...Prover[]]
   /**
    * Builds the generation record of a new feed. A rebase after a gap uses the same start block.
    *
@@ -70,13 +63,6 @@ export interface ChainSource extends Pick<ProverDeps, 'isFarBehind' | 'prefetche
    * @throws the errors of ExecutionClient.request
    */
   open(readBack: ReadBack, executor: ExecutorClient, upTo?: number): Promise<BlockRef>
-  /** Returns the tracker of the chain's rules. Call it only after `open`. */
-  rules(): RulesTracker
-  /**
-   * Returns whether the feed is still at block 0, and the node has synced since. A new node does not report its sync
-   * at first, so a feed may be created too early. That feed must skip ahead.
-   */
-  wasCreatedTooEarly(): Promise<boolean>
 }
 
 export interface ChainDeps extends Omit<ProverDeps, 'profile' | 'retention' | 'store' | 'isFarBehind'> {
